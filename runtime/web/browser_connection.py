@@ -39,6 +39,7 @@ from .browser_protocol import (
     Access,
     Behind,
     Failed,
+    FollowBuilds,
     Frame,
     Hello,
     Page,
@@ -104,6 +105,7 @@ class BrowserConnection:
         """The session in the cluster. It differs for each caller, so that a user who logs in
         on somebody else's page does not continue that user's session."""
         self.caller = b""
+        self.follows_builds = False
         self.subscriptions: dict[int, Cursor] = {}
         self.live: set[int] = set()
         self._quota = server.quotas.of("")
@@ -258,6 +260,9 @@ class BrowserConnection:
                 self._flush_soon()
             case Page(id):
                 self._name_page(id.encode())
+            case FollowBuilds():
+                self.follows_builds = True
+                self.server.send_build(self)
             case Hello():
                 raise Violation("Only the first message may name the session: use /leftfold.js.")
         return 1

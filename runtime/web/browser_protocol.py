@@ -108,6 +108,10 @@ class Token(msgspec.Struct, tag="token", forbid_unknown_fields=True):
     token: str
 
 
+class FollowBuilds(msgspec.Struct, tag="builds", forbid_unknown_fields=True):
+    """Send Build now, and whenever another one becomes active."""
+
+
 class Sync(msgspec.Struct, tag="sync", forbid_unknown_fields=True):
     """Send Synced once all live queries of the page reflect the log up to this index."""
 
@@ -120,7 +124,7 @@ class Page(msgspec.Struct, tag="page", forbid_unknown_fields=True):
     id: Annotated[str, msgspec.Meta(max_length=32)]
 
 
-FromBrowser = Hello | Subscribe | Access | Stop | Token | Sync | Page
+FromBrowser = Hello | Subscribe | Access | Stop | Token | Sync | FollowBuilds | Page
 decode_text = msgspec.json.Decoder(FromBrowser).decode
 encode_text = msgspec.json.Encoder().encode
 
@@ -139,8 +143,14 @@ class Welcome(msgspec.Struct, tag="welcome"):
     """A command that is first sent after this message gets a higher log index."""
     presence: bool = True
     """Older web servers take neither Page, PRESENT nor ABSENT."""
-    features: tuple[str, ...] = ("access", "patches", "together")
-    """Older ones take neither Access nor PATCHED, and send each live answer as it comes."""
+    features: tuple[str, ...] = ("access", "builds", "patches", "together")
+    """Older ones take no Access, FollowBuilds or PATCHED, and send each live answer as it comes."""
+
+
+class Build(msgspec.Struct, tag="build"):
+    """The active build of the app."""
+
+    checksum: int
 
 
 class Renew(msgspec.Struct, tag="renew"):

@@ -45,6 +45,13 @@ def may_connect(origin: str | None, host: str | None, allowed: Collection[str]) 
     return scheme in DEFAULT_PORTS and authority == host and _is_fixed(authority)
 
 
+def proxy_advice(origin: str | None, host: str | None) -> str:
+    """A sentence to add to a refusal, if the page's own Host header would have been accepted."""
+    if origin is None or not may_connect(origin, origin.partition("://")[2], ()):
+        return ""
+    return f" Behind a proxy, pass on the page's Host header instead: it arrived as {host!r}."
+
+
 def _is_fixed(authority: str) -> bool:
     host = host_of(authority)
     return host == "localhost" or is_numeric(host)

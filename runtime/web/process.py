@@ -33,7 +33,7 @@ from ..serving.token_bucket import Bucket
 from .active_build import ActiveBuild
 from .actor_quota import ActorQuota
 from .browser_connection import SESSION, BrowserConnection
-from .browser_protocol import LIVE, REJECTION, Lost, Welcome, reply_frame
+from .browser_protocol import LIVE, REJECTION, Build, Lost, Welcome, reply_frame
 from .cluster_calls import ClusterCalls
 from .cluster_link import ClusterLink
 from .config import WebConfig
@@ -273,6 +273,11 @@ class WebServer:
         schema, caller = msgspec.Raw(self.exposure.schema), connection.caller.decode()
         connection.send_text(Welcome(self.cluster, *limits, schema, caller, self._polled_index))
 
+    def send_build(self, connection: BrowserConnection) -> None:
+        """Tell a page which build is active, if it has asked and that is known."""
+        if connection.follows_builds and self._build is not None:
+            connection.send_text(Build(self._build))
+
     def cluster_lost(self, reason: str) -> None:
         """There is no connection to the cluster. Pages hear of it once for each outage."""
         self.writable.set()
@@ -361,6 +366,8 @@ class WebServer:
                 if changes.build != self._build:
                     self._build = changes.build
                     await self._load_build()
+                    for connection in [*self.browsers.values()]:
+                        self.send_build(connection)
             self._checked(index)
             self._run_live()
             if changes is not None and self.config.caller_of is not None:

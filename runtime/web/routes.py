@@ -21,7 +21,7 @@ from .browser_connection import BrowserConnection
 from .browser_protocol import PATH
 from .http_api import HttpApi, login_request
 from .json_requests import Problem
-from .origins import may_connect, normal_origin
+from .origins import may_connect, normal_origin, proxy_advice
 from .static_files import Page, StaticFiles, not_found
 from .websocket import WebSocket
 
@@ -129,7 +129,7 @@ class Routes:
             detail = (
                 "Requests from other origins are not allowed: start the web server with --origin."
             )
-            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", detail)
+            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", detail + proxy_advice(origin, host))
 
     def _preflight(self, request: web.Request) -> web.Response:
         self._check_origin(request)
@@ -165,10 +165,10 @@ class Routes:
         socket = await WebSocket.accept(request, server.limits)
         connection = BrowserConnection(server, socket, login_request(request))
         # A page learns nothing of a refused handshake, so the reason goes over the WebSocket.
-        origin = request.headers.get("Origin")
-        if not may_connect(origin, request.headers.get("Host"), self._origins):
+        origin, host = request.headers.get("Origin"), request.headers.get("Host")
+        if not may_connect(origin, host, self._origins):
             advice = f", unless it is started with --origin {origin}" if origin != "null" else ""
-            reason = f"Pages of {origin} may not connect{advice}."
+            reason = f"Pages of {origin} may not connect{advice}.{proxy_advice(origin, host)}"
             connection.refuse(reason.encode(errors="replace").decode())
         elif self._connections >= server.limits.connections_max:
             connection.refuse(FULL, again=True)

@@ -50,6 +50,7 @@ ELSEWHERE = {
     r"fix: \[DEFAULT": "system/test_fix_engines.py::test_quickfix_trades_with_the_settings_of",
     r"security: # The shop": "project/test_examples.py::test_the_sample_token_file",
     r"browsers: (<!--|const |await |lamp\.)": "system/test_browsers_guide.py::test_",
+    r"shipping-pages: ": "runtime/web/script/test_npm_package.py::test_the_help_desk_of_the_guide",
     r"browsers: import ": "runtime/web/script/test_npm_package.py::test_the_component_of_the_guide",
     r"(README|deploy): pip install": "project/test_installation.py::test_an_installation",
     r"containers: (?!leftfold deploy)": "system/test_containers.py::test_",

@@ -76,8 +76,15 @@ def test_the_plain_page_logs_users_in_and_out(tmp_path):
     ):
         page = chromium.open(web.url)
         change_users(page)
+        port = running.port
         running.end()
         shows(page, "#status", "Connecting…")
+
+        # This release changes no message, so the page keeps its connection.
+        assert page.run("outdated.hidden")
+        replace(project / "lunch.py", "<= 40", "<= 41")
+        with replica(tmp_path / "data", APP, app_directory=str(project), port=port):
+            page.wait("!outdated.hidden")
 
         assert_nothing_was_mixed_up(page)
         assert "Every user may" not in next(tmp_path.glob("web-*.log")).read_text()

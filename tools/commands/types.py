@@ -32,6 +32,7 @@ BIGINT_LINE = "type Bigint = {};\n"
 _OWN_NAMES = """
 Leftfold LeftfoldError State LiveOptions EventOptions ConnectOptions Connection Bigint Rejection
 Presence PresenceOptions AskOptions OptimisticUpdate PaginateOptions Pagination PendingCall Omit Extract
+CursorOf PresenceArguments RequiredFields PendingFields NonNullable Readonly Exclude
 Array Date Error Map Promise Record Set Uint8Array
 """
 _KEYWORDS = """
@@ -125,6 +126,7 @@ class Declarations:
                 f"{{ name: {json.dumps(name)}; fields: {self._names['rejection', name]} }}"
             )
         parts.append(f"export type Rejection = {' | '.join(rejections) or 'never'};\n")
+        parts.append(self._pending_calls())
         done: set[tuple[str, bool]] = set()
         while self._undeclared:
             pending = self._undeclared.pop()
@@ -138,6 +140,24 @@ class Declarations:
         parts.append(BIGINT_LINE.format(str(self.bigint).lower()))
         parts.append(_block("Leftfold extends Connection", actors))
         return "\n".join(parts)
+
+    def _pending_calls(self) -> str:
+        """A page may read any command's field without checking which command it has."""
+        calls: list[str] = []
+        field_names: set[str] = set()
+        for id, message in self.schema["messages"].items():
+            if message.get("kind") != "command":
+                continue
+            actor, name = json.dumps(message["actor"]), json.dumps(message["name"])
+            key = self._type(self.schema["actors"][message["actor"]]["key"], sent=True)
+            fields = f"PendingFields<{self._names['message', id]}>"
+            calls.append(f"\n  | {{ actor: {actor}; key: {key}; name: {name}; fields: {fields} }}")
+            field_names.update(json.dumps(field_name) for field_name, _, _ in message["fields"])
+        others = f"Exclude<{' | '.join(sorted(field_names)) or 'never'}, keyof Own>"
+        return (
+            f"type PendingFields<Own> = Own & {{ [Name in {others}]?: undefined }};\n\n"
+            f"/** A call of `ask`. */\nexport type PendingCall ={''.join(calls) or ' never'};\n"
+        )
 
     def _name(self, of: tuple[str, str], preferred: str) -> str:
         """A unique TypeScript name."""
@@ -184,7 +204,7 @@ class Declarations:
                 yield f"live(query: {name}, fields: {fields_type}, draw: {draw}, options?: LiveOptions): () => void;"
                 if reply.startswith("Array<") and any(f[0] == "limit" for f in message["fields"]):
                     draw = f"(items: {reply} | null, page: Pagination) => void"
-                    yield f'paginate(query: {name}, fields: Omit<{fields_type}, "limit">, draw: {draw}, options?: PaginateOptions<Extract<{reply}, unknown[]>[number]>): () => void;'
+                    yield f'paginate(query: {name}, fields: Omit<{fields_type}, "limit">, draw: {draw}, options?: PaginateOptions<Extract<{reply}, unknown[]>[number], {fields_type}>): () => void;'
                 queries.append(f"{name}: {{ fields: {fields_type}; answer: {reply} }}")
         fields = f"{{ {'; '.join(commands)} }}"
         yield f"presence: Presence<{fields}>;"

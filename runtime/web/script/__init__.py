@@ -7,6 +7,7 @@ leftfold-requests.js       sends commands and queries
 leftfold-session.js        the outbox, which keeps each command until it is answered
 leftfold-storage.js        keeps the outbox across a reload
 leftfold-pending.js        shows the outbox to the page, and warns before the tab closes
+leftfold-releases.js       tells the page that the app has changed
 leftfold-presence.js       the commands for entering and leaving
 leftfold-subscriptions.js  starts subscriptions on each connection, and delivers events
 leftfold-live.js           decides when live queries are drawn, and with which optimistic changes

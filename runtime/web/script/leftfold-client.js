@@ -3,10 +3,21 @@
  * When a login ends, live queries drop their answers, and all subscriptions wait for the next one.
  */
 
-import { PING, REQUEST_HEAD_BYTES, TYPE, bodyOf, parseEvents, parseRefusal, parseReply, requestFrame, splitFrames } from "./leftfold-frames.js";
+import {
+  PING,
+  REQUEST_HEAD_BYTES,
+  TYPE,
+  bodyOf,
+  parseEvents,
+  parseRefusal,
+  parseReply,
+  requestFrame,
+  splitFrames,
+} from "./leftfold-frames.js";
 import { Live } from "./leftfold-live.js";
 import { Pending } from "./leftfold-pending.js";
 import { Leaving } from "./leftfold-presence.js";
+import { Releases } from "./leftfold-releases.js";
 import { Requests } from "./leftfold-requests.js";
 import { Outbox } from "./leftfold-session.js";
 import { Subscriptions } from "./leftfold-subscriptions.js";
@@ -22,6 +33,9 @@ const SILENCE_MS = { asking: 2_000, idle: 15_000 };
 const SLOW_BYTES_PER_MS = 2;            // a ping waits behind what was sent before it, on a link this slow
 const SLOWNESS_MAX = 16;
 const CALLER_BYTES_MAX = 256;           // the web server adds the caller's name to a request
+const UPGRADE_REQUIRED = 426;           // the web server's answer to plain HTTP at the WebSocket's path
+const UPGRADE_DROPPED = "the web server answers HTTP, but no WebSocket reaches it: " +
+  "a proxy must pass on the headers Upgrade and Connection";
 
 /** What a web server supports. Older ones list no features, but their welcome shows some. */
 function featuresOf(welcome) {
@@ -52,6 +66,9 @@ export class Client {
   token = undefined;            // of the last attempt to connect
   greeted = 0;                  // a log index from before the last welcome
   refusals = 0;                 // of tokens, since the last login; while there are any, the page is logged out
+  endedLogins = 0;              // what was received at another count may be another user's
+  httpOnlyUrls = new Set();     // where the web server has answered HTTP since a WebSocket failed to open
+  releases = new Releases();
   closed = false;
   listening = new AbortController();
 
@@ -110,6 +127,9 @@ export class Client {
   /** Whether only `renew` can connect it again. */
   get hasEnded() { return this.state === "lost" && !this.refusals; }
 
+  /** Whether the page is logged out, and keeps its commands for their author. */
+  get isWaitingForLogin() { return this.refusals > 0 && Boolean(this.options.waitForLogin); }
+
   async connect() {
     if (this.hasEnded) return;
     clearTimeout(this.retryTimer);
@@ -125,12 +145,17 @@ export class Client {
     }
     if (this.attempt !== attempt || this.hasEnded) return;
     this.outbox.useToken(this.token = token);
-    const socket = this.socket = new WebSocket(this.urls[this.tries % this.urls.length]);
+    const url = this.urls[this.tries % this.urls.length];
+    const socket = this.socket = new WebSocket(url);
     socket.binaryType = "arraybuffer";
     this.heard_ms = this.began_ms = Date.now();
     this.fresh = true;          // it has no subscriptions yet
     const ifCurrent = action => event => { if (this.socket === socket) action(event); };
-    socket.onopen = ifCurrent(() => this.text({ type: "hello", version: VERSION, session: this.session.id, token }));
+    socket.onopen = ifCurrent(() => {
+      this.httpOnlyUrls.delete(url);
+      socket.onclose = ifCurrent(() => this.reconnect("the connection was closed"));
+      this.text({ type: "hello", version: VERSION, session: this.session.id, token });
+    });
     socket.onmessage = ifCurrent(({ data }) => {
       this.heard_ms = Date.now();
       if (this.heard_ms - this.pinged_ms < SILENCE_MS.asking) this.slowness = 1;
@@ -138,7 +163,20 @@ export class Client {
       if (typeof data === "string") this.control(JSON.parse(data));
       else this.takeFrames(new Uint8Array(data));
     });
-    socket.onclose = ifCurrent(() => this.reconnect("the connection was closed"));
+    socket.onclose = ifCurrent(() => {
+      this.tryHttp(url);
+      this.reconnect(this.httpOnlyUrls.has(url) ? UPGRADE_DROPPED : "the connection was closed");
+    });
+  }
+
+  /** A browser does not say why a WebSocket has failed to open. The web server may only just have started, so its
+   *  answer counts once the next attempt has failed too. */
+  async tryHttp(url) {
+    const options = { method: "HEAD", signal: AbortSignal.timeout(ATTEMPT_MS) };
+    const response = await globalThis.fetch?.(String(url).replace(/^ws/, "http"), options).catch(() => null);
+    const isOpen = this.socket?.readyState === WebSocket.OPEN;
+    if (response?.status === UPGRADE_REQUIRED && !isOpen) this.httpOnlyUrls.add(url);
+    else this.httpOnlyUrls.delete(url);
   }
 
   reconnect(reason) {
@@ -184,8 +222,8 @@ export class Client {
   /** The login has ended, or may have: nothing that was received under it may stay on the screen. */
   forgetCaller() {
     this.identified = false;
+    this.endedLogins++;
     this.leaving.forgetCaller();
-    this.live.keepChangesOf(this.outbox.login);
     for (const subscription of this.subscriptions.all()) subscription.reset();
   }
 
@@ -266,6 +304,7 @@ export class Client {
       case "failed":
         this.subscriptions.get(message.number)?.fail(new LeftfoldError(message.name, message.why));
         break;
+      case "build": this.releases.takeBuild(message.checksum); break;
       case "renew": this.sendNewToken(); break;
       case "synced": this.live.takeSynced(message.index); break;
       case "refused":
@@ -300,6 +339,7 @@ export class Client {
     if (this.fresh) {
       this.requests.isPageNamed = false;
       this.live.beginConnection();
+      if (this.features.includes("builds")) this.text({ type: "builds" });
     }
     this.fresh = false;
     const queries = [...this.requests.queries.values()];
@@ -334,14 +374,14 @@ export class Client {
     this.retry("another user has logged in");
   }
 
-  /** All calls fail. */
+  /** All calls fail, except for commands that wait for the next login. */
   end(reason) {
     this.disconnect();
     clearTimeout(this.retryTimer);
     const error = new LeftfoldError("Disconnected", reason);
     for (const { reject } of [...this.requests.queries.values(), ...this.live.syncs.splice(0)]) reject(error);
     this.requests.queries.clear();
-    this.outbox.disconnect(reason);
+    if (!this.isWaitingForLogin) this.outbox.disconnect(reason);
     if (this.refusals) {
       this.outbox.endLogin();
       this.forgetCaller();
@@ -422,7 +462,9 @@ export class Client {
 
   replyOf(frame, next) {
     const reply = parseReply(frame);
-    if (reply.error?.name === "Rejected" && next?.type === TYPE.REJECTION) reply.error.rejection = this.rejectionOf(next);
+    if (reply.error?.name === "Rejected" && next?.type === TYPE.REJECTION) {
+      reply.error.rejection = this.rejectionOf(next);
+    }
     return reply;
   }
 

@@ -28,7 +28,8 @@ const viewOf = bytes => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteL
 function getUint64(view, at) { return view.getUint32(at, true) + view.getUint32(at + 4, true) * 2 ** 32; }
 
 /** The frame of a command or a query. `session` is the bytes of the session's id. */
-export function requestFrame(session, type, id, number, { key = new Uint8Array(), body = key, version = 0 } = {}, unanswered = 0) {
+export function requestFrame(session, type, id, number, call = {}, unanswered = 0) {
+  const { key = new Uint8Array(), body = key, version = 0 } = call;
   const frame = new Uint8Array(COMMAND.size + key.length + body.length);
   const view = new DataView(frame.buffer);
   view.setUint32(HEADER.length, frame.length, true);
@@ -81,7 +82,10 @@ export function parseRefusal({ tag, view }) {
 
 /** The fields of an EVENTS frame: the number of the subscription, and its events. */
 export function parseEvents({ bytes, view }) {
-  return { number: view.getUint32(EVENTS.number, true), events: splitFrames(bytes.subarray(EVENTS.size)).map(parseEvent) };
+  return {
+    number: view.getUint32(EVENTS.number, true),
+    events: splitFrames(bytes.subarray(EVENTS.size)).map(parseEvent),
+  };
 }
 
 function parseEvent({ tag, bytes, view }) {

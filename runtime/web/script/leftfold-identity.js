@@ -50,7 +50,9 @@ function hashOf(value, depth = HASH_DEPTH) {
     const text = String(value);
     for (let at = 0; at < text.length; at++) hash = (hash * HASH_FACTOR + text.charCodeAt(at)) | 0;
   } else if (depth > 0) {
-    for (const part of kind === "record" ? Object.values(value) : value) hash = (hash * HASH_FACTOR + hashOf(part, depth - 1)) | 0;
+    for (const part of kind === "record" ? Object.values(value) : value) {
+      hash = (hash * HASH_FACTOR + hashOf(part, depth - 1)) | 0;
+    }
   }
   return hash;
 }

@@ -40,7 +40,9 @@ class Part extends Feed {
     const { answer } = this;
     if (!answer || answer.error) return null;
     answer.items ??= answer.read();
-    if (answer.items !== null && !Array.isArray(answer.items)) throw new TypeError(`${this.view.name} must return a list to be paginated`);
+    if (answer.items !== null && !Array.isArray(answer.items)) {
+      throw new TypeError(`${this.view.name} must return a list to be paginated`);
+    }
     return answer.items;
   }
 
@@ -48,18 +50,28 @@ class Part extends Feed {
   get keys() { return this.answer.keys ??= this.items.map(item => keyOf(this.view.cursor(item))); }
 }
 
-/** A subclass has `start`, `combineParts`, `load` and `forget`. */
+/** What both kinds of list share. */
 class List extends View {
   loading = null;               // what `loadMore` waits for
   loadError = null;             // why the last attempt to load items has failed
   reportedError = null;
 
-  constructor(client, query, render, { pageSize = PAGE_SIZE, cursor, ...options } = {}) {
+  constructor(client, query, render, options = {}) {
     super(client, query, render, options);
+    const { pageSize = PAGE_SIZE, cursor } = options;
     checkCount(pageSize);
     this.pageSize = pageSize;
     this.cursor = cursor;
   }
+
+  /** @abstract Returns the answer that the parts make, or null while one is missing. */
+  combineParts() {}
+
+  /** @abstract Begins to load this many more items. */
+  load(_count) {}
+
+  /** @abstract Returns to the state in which it has had no items. */
+  forget() {}
 
   /** As an event handler, it gets the event in place of a count. */
   loadMore = given => {
@@ -85,7 +97,15 @@ class List extends View {
   answerWith(items, count, hasMore) {
     const { index, at } = this.feeds[0].answer;
     const read = () => clone(items.slice(0, count));
-    return { index, at, read, hasMore, following: items[count], isLoading: this.loading !== null, loadError: this.loadError };
+    return {
+      index,
+      at,
+      read,
+      hasMore,
+      following: items[count],
+      isLoading: this.loading !== null,
+      loadError: this.loadError,
+    };
   }
 
   /** The next user starts with the first page. */
@@ -116,8 +136,8 @@ class List extends View {
   }
 }
 
-/** The list of a query that takes only `limit`. It has one part, which a longer one replaces when the list grows. It can
- *  recognize its items only by their values. `loading` is the number of items to add. */
+/** The list of a query that takes only `limit`. It has one part, which a longer one replaces when the list grows. It
+ *  can recognize its items only by their values. `loading` is the number of items to add. */
 export class LimitList extends List {
   wanted = this.pageSize;       // how many items the page has asked for
   known = [];                   // the items of the last answer
@@ -173,7 +193,7 @@ export class LimitList extends List {
     return this.answerWith(items, this.known.length, hasMore);
   }
 
-  /** Once the newest part is answered, it takes over, is tried again with the lowest limit that helps, or is given up. */
+  /** Once the newest part is answered, it takes over, is retried with the lowest limit that helps, or is given up. */
   choosePart() {
     const [first] = this.feeds;
     const newest = this.feeds.at(-1);
@@ -204,31 +224,38 @@ export class LimitList extends List {
 }
 
 /** The list of a query that also takes `after`, the cursor of an item. Its first part begins at the top, and each other
- *  after some item. Parts may overlap. When new items push two of them apart, a further part fills the gap. If items
- *  arrive too fast for that, the further parts become wider, and one of them also begins at the top. `loading` is the
- *  part that `loadMore` has opened. */
+ *  after some item. Parts may overlap. `loading` is the part that `loadMore` has opened. Its `extent` is one of:
+ *
+ *      { kind: "empty" }           It has had no items. The first ones make it partial.
+ *      { kind: "partial", end }    `end` is a part of one item, which begins where the list ends. Once that has no
+ *                                  item, the list is whole.
+ *      { kind: "whole" }           It shows all items. A gap that cannot be filled makes it partial again.
+ */
 export class CursorList extends List {
-  hasBegun = false;             // whether it has had any items
-  end = null;                   // a part of one item, which begins where the list ends; null while it shows all items
+  /** @type {{ kind: "empty" | "partial" | "whole", end?: Part & { hasItem: boolean } }} */
+  extent = { kind: "empty" };
   longest = 0;                  // the most items that a part has had; the app may return fewer than `limit`
-  fills = 0;                    // how many round trips the current gap has taken
-  fillPages = 1;                // the width of the parts that fill gaps
-  firstEnd = null;              // the cursor at which the first part ended when the last of those was opened
-  isBounded = false;            // whether a wider part has failed
+  filler = new GapFiller(this);
+
+  get end() { return this.extent.end; }
 
   start() { this.openFeed(new Part(this, { limit: this.pageSize })); }
 
   forget() {
-    this.hasBegun = false;
-    this.end = null;
-    this.longest = this.fills = 0;
-    this.fillPages = 1;
-    this.isBounded = false;
+    this.extent = { kind: "empty" };
+    this.longest = 0;
+    this.filler = new GapFiller(this);
   }
 
   load(count) {
-    if (this.feeds.length >= PARTS_MAX) this.loadError = new LeftfoldError("TooManyRequests", `a list has at most ${PARTS_MAX} pages: raise its pageSize`);
-    else if (this.end) this.loading = this.openAfter(this.end.fields.after, count);
+    if (this.feeds.length >= PARTS_MAX) {
+      this.loadError = new LeftfoldError(
+        "TooManyRequests",
+        `a list has at most ${PARTS_MAX} pages: raise its pageSize`,
+      );
+    } else if (this.end) {
+      this.loading = this.openAfter(this.end.fields.after, count);
+    }
   }
 
   openAfter(after, limit) { return this.openFeed(new Part(this, { after, limit })); }
@@ -236,8 +263,8 @@ export class CursorList extends List {
   /** `isFull` stands in for `hasMore` until the new end is answered. */
   endAfter(item, isFull) {
     if (this.end) this.closeFeed(this.end);
-    this.end = Object.assign(this.openAfter(this.cursor(item), 1), { hasItem: isFull });
-    this.hasBegun = true;
+    const end = Object.assign(this.openAfter(this.cursor(item), 1), { hasItem: isFull });
+    this.extent = { kind: "partial", end };
   }
 
   combineParts() {
@@ -246,7 +273,7 @@ export class CursorList extends List {
     if (!this.client.live.isTogether) throw new LeftfoldError("Unsupported", "a cursor needs a newer web server");
     if (this.feeds.some(part => !part.answer && part !== this.loading && part !== this.end)) return null;
     this.longest = Math.max(this.longest, ...this.feeds.map(part => part.items?.length ?? 0));
-    this.dropFailedWideParts();
+    this.filler.dropFailedWideParts();
     this.extendEnd();
     let chain = new Chain(this);
     if (chain.count < first.items.length) {
@@ -255,71 +282,39 @@ export class CursorList extends List {
       chain = new Chain(this);
     }
     if (chain.count === undefined && this.fillGap(chain)) return null;
-    this.fills = 0;
+    this.filler.endGap();
     const count = chain.count ?? chain.items.length;
     const hasMore = this.hasMoreAfter(chain, count);
     for (const part of this.feeds) {
       if (!chain.parts.includes(part) && part !== this.loading && part !== this.end) this.closeFeed(part);
     }
     // An empty end has done its job, but stays as a part, since it proves that there are no more items.
-    if (!hasMore && this.end?.answer) this.end = null;
+    if (!hasMore && this.end?.answer) this.extent = { kind: "whole" };
     return this.answerWith([...chain.items.slice(0, count), ...this.end?.items ?? []], count, hasMore);
   }
 
   /** Moves the end behind the first page, or behind one that has just been loaded. */
   extendEnd() {
-    const page = this.hasBegun ? this.loading : this.feeds[0];
+    const isEmpty = this.extent.kind === "empty";
+    const page = isEmpty ? this.feeds[0] : this.loading;
     if (!page?.answer) return;
     this.loading = null;
     this.loadError = page.answer.error;
     if (page.items?.length) this.endAfter(page.items.at(-1), page.items.length >= page.limit);
-    else if (this.hasBegun) this.closeFeed(page);
+    else if (!isEmpty) this.closeFeed(page);
   }
 
   /** Returns whether there is something to wait for. If the gap cannot be filled, the list now ends before it. */
   fillGap({ items, parts }) {
     if (this.end && !this.end.answer) return true;
     const error = this.feeds.find(part => part.answer?.error)?.answer.error;
-    if (error || this.fills >= FILLS_MAX || parts.length >= PARTS_MAX) {
+    if (error || this.filler.isExhausted || parts.length >= PARTS_MAX) {
       this.loadError = error ?? null;
       this.endAfter(items.at(-1), true);
       return false;
     }
-    const firstEnd = parts[0].keys.at(-1);
-    const isOutrun = this.fills > 0 && firstEnd !== this.firstEnd;
-    if (isOutrun && !this.isBounded) this.widen();
-    this.firstEnd = firstEnd;
-    // An overlap of half a part lets as many items arrive before the next gap. A wide gap is crossed in whole parts.
-    const halfPart = Math.floor(Math.min(this.longest, this.fillLimit, items.length) / 2);
-    // New items move a part at the top while the answer travels, so the part after it always needs the overlap.
-    const needsOverlap = this.fills === 0 || parts.at(-1).isAtTop;
-    const back = needsOverlap ? Math.max(halfPart, 1) : 1;
-    this.openFill({ after: this.cursor(items.at(-back)) });
-    this.fills++;
+    this.filler.fillAfter(items, parts);
     return true;
-  }
-
-  get fillLimit() { return this.fillPages * this.pageSize; }
-
-  openFill(bounds) {
-    const part = new Part(this, { ...bounds, limit: this.fillLimit });
-    part.isWide = this.fillPages > 1;
-    this.openFeed(part);
-  }
-
-  /** Only a part at the top can have the items that arrive while its request travels. */
-  widen() {
-    this.fillPages = Math.min(2 * this.fillPages, FILL_PAGES_MAX);
-    if (!this.feeds.some(part => part.isAtTop && part.limit === this.fillLimit)) this.openFill({});
-  }
-
-  /** The page has not asked for so many items at once, so the app's refusal is no error. */
-  dropFailedWideParts() {
-    for (const part of this.feeds.filter(part => part.isWide && part.answer.error)) {
-      this.closeFeed(part);
-      this.fillPages = 1;
-      this.isBounded = true;
-    }
   }
 
   hasMoreAfter(chain, count) {
@@ -327,6 +322,61 @@ export class CursorList extends List {
     if (!end) return false;
     if (end.items) end.hasItem = end.items.length > 0;
     return chain.items.length > count || end.hasItem;
+  }
+}
+
+/** When new items push two parts of a list apart, it opens a further part to fill the gap. If items arrive too fast for
+ *  that, the further parts become wider, and one of them also begins at the top. */
+class GapFiller {
+  firstEnds = [];               // for each round trip of the current gap, the cursor at which the first part ended
+  pages = 1;                    // the width of its parts
+  mayWiden = true;              // until a wide part fails
+
+  /** @param {CursorList} list */
+  constructor(list) {
+    this.list = list;
+  }
+
+  get limit() { return this.pages * this.list.pageSize; }
+
+  get isExhausted() { return this.firstEnds.length >= FILLS_MAX; }
+
+  /** It takes the items and the parts before the gap. */
+  fillAfter(items, parts) {
+    const isNewGap = this.firstEnds.length === 0;
+    const firstEnd = parts[0].keys.at(-1);
+    const isOutrun = !isNewGap && firstEnd !== this.firstEnds.at(-1);
+    if (isOutrun && this.mayWiden) this.widen();
+    this.firstEnds.push(firstEnd);
+    // An overlap of half a part lets as many items arrive before the next gap. A wide gap is crossed in whole parts.
+    const halfPart = Math.floor(Math.min(this.list.longest, this.limit, items.length) / 2);
+    // New items move a part at the top while the answer travels, so the part after it always needs the overlap.
+    const needsOverlap = isNewGap || parts.at(-1).isAtTop;
+    const back = needsOverlap ? Math.max(halfPart, 1) : 1;
+    this.open({ after: this.list.cursor(items.at(-back)) });
+  }
+
+  endGap() { this.firstEnds = []; }
+
+  open(bounds) {
+    const part = new Part(this.list, { ...bounds, limit: this.limit });
+    part.isWide = this.pages > 1;
+    this.list.openFeed(part);
+  }
+
+  /** Only a part at the top can have the items that arrive while its request travels. */
+  widen() {
+    this.pages = Math.min(2 * this.pages, FILL_PAGES_MAX);
+    if (!this.list.feeds.some(part => part.isAtTop && part.limit === this.limit)) this.open({});
+  }
+
+  /** The page has not asked for so many items at once, so the app's refusal is no error. */
+  dropFailedWideParts() {
+    for (const part of this.list.feeds.filter(part => part.isWide && part.answer.error)) {
+      this.list.closeFeed(part);
+      this.pages = 1;
+      this.mayWiden = false;
+    }
   }
 }
 
@@ -390,6 +440,7 @@ class Chain {
   }
 
   misfit() {
-    return new TypeError(`${this.list.name} must return only the items that follow \`after\`, and each item needs a cursor of its own`);
+    const rule = "must return only the items that follow `after`, and each item needs a cursor of its own";
+    return new TypeError(`${this.list.name} ${rule}`);
   }
 }

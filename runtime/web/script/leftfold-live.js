@@ -25,6 +25,7 @@ export class Live {
   isCatchingUp = false;         // whether the web server has been asked to report when it reaches `shownIndex`
   isUpdateDue = false;
 
+  /** @param {import("./leftfold-client.js").Client} client */
   constructor(client) {
     this.client = client;
   }
@@ -36,6 +37,7 @@ export class Live {
   open(view) {
     this.views.add(view);
     view.start();
+    if (this.changes.length) this.updateSoon(); // One of them may supply its answer.
     return () => {
       this.views.delete(view);
       view.stop();
@@ -55,10 +57,6 @@ export class Live {
     this.shownIndex = 0;
     this.changes = this.changes.filter(({ command }) => !command.number);
     for (const sync of this.syncs) sync.index = 0;
-  }
-
-  keepChangesOf(login) {
-    this.changes = this.changes.filter(({ command }) => command.login === login);
   }
 
   /** Takes the live answers of one WebSocket message. */
@@ -154,9 +152,12 @@ export class Live {
     optimistic((actor, query, change) => {
       const [client, name, key] = actor?.[ADDRESS] ?? [];
       if (client !== this.client || key === undefined || typeof change !== "function") {
-        throw new TypeError('an optimistic update names an actor and a query, as in update(app.Lot("lamp"), "price", price => price + 1)');
+        const example = 'update(app.Lot("lamp"), "price", price => price + 1)';
+        throw new TypeError(`an optimistic update names an actor and a query, as in ${example}`);
       }
-      if (this.client.routes && !this.client.routes.has(`query ${name} ${query}`)) throw new TypeError(`${name} has no query ${query} for browsers`);
+      if (this.client.routes && !this.client.routes.has(`query ${name} ${query}`)) {
+        throw new TypeError(`${name} has no query ${query} for browsers`);
+      }
       changes.push({ command, subject: nameOf(name, key, query), change });
     });
     return changes;
@@ -182,9 +183,10 @@ export class Live {
     this.updateSoon();
   }
 
-  /** The changes to a query that its answer does not reflect. */
+  /** The current user's changes to a query that its answer does not reflect. */
   changesFor(subject, answer) {
     const reflected = this.isTogether ? this.shownIndex : answer.index;
-    return this.changes.filter(change => change.subject === subject && (change.command.index ?? Infinity) > reflected);
+    const isShown = command => (command.index ?? Infinity) > reflected && this.client.outbox.isOfCurrentUser(command);
+    return this.changes.filter(change => change.subject === subject && isShown(change.command));
   }
 }

@@ -12,14 +12,15 @@ export class Pending {
   isWarning = false;
   isCheckDue = false;
 
+  /** @param {import("./leftfold-client.js").Client} client */
   constructor(client) {
     this.client = client;
   }
 
   /** The commands from `ask`. Those of a presence are left out, since the page repeats them by itself. */
   get commands() {
-    const { outbox, state } = this.client;
-    if (state === "lost") return [];
+    const { outbox, state, isWaitingForLogin } = this.client;
+    if (state === "lost" && !isWaitingForLogin) return [];
     return [...outbox.waiting.values(), ...outbox.unnumbered].filter(command => command.call);
   }
 

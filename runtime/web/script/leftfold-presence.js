@@ -8,9 +8,11 @@ import { LeftfoldError, copyOf, guarded } from "./leftfold-values.js";
  *  name: that of the newest call that is still in effect. */
 export class Leaving {
   registrations = new Set();    // of onLeave, oldest first: { name, fields, login }
-  places = new Map();           // of presence, by name: { actor, key, calls, entered, isStale, hasLeft, attempt, stopWatching }
+  /** Of presence, by name: { actor, key, calls, entered, isStale, hasLeft, attempt, stopWatching }. */
+  places = new Map();
   page = randomId();
 
+  /** @param {import("./leftfold-client.js").Client} client */
   constructor(client) {
     this.client = client;
   }
@@ -21,7 +23,8 @@ export class Leaving {
     const own = { name: nameOf(actor, key, command), fields: copyOf(fields), login };
     const ownKey = copyOf(key);
     const send = (type, { fields }) => client.requests.ask({ type, actor, key: ownKey, name: command, fields, login });
-    const newest = () => [...registrations].findLast(other => other.name === own.name && isSameUser(other.login, login));
+    const newest = () =>
+      [...registrations].findLast(other => other.name === own.name && isSameUser(other.login, login));
     registrations.add(own);
     try {
       await send(TYPE.WILL, own);
@@ -43,8 +46,8 @@ export class Leaving {
   }
 
   /** `call`: { enter, leave, enterFields, leaveFields, entering, fail }. Returns the function that ends it. */
-  presence(actor, key, { enterFields, leaveFields, ...options }) {
-    const call = { ...options, enterFields: copyOf(enterFields), leaveFields: copyOf(leaveFields) };
+  presence(actor, key, given) {
+    const call = { ...given, enterFields: copyOf(given.enterFields), leaveFields: copyOf(given.leaveFields) };
     const name = nameOf(actor, key, call.leave);
     if (!this.places.has(name)) this.places.set(name, { actor, key: copyOf(key), calls: [], entered: null });
     const place = this.places.get(name);
@@ -141,6 +144,8 @@ export class Leaving {
     const { actor, key, entered } = place;
     if (!entered || place.hasLeft) return;
     place.hasLeft = true;
-    this.client.requests.ask({ type: TYPE.ABSENT, actor, key, name: entered.leave, fields: entered.leaveFields }).catch(() => {});
+    this.client.requests
+      .ask({ type: TYPE.ABSENT, actor, key, name: entered.leave, fields: entered.leaveFields })
+      .catch(() => {});
   }
 }

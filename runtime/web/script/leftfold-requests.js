@@ -6,7 +6,7 @@
  */
 
 import { TYPE } from "./leftfold-frames.js";
-import { LeftfoldError, Writer, copyOf, encodeKey, joined, pack, settle, writeFields } from "./leftfold-values.js";
+import { Writer, copyOf, encodeKey, joined, pack, settle, writeFields } from "./leftfold-values.js";
 
 const DISK_FULL = 3;                    // a reason for a refusal
 const COMMANDS_WAIT = "commands wait, because the cluster's disk is full";
@@ -23,6 +23,7 @@ export class Requests {
   isPageNamed = false;          // whether this connection has told the web server the page's id
   resendTimer = null;
 
+  /** @param {import("./leftfold-client.js").Client} client */
   constructor(client) {
     this.client = client;
   }
@@ -39,14 +40,21 @@ export class Requests {
     const [id, { fields: types, version }] = entry;
     const out = new Writer();
     writeFields(out, types, fields, name, this.client.schema);
-    const call = { id: Number(id), version, key: encodeKey(this.client.schema.actors[actor].key, key, actor), body: out.done() };
+    const call = {
+      id: Number(id),
+      version,
+      key: encodeKey(this.client.schema.actors[actor].key, key, actor),
+      body: out.done(),
+    };
     // The web server would close the connection, and with it end all other calls of the page.
     const bytes = call.key.length + call.body.length;
     if (call.key.length > KEY_BYTES_MAX) {
       throw new RangeError(`the key of ${actor} has ${call.key.length} bytes: choose one of at most ${KEY_BYTES_MAX}`);
     }
     if (bytes > this.client.bytes_max) {
-      throw new RangeError(`${name} has ${bytes} bytes with its key: send it in parts of at most ${this.client.bytes_max}`);
+      throw new RangeError(
+        `${name} has ${bytes} bytes with its key: send it in parts of at most ${this.client.bytes_max}`,
+      );
     }
     return call;
   }
@@ -74,7 +82,9 @@ export class Requests {
   query(actor, key, name, fields = {}) {
     return new Promise((resolve, reject) => {
       this.client.requireConnection();
-      const call = this.client.identified ? this.encode("query", actor, key, name, fields) : { given: copyOf([actor, key, name, fields]) };
+      const call = this.client.identified
+        ? this.encode("query", actor, key, name, fields)
+        : { given: copyOf([actor, key, name, fields]) };
       const query = { ...call, number: this.client.nextNumber(), resolve, reject };
       this.queries.set(query.number, query);
       this.sendQuery(query);

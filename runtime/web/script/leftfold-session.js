@@ -24,7 +24,9 @@ export const nameOf = (actor, key, message) => JSON.stringify([actor, [key].flat
 function digestOf(token) {
   if (!token) return "";
   let digest = FNV_OFFSET;
-  for (const character of String(token)) digest = BigInt.asUintN(64, (digest ^ BigInt(character.codePointAt(0))) * FNV_PRIME);
+  for (const character of String(token)) {
+    digest = BigInt.asUintN(64, (digest ^ BigInt(character.codePointAt(0))) * FNV_PRIME);
+  }
   return digest.toString(16);
 }
 
@@ -56,12 +58,13 @@ const locksLeftBy = item => item.left ?? [item.id];
  * A command is { type, actor, key, name, fields, login, sent, resolve, reject }, where `sent` counts how often it may
  * have reached the cluster. It is `unnumbered` until the caller and the schema are known. Then it is encoded, gets the
  * session's next number, and is `waiting` for its reply. The stored item uses the same two names. A command from `ask`
- * also has its `call`: { actor, key, name, fields }, packed.
+ * also has its `call`: { actor, key, name, fields }, packed. With the option `waitForLogin`, an unsent command gives up
+ * its number while a guest has the page.
  *
  * Invariants, which outbox_model.mjs checks after every step:
  * 1. The numbers in `waiting` ascend, and none exceeds `session.last`.
  * 2. An unnumbered command has never been sent.
- * 3. While the caller is known, no command is unnumbered, so none can overtake an earlier one.
+ * 3. While the caller is known, none of that user's commands is unnumbered, so none can overtake an earlier one.
  * 4. While there is an `inherited` item, no command has a number, since the session is not decided yet.
  * 5. Every command of the outbox is in the stored item too, unless the storage has no room.
  */
@@ -72,6 +75,7 @@ export class Outbox {
   isLeaving = false;            // whether the page is about to unload
   nextToSend = 1;               // the lowest number that has not been sent on this connection
 
+  /** @param {import("./leftfold-client.js").Client} client */
   constructor(client, url) {
     this.client = client;
     this.store = new Store(url);
@@ -138,27 +142,32 @@ export class Outbox {
       if (client.options.resumed) guarded(() => client.options.resumed(name, reply, error, this.callOf(command)));
       else if (error) console.warn(`${name}, which was called before the page was reloaded, has failed: ${error}`);
     };
-    new Promise((resolve, reject) => Object.assign(command, { resolve, reject })).then(reply => tell(reply, null), error => tell(null, error));
+    new Promise((resolve, reject) => Object.assign(command, { resolve, reject })).then(
+      reply => tell(reply, null),
+      error => tell(null, error),
+    );
     return command;
   }
 
-  /** What the page has called; null unless it is known to be the current user's, since it holds what that user wrote. */
+  /** What the page has called; null unless it is known to be the current user's, since it holds what they wrote. */
   callOf(command) {
-    const isKnown = command.login === this.login || this.login.caller !== undefined;
-    if (!command.call || !isKnown || !isSameUser(command.login, this.login)) return null;
+    if (!command.call || !this.isOfCurrentUser(command)) return null;
     return command.unpackedCall ??= unpack(command.call);
   }
 
-  /** Stores the outbox after a change. If there is no room, it leaves out the calls. If that is not enough, it stores only
-   *  the commands' names, so that the next page can report them. */
+  /** Stores the outbox after a change. If there is no room, it leaves out the calls. If that is not enough, it
+   *  stores only the commands' names, so that the next page can report them. */
   save() {
     this.client.pending.checkSoon();
     if (!this.store.isActive) return;
     const item = this.toItem();
     if (this.store.write(item)) return;
     const withoutCall = stored => ({ ...stored, call: undefined });
-    if (this.store.write({ ...item, waiting: item.waiting.map(withoutCall), unnumbered: item.unnumbered.map(withoutCall) })) return;
-    const lost = [...item.waiting, ...item.unnumbered].filter(({ type }) => type === TYPE.COMMAND).map(({ name }) => name);
+    const smaller = { ...item, waiting: item.waiting.map(withoutCall), unnumbered: item.unnumbered.map(withoutCall) };
+    if (this.store.write(smaller)) return;
+    const lost = [...item.waiting, ...item.unnumbered]
+      .filter(({ type }) => type === TYPE.COMMAND)
+      .map(({ name }) => name);
     this.store.write({ ...emptySession(), previous: item.previous, waiting: [], lost });
   }
 
@@ -169,7 +178,15 @@ export class Outbox {
     const left = this.locksToLeave();
     const unnumbered = this.unnumbered.map(({ type, actor, key, name, fields, login, call }) =>
       ({ type, actor, key, name, fields, login, call, holder: session.id }));
-    if (inherited) return { waiting: [], ...inherited, previous, left, unnumbered: [...inherited.unnumbered ?? [], ...unnumbered] };
+    if (inherited) {
+      return {
+        waiting: [],
+        ...inherited,
+        previous,
+        left,
+        unnumbered: [...(inherited.unnumbered ?? []), ...unnumbered],
+      };
+    }
     const waiting = [...this.waiting.values()].map(({ number, type, name, id, version, key, body, login, call }) =>
       ({ number, type, name, id, version, key: hex(key), body: hex(body), login, call }));
     return { ...session, previous, left, waiting, unnumbered };
@@ -196,6 +213,17 @@ export class Outbox {
 
   // Whose commands they are
 
+  /** It is false while the page cannot tell. */
+  isOfCurrentUser({ login }) {
+    return login === this.login || (this.login.caller !== undefined && isSameUser(login, this.login));
+  }
+
+  /** Whether a command waits for its author to log in again. A guest is not another user. */
+  awaitsAuthor({ call, login, sent }) {
+    const isGuest = this.login.caller === "";
+    return Boolean(this.client.options.waitForLogin && isGuest && call && !sent && login.caller);
+  }
+
   /** The page connects with this token. Unless a web server has named the user of the last one, it may be another's. */
   useToken(token) {
     const { login } = this;
@@ -209,7 +237,9 @@ export class Outbox {
   /** Whether commands wait for a web server to say whose token they were issued under. */
   get needsToken() {
     const { login } = this;
-    return login.caller === undefined && Boolean(login.token) && this.unnumbered.some(command => command.login === login);
+    return (
+      login.caller === undefined && Boolean(login.token) && this.unnumbered.some(command => command.login === login)
+    );
   }
 
   /** A web server has named the caller. */
@@ -247,13 +277,17 @@ export class Outbox {
     command.login ??= this.login;
     command.sent = 0;
     if (this.client.identified) return this.encode(command);
-    if (this.unnumbered.length >= UNNUMBERED_MAX) throw new LeftfoldError("TooManyRequests", `${UNNUMBERED_MAX} commands wait for a connection`);
+    if (this.unnumbered.length >= UNNUMBERED_MAX) {
+      throw new LeftfoldError("TooManyRequests", `${UNNUMBERED_MAX} commands wait for a connection`);
+    }
     this.unnumbered.push(Object.assign(command, { key: pack(command.key), fields: pack(command.fields) }));
   }
 
   /** Encodes the unnumbered commands, now that the caller and the schema are known. */
   numberAll() {
-    for (const command of this.unnumbered.splice(0)) {
+    const due = this.unnumbered.filter(command => !this.awaitsAuthor(command));
+    this.unnumbered = this.unnumbered.filter(command => this.awaitsAuthor(command));
+    for (const command of due) {
       try {
         this.encode(Object.assign(command, { key: unpack(command.key), fields: unpack(command.fields) }));
       } catch (error) {
@@ -336,6 +370,13 @@ export class Outbox {
   }
 
   changeCaller(caller) {
+    const kept = [...this.waiting.values()].filter(command => this.awaitsAuthor(command));
+    for (const command of kept) {
+      const { key, fields } = unpack(command.call);
+      this.waiting.delete(command.number);
+      Object.assign(command, { number: undefined, key: pack(key), fields: pack(fields) });
+    }
+    this.unnumbered = [...kept, ...this.unnumbered];
     this.replaceSession(({ sent }) => (sent ? unknown("another user has logged in") : callerChanged()), caller);
   }
 

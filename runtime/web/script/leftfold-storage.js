@@ -63,7 +63,11 @@ export class Store {
 
   /** Whether the page that had this lock has ended without a word, as when a phone discards its tab. */
   async isAbandoned(id) {
-    const isFree = () => navigator.locks.query().then(({ held }) => held.every(({ name }) => name !== `leftfold ${id}`), () => false);
+    const isFree = () =>
+      navigator.locks.query().then(
+        ({ held }) => held.every(({ name }) => name !== `leftfold ${id}`),
+        () => false,
+      );
     return await isFree() && await new Promise(done => setTimeout(done, RELOAD_MS)).then(isFree);
   }
 

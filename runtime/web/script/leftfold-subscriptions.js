@@ -5,13 +5,24 @@
  * draws the answers of queries.
  */
 
-import { LeftfoldError, copyOf, decodeKey, deduplicated, encodeKey, guarded, hex, reporter, settle } from "./leftfold-values.js";
+import {
+  LeftfoldError,
+  copyOf,
+  decodeKey,
+  deduplicated,
+  encodeKey,
+  guarded,
+  hex,
+  reporter,
+  settle,
+} from "./leftfold-values.js";
 
 export const ALL_KEYS = Symbol("all keys");
 
 export class Subscriptions {
   byNumber = new Map();
 
+  /** @param {import("./leftfold-client.js").Client} client */
   constructor(client) {
     this.client = client;
   }
@@ -22,7 +33,7 @@ export class Subscriptions {
   get(number) { return this.byNumber.get(number); }
 
   /** Calls `tell(isAllowed)` with each verdict of the guard of a command, or without one of the actor's events. */
-  watchAccess(actor, key, command, tell, fail = () => {}) {
+  watchAccess(actor, key, command, tell, fail = _error => {}) {
     const subscription = {
       fail,
       options: {},
@@ -31,7 +42,13 @@ export class Subscriptions {
         if (!this.client.features.includes("access")) return;
         const { id, key: kind } = this.client.schema.actors[actor];
         const message = command ? Number(this.client.routes.get(`command ${actor} ${command}`)[0]) : 0;
-        this.client.text({ type: "access", number: subscription.number, actor: id, key: hex(encodeKey(kind, key, actor)), message });
+        this.client.text({
+          type: "access",
+          number: subscription.number,
+          actor: id,
+          key: hex(encodeKey(kind, key, actor)),
+          message,
+        });
       },
       take: ({ error }) => {
         if (!error || error.name === "Forbidden") tell(!error);
@@ -41,7 +58,9 @@ export class Subscriptions {
     return this.subscribe(subscription);
   }
 
-  on(actor, key, name, listener, { after = null, last = 0, gap, error, reset, access } = {}) {
+  on(actor, key, name, listener, options = {}) {
+    const { last = 0, gap, error, reset, access } = options;
+    let { after } = options;
     const report = reporter(error), tell = access && deduplicated(access);
     if (key !== ALL_KEYS) key = copyOf(key);
     const subscription = {
@@ -62,13 +81,19 @@ export class Subscriptions {
       },
       begin: () => {
         const from = after && /^([0-9a-f]+):(\d+)\.(\d+)\.(\d+)$/.exec(after);
-        if (after && !from) throw new TypeError(`${after} is not a valid position: pass one that a callback has received`);
+        if (after && !from) {
+          throw new TypeError(`${after} is not a valid position: pass one that a callback has received`);
+        }
         after = null;
         if (from && this.client.cluster.startsWith(from[1])) subscription.after = from.slice(2).map(Number);
         else if (from) this.tellGap(subscription, "its position is from another cluster");
         const entry = Object.entries(this.client.schema.messages)
           .find(([, message]) => message.name === name && message.emitted?.includes(actor));
-        if (!entry) throw new TypeError(`${actor} has no event ${name} for browsers: give it web=True, or list it in App(web=[...])`);
+        if (!entry) {
+          throw new TypeError(
+            `${actor} has no event ${name} for browsers: give it web=True, or list it in App(web=[...])`,
+          );
+        }
         const { id, key: kind } = this.client.schema.actors[actor];
         subscription.kind = kind;
         this.client.text({ type: "subscribe", number: subscription.number, actor: id, message: Number(entry[0]),
@@ -128,7 +153,8 @@ export class Subscriptions {
       if (client.socket !== socket || !this.byNumber.has(number)) return;
       subscription.after = position;
       const read = () => [client.decoder(id, body)(), decodeKey(subscription.kind, key, client.options.bigint)];
-      const resolve = ([event, source]) => guarded(() => subscription.listener(event, client.position(position), source));
+      const resolve = ([event, source]) =>
+        guarded(() => subscription.listener(event, client.position(position), source));
       settle({ resolve, reject: subscription.fail }, null, read);
     }
   }

@@ -177,7 +177,8 @@ function write(out, type, value, where, schema) {
   const mismatch = () => {
     const actual = typeof value === "string" ? JSON.stringify(value) : String(value);
     const hint = TEXTS.has(kind) && kind !== "str" ? ", as text" : "";
-    return new TypeError(`${where} is ${kind === "literal" ? `one of ${of.map(constantOf).join(", ")}` : kind}${hint}, and not ${actual}`);
+    const expected = kind === "literal" ? `one of ${of.map(constantOf).join(", ")}` : kind;
+    return new TypeError(`${where} is ${expected}${hint}, and not ${actual}`);
   };
   if (kind === "datetime" && value instanceof Date && !Number.isNaN(+value)) value = value.toISOString();
   if (isSet(kind) && value instanceof Set) value = [...value];
@@ -204,7 +205,9 @@ function write(out, type, value, where, schema) {
   } else if (LISTS.includes(kind)) {
     if (!Array.isArray(value) || (kind === "tuple" && value.length !== of.length)) throw mismatch();
     out.head(value.length, 0x90, 16, [0xdc, 0xdd]);
-    for (const [at, item] of value.entries()) write(out, kind === "tuple" ? of[at] : of[0], item, `${where}[${at}]`, schema);
+    for (const [at, item] of value.entries()) {
+      write(out, kind === "tuple" ? of[at] : of[0], item, `${where}[${at}]`, schema);
+    }
   } else if (kind === "dict") {
     const isMap = value instanceof Map;
     if (!isMap && (of[0] !== "str" || !isRecord(value))) throw mismatch();
@@ -218,42 +221,87 @@ function write(out, type, value, where, schema) {
     const allowed = (kind === "literal" ? of : Object.values(schema.enums[of[0]])).map(constantOf);
     const plain = typeof value === "bigint" && Number.isSafeInteger(Number(value)) ? Number(value) : value;
     if (!allowed.includes(plain)) throw mismatch();
-    write(out, plain === null ? "None" : { string: "str", boolean: "bool" }[typeof plain] ?? "int", plain, where, schema);
+    const plainType = plain === null ? "None" : { string: "str", boolean: "bool" }[typeof plain] ?? "int";
+    write(out, plainType, plain, where, schema);
   } else if (kind === "union") {
-    const before = out.length, classes = classesOf(type);
-    if (classes.size > 1 && classes.has(value?.[TAG])) {
-      return writeFields(out, [[TAG, "str"], ...schema.classes[classes.get(value[TAG])]], value, where, schema);
-    }
-    // A float takes every number, so an enum or a literal gets the first choice.
-    const isConstant = member => ["enum", "literal"].includes(parts(member)[0]);
-    const others = of.filter(member => !isConstant(member) && (classes.size < 2 || parts(member)[0] !== "class"));
-    for (const member of [...of.filter(isConstant), ...others]) {
-      try {
-        return write(out, member, value, where, schema);
-      } catch (error) {
-        if (!(error instanceof TypeError) || error instanceof BrokenText) throw error;
-        out.length = before;
-      }
-    }
-    if (classes.size > 1) throw new TypeError(`${where} needs ${TAG}: ${[...classes.keys()].join(" or ")}`);
-    throw new TypeError(`${where} is ${of.map(member => parts(member)[0]).join(" or ")}, and not ${String(value)}`);
+    writeUnion(out, type, value, where, schema);
   } else {
     if (!isRecord(value)) throw mismatch();
     writeFields(out, schema.classes[of[0]], value, where, schema);
   }
 }
 
-/** The name under which an object has a renamed field. A former one wins, since only the page can have put it there,
- *  as in `{ ...address, street }`. */
+function writeUnion(out, type, value, where, schema) {
+  const [, ...of] = type;
+  const before = out.length, classes = classesOf(type);
+  if (classes.size > 1 && classes.has(value?.[TAG])) {
+    return writeFields(out, [[TAG, "str"], ...schema.classes[classes.get(value[TAG])]], value, where, schema);
+  }
+  // A float takes every number, so an enum or a literal gets the first choice.
+  const isConstant = member => ["enum", "literal"].includes(parts(member)[0]);
+  const others = of.filter(member => !isConstant(member) && (classes.size < 2 || parts(member)[0] !== "class"));
+  for (const member of [...of.filter(isConstant), ...others]) {
+    try {
+      return write(out, member, value, where, schema);
+    } catch (error) {
+      if (!(error instanceof TypeError) || error instanceof BrokenText) throw error;
+      out.length = before;
+    }
+  }
+  if (classes.size > 1) throw new TypeError(`${where} needs ${TAG}: ${[...classes.keys()].join(" or ")}`);
+  throw new TypeError(`${where} is ${of.map(member => parts(member)[0]).join(" or ")}, and not ${String(value)}`);
+}
+
+// A record has a renamed field under each of its names, since the page may know any of them. If the page edits it and
+// sends it back, the names disagree. So the record also has a digest of the value, as in "$was title subject", which
+// shows the name that was edited. Its key is no symbol, since deep copies and form libraries would drop that.
+const WAS = "$was ";
+
+/** FNV-1a, of 32 bits. */
+function digestOfValue(value) {
+  const text = JSON.stringify(pack(value));
+  let digest = 0x811c9dc5;
+  for (let at = 0; at < text.length; at++) digest = Math.imul(digest ^ text.charCodeAt(at), 0x01000193);
+  return digest;
+}
+
+function addOtherNames(record, names) {
+  const value = record[givenName(record, names)];
+  if (value === undefined) return;
+  for (const name of names) record[name] = value;
+  record[WAS + names.join(" ")] = digestOfValue(value);
+}
+
+/** A record in which the names of each renamed field agree again. It keeps only those that are `known`. */
+function reconciled(record, known) {
+  const digestKeys = Object.keys(record).filter(key => key.startsWith(WAS));
+  if (digestKeys.length === 0) return record;
+  const copy = Object.assign(Object.create(Object.getPrototypeOf(record)), record);
+  for (const key of digestKeys) {
+    const names = key.slice(WAS.length).split(" ");
+    const present = names.filter(name => Object.hasOwn(record, name));
+    const edited = present.findLast(name => digestOfValue(record[name]) !== record[key]);
+    for (const name of [key, ...names]) {
+      if (known.has(name)) copy[name] = record[edited ?? present[0]];
+      else delete copy[name];
+    }
+  }
+  return copy;
+}
+
+/** The name under which an object has a renamed field. If it has several, a former one wins. */
 function givenName(value, names) {
   const given = names.filter(name => fieldOf(value, name) !== undefined);
   return given.filter(name => Object.hasOwn(value, name)).at(-1) ?? given[0];
 }
 
-export function writeFields(out, fields, value, where, schema) {
+export function writeFields(out, fields, record, where, schema) {
   const known = typesOf(fields);
+  const value = reconciled(record, known);
   const extra = Object.keys(value).find(name => !known.has(name) && name !== TAG);
-  if (extra !== undefined) throw new TypeError(`${where} has no field ${extra}, but ${[...known.keys()].join(", ") || "none"}`);
+  if (extra !== undefined) {
+    throw new TypeError(`${where} has no field ${extra}, but ${[...known.keys()].join(", ") || "none"}`);
+  }
   const present = fields.filter(([name, , , names]) =>
     (names ? name === givenName(value, names) : fieldOf(value, name) !== undefined));
   const missing = fields.find(([name, , optional]) => !optional && fieldOf(value, name) === undefined);
@@ -266,19 +314,15 @@ export function writeFields(out, fields, value, where, schema) {
 }
 
 const tooLarge = big => new RangeError(`${big} is too large for a number: use connect({ bigint: true })`);
-const constructors = new WeakMap();
+const recordKinds = new WeakMap();
 
-/** The class of the objects with these fields. A former name of a field reads and writes the current one. */
-function classFor(fields, className) {
-  const constructor = { [className]: class {} }[className];
-  for (const [name, , , [current] = [name]] of fields) {
-    if (name === current) continue;
-    Object.defineProperty(constructor.prototype, name, {
-      get() { return this[current]; },
-      set(value) { this[current] = value; },
-    });
+/** The class of the objects with these fields, and the names of each field that was renamed. */
+function recordKindOf(fields, className) {
+  if (!recordKinds.has(fields)) {
+    const renamed = fields.flatMap(([name, , , names]) => (name === names?.[0] ? [names] : []));
+    recordKinds.set(fields, { Class: { [className]: class {} }[className], renamed });
   }
-  return constructor;
+  return recordKinds.get(fields);
 }
 
 export class Reader {
@@ -390,12 +434,13 @@ export class Reader {
 
   fields(length, fields, name) {
     const types = typesOf(fields);
-    if (!constructors.has(fields)) constructors.set(fields, classFor(fields, name));
-    const record = new (constructors.get(fields))();
+    const { Class, renamed } = recordKindOf(fields, name);
+    const record = new Class();
     for (let left = length; left > 0; left--) {
       const field = this.value("str");
       record[field] = this.value(types.get(field));
     }
+    for (const names of renamed) addOtherNames(record, names);
     return record;
   }
 

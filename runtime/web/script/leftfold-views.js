@@ -12,8 +12,14 @@ import { clone, kindOf, reuse } from "./leftfold-identity.js";
 import { nameOf } from "./leftfold-session.js";
 import { copyOf, deduplicated, guarded, reporter, settle } from "./leftfold-values.js";
 
+/** Stands in for the first answer, while an optimistic change supplies its value. */
+const SUPPLIED = { error: null, read: () => null, index: 0, at: "" };
+/** Stands for the answer to another query, which the page still shows. */
+const PREVIOUS = { ...SUPPLIED };
+
 /** A subscription to a query. */
 export class Feed {
+  number = 0;                   // of the subscription
   received = null;              // the body of the newest answer, which a patch refers to
   answer = null;                // the newest of this connection
   hasFailed = false;            // whether it could not be started, so that no answer will come
@@ -32,8 +38,8 @@ export class Feed {
     this.take(null);
     this.hasFailed = false;
     const call = client.requests.encode("query", actor, key, name, this.fields);
-    if (client.features.includes("patches")) client.send(client.request(TYPE.PATCHED, call.id, this.number, call, this.similar ?? 0));
-    else client.send(client.request(TYPE.LIVE, call.id, this.number, call));
+    const [type, similar] = client.features.includes("patches") ? [TYPE.PATCHED, this.similar ?? 0] : [TYPE.LIVE, 0];
+    client.send(client.request(type, call.id, this.number, call, similar));
   }
 
   take(answer) {
@@ -57,13 +63,20 @@ export class View {
   drawn = null;                 // what was drawn last: { answer, changes }
   value = undefined;            // what `render` got last
 
-  /** `query` is { actor, key, name, fields }. */
-  constructor(client, { actor, key, name, fields }, render, { error, reset, access } = {}) {
-    Object.assign(this, { client, actor, name, render, key: copyOf(key), fields: copyOf(fields ?? {}) });
+  /** @param {import("./leftfold-client.js").Client} client */
+  constructor(client, { actor, key, name, fields }, render, options = {}) {
+    const { error, reset, access, keepPrevious } = options;
+    this.client = client;
+    this.actor = actor;
+    this.key = copyOf(key);
+    this.name = name;
+    this.fields = copyOf(fields ?? {});
+    this.render = render;
     this.subject = nameOf(actor, key, name);
     this.options = { error, reset };
     this.fail = reporter(error);
     this.tellAccess = access && deduplicated(access);
+    if (keepPrevious) this.drawn = { answer: PREVIOUS, changes: [] };
   }
 
   start() { this.openFeed(new Feed(this, this.fields)); }
@@ -95,7 +108,11 @@ export class View {
   combine() { return this.feeds[0].answer; }
 
   /** Whether the page can move on without leaving this view behind. */
-  get isReady() { return this.prepared !== null || this.answer === null || this.feeds.some(feed => feed.hasFailed); }
+  get isReady() { return this.prepared !== null || (this.answer === null && !this.isSupplied) || this.hasFailed; }
+
+  get hasFailed() { return this.feeds.some(feed => feed.hasFailed); }
+
+  get isSupplied() { return this.drawn?.answer === SUPPLIED; }
 
   advance() { this.answer = this.prepared ?? this.answer; }
 
@@ -117,8 +134,31 @@ export class View {
   }
 
   draw() {
-    const { answer } = this;
-    if (!answer) return;
+    const supplying = this.supplyingChanges();
+    if (supplying.length) this.drawSupplied(supplying);
+    else if (this.answer) this.drawAnswer(this.answer);
+    else if (this.isSupplied) this.erase();
+  }
+
+  /** The changes that make a value without an answer: from the first one on whose function has no parameter for it.
+   *  A guard usually refuses an actor that does not exist yet, so its refusal does not count as the first answer. */
+  supplyingChanges() {
+    const hasDrawnAnswer = this.drawn && !this.isSupplied && this.drawn.answer !== PREVIOUS;
+    const hasAnswer = this.answer && this.answer.error?.name !== "Forbidden";
+    if (hasDrawnAnswer || hasAnswer || this.hasFailed) return [];
+    const changes = this.client.live.changesFor(this.subject, this.answer ?? SUPPLIED);
+    const first = changes.findIndex(({ change }) => change.length === 0);
+    return first < 0 ? [] : changes.slice(first);
+  }
+
+  drawSupplied(changes) {
+    if (this.isDrawn(SUPPLIED, changes)) return;
+    this.drawn = { answer: SUPPLIED, changes };
+    this.value = reuse(this.value, this.changedValue(SUPPLIED, changes));
+    guarded(() => this.show(this.value, SUPPLIED));
+  }
+
+  drawAnswer(answer) {
     const failure = answer.error?.name === "NoSuchActor" ? null : answer.error;
     const changes = failure ? [] : this.client.live.changesFor(this.subject, answer);
     if (this.isDrawn(answer, changes)) return;
@@ -137,7 +177,11 @@ export class View {
 
   isDrawn(answer, changes) {
     const { drawn } = this;
-    return drawn?.answer === answer && drawn.changes.length === changes.length && changes.every((change, at) => change === drawn.changes[at]);
+    return (
+      drawn?.answer === answer &&
+      drawn.changes.length === changes.length &&
+      changes.every((change, at) => change === drawn.changes[at])
+    );
   }
 
   changedValue(answer, changes) { return applyChanges(answer.error ? null : answer.read(), changes, this.fields); }
@@ -145,7 +189,8 @@ export class View {
   show(value, answer) { this.render(value, answer.at); }
 }
 
-/** Returns a value with these optimistic changes, which shares no object with them. A change that throws has no effect. */
+/** Returns a value with these optimistic changes, which shares no object with them.
+ *  A change that throws has no effect. */
 export function applyChanges(value, changes, fields) {
   for (const { change } of changes) {
     guarded(() => {

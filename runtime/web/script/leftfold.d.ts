@@ -16,13 +16,21 @@ export interface LiveOptions {
   reset?: () => void;
   /** Called at first, and whenever the user gains or loses access. It replaces the error `Forbidden`. */
   access?: (isAllowed: boolean) => void;
+  /** The page still shows the answer of a query that this one replaces. So it is told to drop that, as if it were this
+   *  query's own, if the login ends or access is refused before the first answer. */
+  keepPrevious?: boolean;
 }
 
-export interface PaginateOptions<Item = any> extends LiveOptions {
+/** What a query with these fields takes as `after`. */
+export type CursorOf<Fields> = [keyof Fields] extends [never]
+  ? unknown
+  : "after" extends keyof Fields ? Readonly<NonNullable<Fields["after"]>> : never;
+
+export interface PaginateOptions<Item = any, Fields = object> extends LiveOptions {
   /** Default: 50. */
   pageSize?: number;
   /** What the query takes as `after` to continue behind an item. With it, each page is a query of its own. */
-  cursor?: (item: Item) => unknown;
+  cursor?: (item: Item) => CursorOf<Fields>;
 }
 
 export interface Pagination {
@@ -36,14 +44,18 @@ export interface Pagination {
 }
 
 /** Changes what the live queries of this name show, until their answers reflect the command. `change` returns the new
- *  answer, or modifies the one that it gets. It is called again for each answer that arrives meanwhile. */
+ *  answer, or modifies the one that it gets. It is called again for each answer that arrives meanwhile. One without
+ *  parameters needs no answer, so it is shown even before the query has one. */
 export type OptimisticUpdate = <
   Queries extends Record<string, { fields: unknown; answer: unknown }>,
   Name extends keyof Queries & string,
 >(
   actor: { readonly "~queries"?: Queries },
   query: Name,
-  change: (answer: Queries[Name]["answer"] | null, fields: Queries[Name]["fields"]) => Queries[Name]["answer"] | null | void,
+  change: (
+    answer: Queries[Name]["answer"] | null,
+    fields: Queries[Name]["fields"],
+  ) => Queries[Name]["answer"] | null | void,
 ) => void;
 
 export interface AskOptions {
@@ -58,14 +70,23 @@ export interface PresenceOptions<Enter, Leave> {
   error?: (error: LeftfoldError) => void;
 }
 
+type RequiredFields<Name extends string, Fields> = {} extends Fields ? unknown : Record<Name, Fields>;
+
+/** The options of a presence, which may be left out unless one of its commands needs fields. */
+export type PresenceArguments<Enter, Leave, Omitted extends string = never> = {} extends Enter & Leave
+  ? [options?: Omit<PresenceOptions<Enter, Leave>, Omitted>]
+  : [options: Omit<PresenceOptions<Enter, Leave>, Omitted>
+      & RequiredFields<"enterFields", Enter>
+      & RequiredFields<"leaveFields", Leave>];
+
 /** Sends `enter` on every connection until it is stopped, and `leave` once the user has no such page. */
 export type Presence<Commands> = <Enter extends keyof Commands, Leave extends keyof Commands>(
   enter: Enter,
   leave: Leave,
-  options?: PresenceOptions<Commands[Enter], Commands[Leave]>,
+  ...options: PresenceArguments<Commands[Enter], Commands[Leave]>
 ) => () => void;
 
-export interface EventOptions extends LiveOptions {
+export interface EventOptions extends Omit<LiveOptions, "keepPrevious"> {
   /** Start after this position, as passed to a callback. */
   after?: string | null;
   /** Start with this many past events. */
@@ -74,16 +95,9 @@ export interface EventOptions extends LiveOptions {
   gap?: () => void;
 }
 
-/** A call of `ask`. */
-export interface PendingCall {
-  actor: string;
-  key: any;
-  name: string;
-  fields: any;
-}
-
 export interface ConnectOptions {
-  /** A function is called for each connection, before its token expires, and at intervals after a refusal. */
+  /** A function is called for each connection, before its token expires, and at intervals after a refusal.
+   *  It returns null while nobody is logged in. */
   token?: string | (() => string | null | Promise<string | null>);
   /** The WebSocket of one web server, or of several. Default: the server that served the script. */
   url?: string | string[];
@@ -94,6 +108,8 @@ export interface ConnectOptions {
   resumed?: (name: string, reply: unknown, error: Error | null, call: PendingCall | null) => void;
   /** Whether the browser asks before it closes a tab with unanswered commands. Default: true. */
   warnOnClose?: boolean;
+  /** When the login ends, unanswered commands wait until the same user is back, instead of failing. */
+  waitForLogin?: boolean;
 }
 
 export interface Connection {
@@ -107,6 +123,10 @@ export interface Connection {
   readonly pending: readonly PendingCall[];
   /** Calls the watcher now and whenever `pending` changes. Returns a function that unsubscribes it. */
   onPending(watcher: (calls: readonly PendingCall[]) => void): () => void;
+  /** Whether the app has had a release since this page first connected. */
+  readonly isOutdated: boolean;
+  /** Calls the watcher now and whenever `isOutdated` changes. Returns a function that unsubscribes it. */
+  onOutdated(watcher: (isOutdated: boolean) => void): () => void;
   /** Resolves when the live queries show all commands that have been answered. */
   synced(): Promise<void>;
   /** Log in again, after the user has changed. */
@@ -122,6 +142,14 @@ type Bigint = boolean;
 export type Rejection = { name: string; fields: any };
 export type Key = string | number | bigint | Uint8Array;
 
+/** A call of `ask`. */
+export interface PendingCall {
+  actor: string;
+  key: any;
+  name: string;
+  fields: any;
+}
+
 export interface AnyActors {
   readonly "~events"?: Record<string, { event: any; key: Key }>;
   on(event: string, take: (event: any, at: string, key: Key) => void, options?: EventOptions): () => void;
@@ -135,7 +163,12 @@ export interface AnyActor extends AnyActors {
   onLeave(command: string, fields?: object): Promise<() => Promise<void>>;
   query(query: string, fields?: object): Promise<any>;
   live(query: string, fields: object, draw: (answer: any, at: string) => void, options?: LiveOptions): () => void;
-  paginate(query: string, fields: object, draw: (items: any[] | null, page: Pagination) => void, options?: PaginateOptions): () => void;
+  paginate(
+    query: string,
+    fields: object,
+    draw: (items: any[] | null, page: Pagination) => void,
+    options?: PaginateOptions,
+  ): () => void;
 }
 
 export type Leftfold = Connection & AnyActor & {

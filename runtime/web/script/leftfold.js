@@ -30,26 +30,35 @@ const KEYLESS = "App";                  // the actor of commands and queries wit
 /** Next to this script, if the page's own server has served it, so that a path prefix works. Else at the root. */
 function defaultUrls() {
   const script = new URL(import.meta.url, location.href);
-  const isServed = script.origin === location.origin && /^(?!.*\/(node_modules|@fs)\/).*\/leftfold\.js$/.test(script.pathname);
+  const isServed =
+    script.origin === location.origin && /^(?!.*\/(node_modules|@fs)\/).*\/leftfold\.js$/.test(script.pathname);
   const paths = new Set([isServed ? script.pathname.slice(0, -".js".length) : PATH, PATH]);
   return [...paths].map(path => new URL(path, location.href).href.replace(/^http/, "ws"));
 }
 
+/** @param {Client} client */
 function actorOf(client, name) {
   const actor = key => ({
     [ADDRESS]: [client, name, key],
     ask: (command, fields, options) => {
       client.leaving.reconcile(); // The command may depend on a presence that has just begun.
-      return client.requests.ask({ type: TYPE.COMMAND, actor: name, key, name: command, fields, isAsked: true }, options?.optimistic);
+      return client.requests.ask(
+        { type: TYPE.COMMAND, actor: name, key, name: command, fields, isAsked: true },
+        options?.optimistic,
+      );
     },
     query: (query, fields) => client.requests.query(name, key, query, fields),
-    live: (query, fields, render, options) => client.live.open(new View(client, { actor: name, key, name: query, fields }, render, options)),
+    live: (query, fields, render, options) =>
+      client.live.open(new View(client, { actor: name, key, name: query, fields }, render, options)),
     paginate: (query, fields, render, options) => {
       const List = options?.cursor ? CursorList : LimitList;
       return client.live.open(new List(client, { actor: name, key, name: query, fields }, render, options));
     },
     onLeave: (command, fields) => client.leaving.onLeave(name, key, command, fields),
-    presence: (enter, leave, { error, ...fields } = {}) => client.leaving.presence(name, key, { enter, leave, ...fields, fail: reporter(error) }),
+    presence: (enter, leave, options = {}) => {
+      const { error, ...fields } = options;
+      return client.leaving.presence(name, key, { enter, leave, ...fields, fail: reporter(error) });
+    },
     on: (event, listener, options) => client.subscriptions.on(name, key, event, listener, options),
   });
   actor[ADDRESS] = [client, name];
@@ -63,8 +72,8 @@ export function connect(options = {}) {
   const client = new Client([options.url ?? defaultUrls()].flat(), options);
   const members = {
     ...actorOf(client, KEYLESS)(new Uint8Array()),
-    /** Call the watcher now and at each change: "live", "reconnecting", "behind" (events or replies come late) or "lost",
-     *  with the reason. */
+    /** Call the watcher now and at each change: "live", "reconnecting", "behind" (events or replies come late)
+     *  or "lost", with the reason. */
     status(watcher) {
       client.watchers.add(watcher);
       watcher(client.state, client.reason);
@@ -74,6 +83,8 @@ export function connect(options = {}) {
     get isLoggedOut() { return client.refusals > 0; },
     get pending() { return client.pending.calls; },
     onPending: watcher => client.pending.watch(watcher),
+    get isOutdated() { return client.releases.isOutdated; },
+    onOutdated: watcher => client.releases.watch(watcher),
     renew: () => client.renew(),
     synced: () => client.live.synced(),
     close: () => client.close(),

@@ -1,6 +1,6 @@
 /** React hooks for leftfold. With the types that `leftfold types` writes, names, fields and results are checked. */
 
-import type { EventOptions, LeftfoldError, Pagination, PendingCall, PresenceOptions, State } from "./leftfold.js";
+import type { CursorOf, EventOptions, LeftfoldError, Pagination, PresenceArguments, State } from "./leftfold.js";
 
 interface WithCommands { readonly "~commands"?: Record<string, unknown> }
 interface WithQueries { readonly "~queries"?: Record<string, { fields: object; answer: unknown }> }
@@ -8,10 +8,24 @@ interface WithEvents { readonly "~events"?: Record<string, { event: unknown; key
 type Commands<Actor extends WithCommands> = NonNullable<Actor["~commands"]>;
 type Queries<Actor extends WithQueries> = NonNullable<Actor["~queries"]>;
 type Pages<Actor extends WithQueries> = {
-  [Name in keyof Queries<Actor> as string extends Name ? Name : "limit" extends keyof Queries<Actor>[Name]["fields"] ? Name : never]: true;
+  [Name in keyof Queries<Actor> as string extends Name
+    ? Name
+    : "limit" extends keyof Queries<Actor>[Name]["fields"] ? Name : never]: true;
 };
 type Item<List> = List extends Array<infer Each> ? Each : any;
 type Events<Actor extends WithEvents> = NonNullable<Actor["~events"]>;
+
+export interface QueryOptions {
+  /** When the key or the fields change, `data` stays until the new answer arrives. A change of user never keeps it. */
+  keepPrevious?: boolean;
+}
+
+export interface QueryResult<Answer> {
+  data: Answer | null | undefined;
+  error: LeftfoldError | null;
+  /** Whether `data` is the answer that `keepPrevious` has kept. */
+  isStale: boolean;
+}
 
 /** The current answer to a query, with optimistic updates. `data` is undefined until it has arrived for the user who
  *  is logged in, and null while there is no such actor. */
@@ -19,9 +33,9 @@ export function useLive<Actor extends WithQueries, Name extends keyof Queries<Ac
   actor: Actor | null | undefined,
   query: Name,
   ...fields: {} extends Queries<Actor>[Name]["fields"]
-    ? [fields?: Queries<Actor>[Name]["fields"]]
-    : [fields: Queries<Actor>[Name]["fields"]]
-): { data: Queries<Actor>[Name]["answer"] | null | undefined; error: LeftfoldError | null };
+    ? [fields?: Queries<Actor>[Name]["fields"], options?: QueryOptions]
+    : [fields: Queries<Actor>[Name]["fields"], options?: QueryOptions]
+): QueryResult<Queries<Actor>[Name]["answer"]>;
 
 /** The first items of a query that takes a `limit` and returns a list. `loadMore` adds a page. If that fails,
  *  `error` says why, and `data` stays. */
@@ -29,11 +43,16 @@ export function usePaginated<Actor extends WithQueries, Name extends keyof Pages
   actor: Actor | null | undefined,
   query: Name,
   fields: Omit<Queries<Actor>[Name]["fields"], "limit">,
-  options?: { pageSize?: number; cursor?: (item: Item<Queries<Actor>[Name]["answer"]>) => unknown },
-): { data: Queries<Actor>[Name]["answer"] | null | undefined; error: LeftfoldError | null } & Pagination;
+  options?: QueryOptions & {
+    pageSize?: number;
+    cursor?: (item: Item<Queries<Actor>[Name]["answer"]>) => CursorOf<Queries<Actor>[Name]["fields"]>;
+  },
+): QueryResult<Queries<Actor>[Name]["answer"]> & Pagination;
 
 /** The current user's unanswered commands, oldest first. */
-export function usePending(app: { onPending(watcher: (calls: readonly PendingCall[]) => void): () => void }): readonly PendingCall[];
+export function usePending<Call>(app: {
+  onPending(watcher: (calls: readonly Call[]) => void): () => void;
+}): readonly Call[];
 
 /** Call `listener` once for each event, in order, while the component is mounted. */
 export function useEvents<Actor extends WithEvents, Name extends keyof Events<Actor> & string>(
@@ -52,12 +71,13 @@ export function usePresence<
   actor: Actor | null | undefined,
   enter: Enter,
   leave: Leave,
-  options?: Pick<PresenceOptions<Commands<Actor>[Enter], Commands<Actor>[Leave]>, "enterFields" | "leaveFields">,
+  ...options: PresenceArguments<Commands<Actor>[Enter], Commands<Actor>[Leave], "entering" | "error">
 ): { error: LeftfoldError | null };
 
-/** The state of the connection, why it is not "live", and who is logged in. */
+/** The state of the connection, why it is not "live", who is logged in, and whether the app has changed. */
 export function useStatus(app: {
   readonly caller: string | null;
   readonly isLoggedOut: boolean;
   status(watcher: (state: State, reason: string) => void): () => void;
-}): { state: State; why: string; caller: string | null; isLoggedOut: boolean };
+  onOutdated?(watcher: (isOutdated: boolean) => void): () => void;
+}): { state: State; why: string; caller: string | null; isLoggedOut: boolean; isOutdated: boolean };

@@ -10,10 +10,10 @@
  * Actors and fields are compared by value, so both can be written inline. A null actor subscribes to nothing.
  */
 
-import { useEffect, useRef, useState } from "react";
+import { useEffect, useMemo, useRef, useState } from "react";
 
 const ADDRESS = Symbol.for("leftfold.address");
-const LOADING = { data: undefined, error: null };
+const LOADING = { data: undefined, error: null, isStale: false };
 const NO_PAGE = { ...LOADING, hasMore: false, isLoading: false, loadMore() {} };
 
 /** A string that is the same for equal values. */
@@ -25,36 +25,48 @@ function fingerprint(value) {
   });
 }
 
-/** The newest result of a subscription. `subscribe(show, options)` starts it, and returns the function that stops it. */
-function useSubscription(actor, request, loading, subscribe) {
-  const [client, ...address] = actor?.[ADDRESS] ?? [];
-  const subject = fingerprint([address, request]);
+/** The newest result of a query. `subscribe(show, options)` starts it, and returns the function that stops it. */
+function useQuery({ actor, query, request, keepPrevious, loading }, subscribe) {
+  const [client, actorName, key] = actor?.[ADDRESS] ?? [];
+  const source = fingerprint([actorName, query]);
+  const subject = fingerprint([source, key, request]);
   const [latest, setLatest] = useState(null);
   useEffect(() => {
-    const show = result => setLatest({ client, subject, result: { ...loading, ...result } });
-    const stop = actor && subscribe(show, { error: error => show({ error }), reset: () => setLatest(null) });
+    const reset = () => setLatest(null);
+    if (!actor) return reset();
+    const show = result =>
+      setLatest({ client, source, subject, endedLogins: client.endedLogins, result: { ...loading, ...result } });
+    // The option may be turned on while this query waits for its answer, so `reset` is needed in any case.
+    const stop = subscribe(show, { error: error => show({ error }), reset, keepPrevious: true });
     return () => {
-      if (stop) stop();
-      setLatest(null); // Another user may be logged in when this query is next asked for.
+      stop();
+      setLatest(last => last && { ...last, subject: null }); // It is stale even if the same query is asked for again.
     };
   }, [client, subject]);
-  // The answer to an earlier query must not be shown for this one.
-  return latest?.subject === subject && latest.client === client ? latest.result : loading;
+  const isOfThisLogin = latest && latest.client === client && latest.endedLogins === client.endedLogins;
+  if (!isOfThisLogin) return loading;
+  if (latest.subject === subject) return latest.result;
+  const { data, hasMore } = latest.result;
+  if (!keepPrevious || latest.source !== source || data === undefined) return loading;
+  return { ...loading, ...hasMore && { hasMore }, data, isStale: true };
 }
 
-export function useLive(actor, query, fields = {}) {
-  return useSubscription(actor, [query, fields], LOADING,
+export function useLive(actor, query, fields = {}, { keepPrevious = false } = {}) {
+  return useQuery({ actor, query, request: fields, keepPrevious, loading: LOADING },
     (show, options) => actor.live(query, fields, data => show({ data }), options));
 }
 
-export function usePaginated(actor, query, fields = {}, { pageSize, cursor } = {}) {
-  return useSubscription(actor, [query, fields, pageSize, Boolean(cursor)], NO_PAGE, (show, { error, reset }) => {
+export function usePaginated(actor, query, fields = {}, options = {}) {
+  const { pageSize, cursor, keepPrevious } = options;
+  const request = [fields, pageSize, Boolean(cursor)];
+  return useQuery({ actor, query, request, keepPrevious, loading: NO_PAGE }, (show, liveOptions) => {
     let loadError = null;       // It comes with the items so far, which must stay.
     const render = (data, page) => {
       loadError = page.error;
       show({ data, ...page });
     };
-    return actor.paginate(query, fields, render, { pageSize, cursor, reset, error: failure => failure === loadError || error(failure) });
+    const error = failure => failure === loadError || liveOptions.error(failure);
+    return actor.paginate(query, fields, render, { ...liveOptions, pageSize, cursor, error });
   });
 }
 
@@ -72,7 +84,9 @@ export function useEvents(actor, event, listener, options = {}) {
   useEffect(() => { callbacks.current = { ...options, listener }; });
   useEffect(() => {
     // React may run an effect again with the same state. It then resumes, so that no event arrives twice.
-    if (seen.current?.subject !== subject || seen.current.client !== client) seen.current = { client, subject, after: options.after };
+    if (seen.current?.subject !== subject || seen.current.client !== client) {
+      seen.current = { client, subject, after: options.after };
+    }
     const resume = seen.current;
     return actor?.on(event, (message, at, key) => {
       resume.after = at;
@@ -91,12 +105,18 @@ export function useEvents(actor, event, listener, options = {}) {
   }, [client, subject]);
 }
 
-export function usePresence(actor, enter, leave, { enterFields, leaveFields } = {}) {
+export function usePresence(actor, enter, leave, options = {}) {
+  const { enterFields, leaveFields } = options;
   const [client, ...address] = actor?.[ADDRESS] ?? [];
   const subject = fingerprint([address, enter, leave, enterFields, leaveFields]);
   const [error, setError] = useState(null);
   useEffect(() => {
-    const stop = actor?.presence(enter, leave, { enterFields, leaveFields, error: setError, entering: () => setError(null) });
+    const stop = actor?.presence(enter, leave, {
+      enterFields,
+      leaveFields,
+      error: setError,
+      entering: () => setError(null),
+    });
     return () => {
       stop?.();
       setError(null);
@@ -108,8 +128,12 @@ export function usePresence(actor, enter, leave, { enterFields, leaveFields } = 
 export function useStatus(app) {
   const [status, setStatus] = useState({ state: "reconnecting", why: "", caller: null, isLoggedOut: false });
   useEffect(() => {
-    const stop = app.status((state, why) => setStatus({ state, why, caller: app.caller, isLoggedOut: app.isLoggedOut }));
+    const stop = app.status((state, why) =>
+      setStatus({ state, why, caller: app.caller, isLoggedOut: app.isLoggedOut }),
+    );
     return () => { stop(); };
   }, [app]);
-  return status;
+  const [isOutdated, setIsOutdated] = useState(false);
+  useEffect(() => app.onOutdated?.(setIsOutdated), [app]);
+  return useMemo(() => ({ ...status, isOutdated }), [status, isOutdated]);
 }

@@ -287,11 +287,28 @@ def test_pages_of_both_builds_read_and_write_a_renamed_field(tmp_path):
       put => ({ ...put, tags: [...put.tags, "b"] }),
       put => ({ ...put, labels: [...put.labels, "b"] }),
       put => ({ marks: put.marks.add("b") }),
+      put => ({ ...put, marks: [...put.marks, "b"] }),
+      put => Object.assign(put, { labels: ["a", "b"] }),
+      put => ({ tags: [...{ ...put }.labels, "b"] }),
+      put => Object.assign(structuredClone(put), { tags: ["a", "b"] }),
+      put => Object.assign(structuredClone(put), { labels: ["a", "b"] }),
+      put => { put.tags.add("b"); return { ...put }; },
     ].map(edit => written(given[0], edit(new Reader(unhex(given[1]), given[0]).message(1))))"""
     given = json.loads(Exposure(app).schema), encode(Put({"a"})).hex()
     same, *edited = in_node(tmp_path, script, given)
     assert same == given[1]
-    assert edited == [encode(Put({"a", "b"})).hex()] * 3
+    assert edited == [encode(Put({"a", "b"})).hex()] * 9
+
+
+def test_a_copy_with_a_renamed_field_fits_a_message_that_has_only_one_of_its_names(tmp_path):
+    renamed, Row, _ = app_of({"title": Annotated[str, Was("subject")]})
+    row = "new Reader(unhex(given[2]), given[0]).message(1)"
+    for name in ("title", "subject"):
+        app, Put, _ = app_of({name: str})
+        schemas = [json.loads(Exposure(each).schema) for each in (renamed, app)]
+        script = f"written(given[1], {{ ...{row}, title: 'new' }})"
+        body = in_node(tmp_path, script, [*schemas, encode(Row("old")).hex()])
+        assert body == encode(Put("new")).hex()
 
 
 def test_javascript_prefers_a_constant_to_a_float(tmp_path):

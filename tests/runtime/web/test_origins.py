@@ -3,7 +3,7 @@
 import pytest
 
 from leftfold.runtime.errors import OperatorError
-from leftfold.runtime.web.origins import may_connect, normal_origin
+from leftfold.runtime.web.origins import may_connect, normal_origin, proxy_advice
 
 PLAY = "https://play.example"
 
@@ -45,3 +45,9 @@ def test_origins_are_normalized_as_browsers_send_them() -> None:
 def test_an_invalid_origin_is_refused(text: str) -> None:
     with pytest.raises(OperatorError, match="is not a valid origin: write scheme, host and port"):
         normal_origin(text)
+
+
+def test_the_host_header_is_named_only_where_it_would_help() -> None:
+    assert "Host header" in proxy_advice("http://localhost:81", "127.0.0.1:8080")
+    assert proxy_advice("https://play.example", "127.0.0.1:8080") == ""
+    assert proxy_advice("null", "127.0.0.1:8080") == ""

@@ -85,5 +85,5 @@ class Desk(Actor[str], allow="users"):
 app = App(actors=[Channel, Message, Author, Desk], functions=[said_by_all])
 
 
-def who(token: str) -> str:
-    return token
+def who(token: str) -> str | None:
+    return token or None

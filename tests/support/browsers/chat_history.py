@@ -1,4 +1,5 @@
-"""A seeded history for the tabs of chat_page.jsx: messages, reloads, outages, logins and a new leader.
+"""A seeded history for the tabs of chat_page.jsx: messages, filters, reloads, outages, logins that
+change or end, a release that renames a field, and a new leader.
 
 The seed fixes the steps, but not how they interleave with the servers' work.
 """
@@ -6,6 +7,7 @@ The seed fixes the steps, but not how they interleave with the servers' work.
 from contextlib import ExitStack
 from random import Random
 
+from paths import APPS
 from processes.cluster import cluster
 from processes.web_server import web_server
 from team_chat import Channel, Desk
@@ -26,10 +28,12 @@ class ChatHistory(ExitStack):
 
     def start(self, pages):
         self.replicas = self.enter_context(cluster(self.directory / "cluster", APP))
+        self.addresses = ",".join(f"{host}:{port}" for host, port in self.replicas.addresses)
         self.client = self.enter_context(
             BlockingClient.connect(self.replicas.addresses, caller="cy")
         )
-        self.client.at(Desk, "front").open()
+        for name in ("front", *CHANNELS):
+            self.client.at(Desk, name).open()
         for number in range(40):
             self.client.at(Channel, CHANNELS[number % 2]).say(f"old {number}")
         # Another server has the files, so that a tab can reload during an outage.
@@ -41,10 +45,9 @@ class ChatHistory(ExitStack):
         self.wait_for_tabs()
 
     def _web_server(self, *options, port=0):
-        addresses = ",".join(f"{host}:{port}" for host, port in self.replicas.addresses)
         options += "--caller", "team_chat:who"
         return self.enter_context(
-            web_server(self.directory, addresses, *options, app=APP, port=port)
+            web_server(self.directory, self.addresses, *options, app=APP, port=port)
         )
 
     def play(self):
@@ -53,10 +56,37 @@ class ChatHistory(ExitStack):
         self._steps(15)
         self.web = self._web_server("--origin", self.origin, port=self.web.port)
         self.wait_for_tabs()
-        self._steps(30)
+        self._steps(15)
+        self._release()
+        self._steps(15)
         self.replicas.kill(self.replicas.leader())
         self._steps(40)
         self.wait_for_tabs()
+
+    def _release(self):
+        """The pages go on reading `text`."""
+        source = (APPS / "team_chat.py").read_text()
+        imports = "from typing import Annotated\nfrom leftfold import Was, "
+        source = source.replace("from leftfold import ", imports)
+        source = source.replace("    text: str\n", '    body: Annotated[str, Was("text")]\n')
+        (release := self.directory / "release").mkdir()
+        (release / "team_chat.py").write_text(source)
+        self.wait_for_tabs()
+        assert not any(tab.run("app.isOutdated") for tab in self.tabs)
+        for id in self.replicas.initial_members:
+            self.replicas.stop(id)
+            self.replicas.start(id, app_directory=str(release))
+            self.replicas.wait_ready(id)
+        for tab in self.tabs:
+            tab.wait("frame.isOutdated && frame.red.at(-1).body")
+
+    def _end_login(self, tab, channel, text):
+        """A message that is written just before must wait for its author."""
+        tab.wait("frame.user")
+        tab.run(f"toggleFilter(); expire(); say('{channel}', 'patient {text}')")
+        tab.wait("app.isLoggedOut && !frame.filtered")
+        tab.run("logIn(record.user)")
+        tab.wait(f"record.outcomes[`patient {text} by ${{record.user}}`]")
 
     def _steps(self, count):
         for _ in range(count):
@@ -72,19 +102,25 @@ class ChatHistory(ExitStack):
             f"loadMore('{channel}')": 3,
             "togglePreview()": 3,
             f"logIn('{rng.choice(['ann', 'bob'])}')": 1,
+            "toggleFilter()": 4,
+            "toggleFilter(); await pause(0); toggleFilter()": 1,
+            f"deafen(); toggleFilter(); await pause(20); logIn('{rng.choice(['ann', 'bob'])}')": 1,
+            "end the login": 2 if self.web.process.poll() is None else 0,
             "reload": 1,
             "another client": 4,
         }
         (step,) = rng.choices([*weights], [*weights.values()])
         if step == "another client":
             self.client.at(Channel, channel).say(text)
+        elif step == "end the login":
+            self._end_login(tab, channel, text)
         elif step == "reload":
             tab.run(f"deafen(); say('{channel}', '{rng.choice(['', 'rude'])}{text}')")
             tab.reload()
             tab.wait("window.loadMore !== undefined")
         else:
             # The pause varies how far the step gets before the next one.
-            tab.run(f"{step}; new Promise(done => setTimeout(done, {rng.choice([0, 10, 60])}))")
+            tab.run(f"(async () => {{ {step}; await pause({rng.choice([0, 10, 60])}); }})()")
 
     def texts(self):
         """All messages that the cluster has."""

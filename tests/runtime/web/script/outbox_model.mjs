@@ -42,6 +42,7 @@ class World {
 
   constructor(seed) {
     this.seed = seed * 7919 + 1;
+    this.waitsForLogin = seed % 2 === 1;
     this.admitsGuests = this.random() < 0.5;
     this.hasOneUser = this.random() < 0.3;
     this.rotatesTokens = !this.hasOneUser && this.random() < 0.5;
@@ -205,6 +206,28 @@ class World {
     assert(this.calls.every(({ runs }) => runs.length === 1), "a call has not run exactly once");
   }
 
+  /** A login ends during an outage, and some user logs in later. */
+  async playEndedLogin() {
+    const [tab] = this.tabs, next = this.pick(["ann", "ann", "bob"]);
+    const after = async action => {
+      action();
+      await this.run(5000);
+    };
+    this.hasOneUser = false;
+    this.setServer(true);
+    this.setCluster(true);
+    await after(() => tab.renew("ann"));
+    await after(() => this.setServer(false));
+    await after(() => tab.call());
+    tab.hasExpired = true;
+    await after(() => this.setServer(true));
+    assert.deepEqual(tab.app.pending, [], "a command is shown while its author is logged out");
+    assert.equal("beforeunload" in tab.page.listeners, this.waitsForLogin, "the warning");
+    if (this.random() < 0.5) await after(() => tab.reload());
+    await after(() => tab.renew(next));
+    assert.equal(this.calls[0].runs.length, this.waitsForLogin && next === "ann" ? 1 : 0);
+  }
+
   check(totals) {
     for (const [at, { runs, told, owners }] of this.calls.entries()) {
       const outcome = told.at(-1) ?? "untold";
@@ -299,8 +322,10 @@ class Tab {
       { now: () => world.now_ms, [Symbol.hasInstance]: () => false }, math, after, timer => world.timers.delete(timer), every, () => {});
     this.app = connect({
       url: "ws://model",
+      waitForLogin: world.waitsForLogin,
       token: () => {
         if (!world.areTokensUp) throw new Error("the token service is down");
+        if (this.hasExpired) return null;
         return page.token = this.user && `${this.user}.${world.rotatesTokens ? world.random() : 0}`;
       },
       resumed: (name, _, error, call) => {
@@ -322,7 +347,7 @@ class Tab {
     const storedNames = [...stored.waiting, ...stored.unnumbered].map(({ name }) => name);
     assert(numbers.every((number, at) => number < (numbers[at + 1] ?? session.last + 1)), "invariant 1");
     assert(unnumbered.every(({ sent }) => sent === 0), "invariant 2");
-    assert(!identified || unnumbered.length === 0, "invariant 3");
+    assert(!identified || unnumbered.every(command => !outbox.isOfCurrentUser(command)), "invariant 3");
     assert(!inherited || waiting.size === 0, "invariant 4");
     assert([...waiting.values(), ...unnumbered].every(({ name }) => storedNames.includes(name)), "invariant 5");
     for (const call of this.app.pending) if (identified) this.checkOwner(call);
@@ -350,7 +375,7 @@ class Tab {
   }
 
   renew(user) {
-    Object.assign(this, { user, named: null });
+    Object.assign(this, { user, named: null, hasExpired: false });
     this.page.token = "";
     this.app.renew();
   }
@@ -368,9 +393,12 @@ class Tab {
 
 const totals = {};
 for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); seed++) {
-  const world = new World(seed);
+  let world = new World(seed);
   try {
     await (seed % 25 ? world.play() : world.playOutdatedCopy());
+    world.check(totals);
+    world = new World(seed);
+    await world.playEndedLogin();
     world.check(totals);
   } catch (error) {
     console.error(`${world.history.join("\n")}\nseed ${seed}: ${error.stack}`);

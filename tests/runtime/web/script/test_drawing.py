@@ -2,6 +2,8 @@
 
 import subprocess
 
+import pytest
+
 from leftfold.runtime.web.script import FOLDER
 
 PRELUDE = """
@@ -12,8 +14,12 @@ import { clone, reuse } from "./leftfold-identity.js";
 const schema = { actors: { Room: { id: 1, key: "str" } }, messages: {
   1: { name: "count", kind: "query", actor: "Room", version: 0, fields: [] },
   2: { name: "Count", boxed: true, fields: [["value", "int"]] },
+  3: { name: "open", kind: "command", actor: "Room", version: 0, fields: [] },
 } };
 let socket, onSocket;
+globalThis.fetch = async () => ({ status: 502 });
+const tick = () => new Promise(setImmediate);
+const FORBIDDEN = 15;
 globalThis.WebSocket = class {
   static OPEN = 1;
   readyState = 1;
@@ -25,9 +31,9 @@ globalThis.WebSocket = class {
 const tell = message => socket.onmessage({ data: JSON.stringify(message) });
 const welcome = () => new Promise(done => { onSocket = done; })
   .then(() => tell({ type: "welcome", cluster: "c", schema, caller: "", frame_bytes_max: 999, features: ["together"] }));
-function answer(number, index, count) {
+function answer(number, index, count, status = 0) {
   const frame = new Uint8Array([...new Uint8Array(48), 0x81, 0xa5, ...Buffer.from("value"), count]);
-  Object.assign(frame, { 0: frame.length, 4: 64, 6: 2, 24: number, 32: index });
+  Object.assign(frame, { 0: frame.length, 4: 64, 6: 2, 24: number, 32: index, 44: status });
   socket.onmessage({ data: frame.buffer });
 }
 """
@@ -59,6 +65,48 @@ def test_after_a_reconnect_a_page_waits_for_all_answers_and_never_goes_back():
         assert.deepEqual([shown, JSON.parse(socket.sent.at(-1))], [[6, 4], { type: "sync", index: 20 }]);
         tell({ type: "synced", index: 30 });
         assert.deepEqual(shown, [7, 3])""")
+
+
+def test_only_a_change_that_needs_no_answer_is_drawn_before_the_first():
+    run("""const app = connect({ url: "ws://scripted" }), room = app.Room("new"), shown = [];
+        const ask = change => room.ask("open", {}, { optimistic: update => update(room, "count", change) }).catch(() => {});
+        room.live("count", {}, count => shown.push(count), { error: error => shown.push(error.name) });
+        const welcomed = welcome();
+        for (const change of [count => count + 100, () => 7, count => count + 1]) {
+          ask(change);
+          await tick();
+        }
+        assert.deepEqual(shown, [7, 8]);
+        await welcomed;
+        answer(1, 10, 0, FORBIDDEN);  // The guard sees no actor yet.
+        assert.deepEqual(shown, [7, 8]);
+        app.close();
+        await tick();
+        assert.deepEqual(shown, [7, 8, null, "Forbidden"])""")
+
+
+@pytest.mark.parametrize("ending", ["app.close()", "app.renew()"])
+def test_a_supplied_answer_ends_with_its_command_or_its_login(ending):
+    run(f"""const app = connect({{ url: "ws://scripted" }}), room = app.Room("new"), shown = [];
+        await welcome();
+        room.ask("open", {{}}, {{ optimistic: update => update(room, "count", () => 7) }}).catch(() => {{}});
+        await tick();
+        room.live("count", {{}}, count => shown.push(count));
+        await tick();
+        {ending};
+        room.live("count", {{}}, count => shown.push(count), {{ error() {{}} }});
+        await tick();
+        assert.deepEqual(shown, [7, null])""")
+
+
+@pytest.mark.parametrize("ending", ["app.renew()", "answer(1, 10, 0, FORBIDDEN)"])
+def test_a_kept_answer_is_erased_with_the_login_or_the_access(ending):
+    run(f"""const app = connect({{ url: "ws://scripted" }}), shown = [];
+        app.Room("a").live("count", {{}}, count => shown.push(count), {{ keepPrevious: true, error() {{}} }});
+        await welcome();
+        assert.deepEqual(shown, []);
+        {ending};
+        assert.deepEqual(shown, [null])""")
 
 
 def test_unchanged_parts_stay_the_same_objects():

@@ -9,9 +9,12 @@ import pytest
 from browsers.chat_history import ChatHistory
 from browsers.chromium import browser, stopped
 from documentation.browsers_guide import examples, lamps, save_files
+from documentation.shipping_guide import HelpDesk
 from paths import APPS
+from processes.command import leftfold
 from processes.replica import replica
 from processes.web_server import web_server
+from services.nginx import nginx
 
 from leftfold.runtime.web.script.npm_package import write_package
 from leftfold.tools.cli import call
@@ -71,6 +74,29 @@ room.ask("Say", { text: "hi" }, { optimistic: update => update(room, "CountOff",
 // @ts-expect-error
 usePaginated(room, "CountOf", {});
 """
+CHAT_MISTAKES = """
+import { connect } from "leftfold";
+import { useLive, usePaginated, usePending, usePresence } from "leftfold/react";
+
+const app = connect(), channel = app.Channel("general");
+channel.paginate("latest", {}, () => {}, { cursor: line => [line.number, line.id] });
+usePaginated(channel, "latest", {}, { cursor: line => [line.number, line.id] as const, keepPrevious: true }).isStale;
+useLive(channel, "latest", { limit: 1 }, { keepPrevious: true }).isStale;
+// @ts-expect-error
+channel.paginate("latest", {}, () => {}, { cursor: line => line.number });
+// @ts-expect-error
+usePaginated(channel, "latest", {}, { cursor: line => [line.id, line.number] });
+usePresence(channel, "say", "say", { enterFields: { text: "hi" }, leaveFields: { text: "bye" } });
+// @ts-expect-error
+usePresence(channel, "say", "say");
+// @ts-expect-error
+channel.presence("say", "say", { enterFields: { text: "hi" } });
+usePending(app)[0].fields.text.length;
+// @ts-expect-error
+usePending(app)[0].fields.txet;
+// @ts-expect-error
+app.pending[0].name === "sya";
+"""
 GUIDE_MAIN = """
 import { createRoot } from "react-dom/client";
 import { Lot } from "./lot.jsx";
@@ -92,8 +118,6 @@ const archive = () => board.ask("move", { id: 1, column: "archive" }, {
 }).catch(() => {});
 
 export function useTypes(): string {
-  board.paginate("first", {}, () => {}, { cursor: card => card.id });
-  usePaginated(board, "first", {}, { cursor: card => card.id });
   // @ts-expect-error
   usePaginated(board, "first", {}, { cursor: card => card.number });
   return usePending(connect())[0].name;
@@ -191,6 +215,17 @@ def test_a_react_app_is_checked_built_and_run(
 
 
 @pytest.mark.campaign
+def test_the_types_check_cursors_presence_and_pending_calls(project: Path) -> None:
+    (root := project / "chat").mkdir()
+    save_files(root)
+    (root / "mistakes.ts").write_text(CHAT_MISTAKES)
+    assert leftfold("types", "chat:app", "--output", "app.d.ts", cwd=root).returncode == 0
+    options = OPTIONS | {"paths": {"leftfold": ["./app.d.ts"]}, "lib": ["es2022"], "types": []}
+    (root / "tsconfig.json").write_text(json.dumps({"compilerOptions": options}))
+    succeed(project, "node_modules/.bin/tsc", "--project", "chat")
+
+
+@pytest.mark.campaign
 def test_the_component_of_the_guide_shows_the_price(project: Path, tmp_path: Path) -> None:
     save_files(tmp_path)
     (component,) = examples("jsx")
@@ -270,6 +305,55 @@ def test_every_frame_of_a_chat_is_right(project: Path, tmp_path: Path, seed: int
             record = tab.run("record")
             print(record["frames"], "frames;", {*record["outcomes"].values()})
             assert (record["problems"], tab.errors) == ([], [])
-            assert record["frames"] > 20
+            assert record["frames"] > 20 and record["staleFrames"] > 0
             for text, outcome in record["outcomes"].items():
+                assert outcome == "ran" or not text.startswith("patient")
                 assert outcome == "Unknown" or (text in texts) == (outcome == "ran")
+
+
+def submit(page, name: str, text: str) -> None:
+    field = f"document.querySelector('[name={name}]')"
+    page.wait(f"{field}.value = {text!r}, {field}.form.requestSubmit(), true")
+
+
+@pytest.mark.campaign
+def test_the_help_desk_of_the_guide_runs_behind_nginx(project: Path, tmp_path: Path) -> None:
+    lengths = "[...document.querySelectorAll('ul')].map(list => list.children.length).join()"
+    says = "document.body.innerText.includes({!r})".format
+    with HelpDesk(project / "desk") as desk, browser() as chromium:
+        desk.write_project()
+        succeed(project, "node_modules/.bin/tsc", "--project", "desk")
+        succeed(project, "node_modules/.bin/vite", "build", "desk/web", "--outDir=../dist")
+        desk.start(tmp_path / "data")
+        config = desk.block("nginx")
+        page, other_tab = tabs = chromium.open(), chromium.open()
+        for tab in tabs:
+            tab.call("Security.setIgnoreCertificateErrors", ignore=True)
+
+        for header in ("Upgrade", "Connection"):
+            with nginx(tmp_path, config.replace(f"proxy_set_header {header}", "#")):
+                page.go(f"{desk.url}/without/{header}")
+                page.wait(says("a proxy must pass on the headers Upgrade and Connection"))
+
+        with nginx(tmp_path, config):
+            submit(page, "user", "ann")
+            page.wait(says("Only agents see tickets."))
+            submit(page, "subject", "Printer")
+            desk.appoint_agent()
+            page.wait(f"{lengths} === '1,0'")
+
+        # The agent solves the ticket offline, and the session expires meanwhile.
+        page.wait(says("the connection was closed"))
+        page.run("document.querySelector('li button').click()")
+        page.wait(f"{lengths} === '0,1'")
+        desk.logins.users.clear()
+
+        with nginx(tmp_path, config):
+            submit(page, "user", "ann")
+            page.wait(f"{lengths} === '0,1'")
+            other_tab.go(desk.url)
+            other_tab.wait(f"{lengths} === '0,1'")
+            page.run("document.querySelector('header button').click()")
+            for tab in tabs:
+                tab.wait(f"{says('Log in')} && !{says('Printer')}")
+                assert tab.errors == []

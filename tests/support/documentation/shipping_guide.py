@@ -1,0 +1,96 @@
+"""The help desk of docs/guides/shipping-pages.md, on this machine's ports and with a stand-in for
+its login service."""
+
+import re
+import secrets
+import shlex
+import subprocess
+import threading
+from contextlib import ExitStack
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+from paths import ROOT
+from processes.command import leftfold
+from processes.replica import replica
+from processes.web_server import web_server
+
+from leftfold.tools.replicas.local_cluster import free_ports
+
+GUIDE = ROOT / "docs/guides/shipping-pages.md"
+FILE_NAME = re.compile(r"(?:#|//) (\w[\w/]*\.\w+)\n")
+
+
+class LoginHandler(BaseHTTPRequestHandler):
+    """It accepts any password. The server's `users` has the user of each cookie."""
+
+    def do_GET(self):
+        user = self.server.users.get(self.headers["Cookie"])
+        self.send_response(200 if user else 401)
+        self.end_headers()
+        self.wfile.write((user or "").encode())
+
+    def do_POST(self):
+        form = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
+        self.server.users.pop(self.headers["Cookie"], None)
+        self.send_response(200)
+        if self.path == "/auth/login":
+            cookie = f"session={secrets.token_hex()}"
+            self.server.users[cookie] = re.search(r'name="user"\s+(\w+)', form)[1]
+            self.send_header("Set-Cookie", f"{cookie}; HttpOnly; Secure; SameSite=Lax; Path=/")
+        self.end_headers()
+
+
+class HelpDesk(ExitStack):
+    """`directory` is the project, below one that has its npm packages."""
+
+    def __init__(self, directory: Path):
+        super().__init__()
+        self.directory = directory
+        self.logins = self.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), LoginHandler))
+        self.logins.users = {}
+        threading.Thread(target=self.logins.serve_forever).start()
+        self.callback(self.logins.shutdown)
+        port, self.web_port = free_ports("127.0.0.1", 2)
+        self.url = f"https://127.0.0.1:{port}"
+        actual = {
+            "9000": str(self.logins.server_port),
+            "8080": str(self.web_port),
+            "443": f"127.0.0.1:{port}",
+            "https://desk.example": self.url,
+            "/etc/ssl": str(directory),
+            "/srv/desk": str(directory / "dist"),
+        }
+        text = re.sub("|".join(actual), lambda found: actual[found[0]], GUIDE.read_text())
+        self.blocks = re.findall(r"^```(\w+)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+
+    def block(self, language: str) -> str:
+        return dict(self.blocks)[language]
+
+    def leftfold(self, *arguments: object) -> None:
+        done = leftfold(*arguments, cwd=self.directory)
+        assert done.returncode == 0, done.stderr
+
+    def write_project(self) -> None:
+        self.directory.mkdir()
+        self.leftfold("new", ".", "--react")
+        for _, source in self.blocks:
+            if name := FILE_NAME.match(source):
+                (self.directory / name[1]).write_text(source)
+        (self.directory / "leftfold.toml").write_text(self.block("toml"))
+        self.leftfold("types", "desk:app", "--output", "web/app.d.ts")
+        key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout desk.key"
+        command = f"openssl req -x509 {key} -subj /CN=desk -out desk.pem"
+        subprocess.run(command.split(), cwd=self.directory, check=True)
+
+    def start(self, data: Path) -> None:
+        here = self.directory
+        running = self.enter_context(replica(data, "desk:app", app_directory=str(here)))
+        self.address = f"127.0.0.1:{running.port}"
+        self.enter_context(
+            web_server(here, self.address, app="desk:app", cwd=here, port=self.web_port)
+        )
+
+    def appoint_agent(self) -> None:
+        _, *arguments = shlex.split(self.block("sh"))
+        self.leftfold(*arguments, "--connect", self.address)
