@@ -67,6 +67,7 @@ check: build
 	$(BIN)/ruff format --check .
 	$(BIN)/basedpyright --pythonpath $(BIN)/python
 	PYTHONPATH=tools/typing $(BIN)/lint-imports
+	PYTHONPATH=tests/support $(BIN)/python -m javascript
 	@python_headers=$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("include"))'); \
 	for source in $(shell find shm runtime actors tools -name '*.c'); do \
 		echo "cc $$source"; \

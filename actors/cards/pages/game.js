@@ -4,9 +4,11 @@ import { connect } from "./leftfold.js";
 
 const TURN_S = 30, URGENT_S = 8, SLOW_MS = 600, NOTICE_MS = 4000;
 const SUITS = { s: "♠\ufe0e", h: "♥\ufe0e", d: "♦\ufe0e", c: "♣\ufe0e" }; // As text, not as emoji.
+/** @type {Record<string, any>} */
 const ui = Object.fromEntries([...document.querySelectorAll("[id]")].map(node => [node.id, node]));
 const calm = matchMedia("(prefers-reduced-motion: reduce)");
 
+/** @type {ReturnType<typeof connect>} */
 let app;
 let table = null;   // The open table: { actor, view, won, boxes, moving, stops, cancelLeaving }.
 const messages = { connection: "", notice: "", slow: "" };
@@ -60,7 +62,9 @@ function describe(cards) {
 /** A seat keeps its element, so that cards turn over only when they change. */
 function drawSeat(caller, { cards, stake }, won) {
   const { view, boxes } = table;
-  if (!boxes.has(caller)) boxes.set(caller, element("div", "seat", ...["hand", "name", "note"].map(part => element("div", part))));
+  if (!boxes.has(caller)) {
+    boxes.set(caller, element("div", "seat", ...["hand", "name", "note"].map(part => element("div", part))));
+  }
   const box = boxes.get(caller), [hand, name, note] = box.children;
   const shown = won?.shown.get(caller), faces = shown ?? cards;
   if (hand.dataset.faces !== faces.join()) {
@@ -68,7 +72,11 @@ function drawSeat(caller, { cards, stake }, won) {
     hand.replaceChildren(...[0, 1, 2].map(index => card(faces[index])));
     if (faces.length && !calm.matches) {
       [...hand.children].forEach((node, index) =>
-        node.animate({ transform: ["rotateY(90deg)", "none"] }, { duration: 220, delay: 90 * index, fill: "backwards" }));
+        node.animate(
+          { transform: ["rotateY(90deg)", "none"] },
+          { duration: 220, delay: 90 * index, fill: "backwards" },
+        ),
+      );
     }
   }
   const isOut = view.turn !== null && !cards.length;
@@ -83,7 +91,10 @@ function drawSeat(caller, { cards, stake }, won) {
 
 function headline(turn, won, callers) {
   if (turn) return turn === app.caller ? "Your turn" : `Waiting for ${nameOf(turn, callers)}`;
-  if (won) return `${won.winners.map(one => one === app.caller ? "You" : nameOf(one, callers)).join(" and ")} won ${won.pot} chips`;
+  if (won) {
+    const winners = won.winners.map(one => one === app.caller ? "You" : nameOf(one, callers));
+    return `${winners.join(" and ")} won ${won.pot} chips`;
+  }
   if (!callers.includes(app.caller)) return "Take a seat to play";
   return callers.length < 2 ? "Waiting for a second player" : "Ready to deal";
 }
@@ -127,7 +138,12 @@ function draw() {
 
 function drawLobby(tables) {
   ui.tables.replaceChildren(...[...tables].map(([key, players]) => {
-    const button = element("button", "", key, element("small", "", players.map(one => nameOf(one, players)).join(", ")));
+    const button = element(
+      "button",
+      "",
+      key,
+      element("small", "", players.map(one => nameOf(one, players)).join(", ")),
+    );
     button.onclick = () => { location.hash = encodeURIComponent(key); };
     return button;
   }));
@@ -136,8 +152,16 @@ function drawLobby(tables) {
 function drawLeaders(leaders) {
   const callers = leaders.map(([caller]) => caller);
   ui.ranking.hidden = !leaders.length;
-  ui.leaders.replaceChildren(...leaders.map(([caller, chips]) =>
-    element("li", caller === app.caller ? "own" : "", element("span", "", nameOf(caller, callers)), element("b", "chips", chips))));
+  ui.leaders.replaceChildren(
+    ...leaders.map(([caller, chips]) =>
+      element(
+        "li",
+        caller === app.caller ? "own" : "",
+        element("span", "", nameOf(caller, callers)),
+        element("b", "chips", chips),
+      ),
+    ),
+  );
 }
 
 // Playing
@@ -168,7 +192,7 @@ const sit = () => move(current => {
 
 function openTable(key) {
   const actor = app.CardTable(key);
-  const current = table = { actor, view: undefined, won: null, boxes: new Map(), moving: false };
+  const current = table = { actor, view: undefined, won: null, boxes: new Map(), moving: false, stops: [] };
   current.stops = [
     actor.live("view", {}, view => {
       if (view?.turn && !current.view?.turn) current.won = null;
@@ -201,7 +225,9 @@ function route() {
 
 /** The browser remembers the token of each name, and with it that guest's chips. See guests.py. */
 function tokenFor(name) {
-  const secret = [...crypto.getRandomValues(new Uint8Array(16))].map(byte => byte.toString(16).padStart(2, "0")).join("");
+  const secret = [...crypto.getRandomValues(new Uint8Array(16))]
+    .map(byte => byte.toString(16).padStart(2, "0"))
+    .join("");
   return localStorage[`showdown guest ${name}`] ??= `${secret}.${name}`;
 }
 

@@ -24,9 +24,9 @@ const JOIN = {
   async leftfold(onEvent) {
     const { connect } = await import("../../../runtime/web/script/leftfold.js");
     const app = connect({ url: `ws://${address}/leftfold` });
-    const actor = app.Room(room);
+    const actor = app.actor("Room")(room);
     actor.on("Clicked", onEvent, { last: 1 });
-    await new Promise(live => app.status(state => state === "live" && live()));
+    await new Promise(live => app.status(state => state === "live" && live(state)));
     return x => actor.ask("Click", { x });
   },
 

@@ -7,7 +7,7 @@ const { createInterface } = require("node:readline");
 const { pathToFileURL } = require("node:url");
 
 async function play(port, script) {
-  const { connect } = await import(pathToFileURL(script));
+  const { connect } = await import(pathToFileURL(script).href);
   const room = connect({ url: `ws://127.0.0.1:${port}/leftfold`, token: "player" }).Room("page");
   for await (const _ of createInterface({ input: process.stdin })) {
     await room.ask("Click", { x: 1 });

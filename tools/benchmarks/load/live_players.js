@@ -15,9 +15,9 @@ const ROUND_MS = 60; // A live query reruns at most every 50 ms, and that wait i
 
 async function logIn(server, token) {
   const [, port, script] = /^(\d+):(.*)$/.exec(server);
-  const { connect } = await import(pathToFileURL(script));
+  const { connect } = await import(pathToFileURL(script).href);
   const app = connect({ url: `ws://127.0.0.1:${port}/leftfold`, token });
-  await new Promise(live => app.status(state => state === "live" && live()));
+  await new Promise(live => app.status(state => state === "live" && live(state)));
   return app;
 }
 

@@ -37,5 +37,5 @@ const SERVERS = {
   },
 };
 
-http.on("listening", () => console.log(http.address().port));
+http.on("listening", () => console.log(/** @type {import("node:net").AddressInfo} */ (http.address()).port));
 SERVERS[process.argv[2]]();
