@@ -4,6 +4,7 @@ import pytest
 from simulated_cluster import SECOND, Cluster, build_of, disk
 
 from leftfold.runtime.journal import kept_files
+from leftfold.runtime.journal.disk_space import DiskLimits, DiskSpace, DiskUse
 from leftfold.runtime.journal.kept_files import list_kept, remove_kept
 from leftfold.tools.history.fold import fold
 from leftfold.tools.history.log_reader import open_history
@@ -178,3 +179,10 @@ def test_nothing_kept_outlives_the_period_of_forgetting(is_set_later):
             cluster.run(1)
             assert not cluster.control(cluster[1], "status")["forgetting"]["overdue"]
         assert copies() == [] and not any((cluster[1].directory / "kept").iterdir())
+
+
+def test_kept_files_count_toward_the_limit_but_never_refuse_commands(tmp_path):
+    space = DiskSpace(tmp_path, DiskLimits(1_000, 0), lambda: DiskUse(500, 100))
+    space.poll()
+    assert not space.is_short(needed_bytes=100, kept_bytes=300)
+    assert space.is_short(needed_bytes=100, kept_bytes=301) and not space.low
