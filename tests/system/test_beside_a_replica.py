@@ -205,6 +205,8 @@ def test_all_outlive_the_folder_of_their_release(tmp_path):
         assert 'calls_total{actor="Order",handler="Order.wrap"' in fetch(metrics)
         companions.wait_for("Order.wrap", lambda: json.dumps(page.api("live")))
         companions.wait_for("wrap", lambda: str(page.api("steps", at=page.indexed()["steps"])))
+        orders = page.api("sql", statement='select key from "Order" order by key')
+        assert orders["rows"] == [["ann"], ["imported"]]
         with pytest.raises(urllib.error.HTTPError, match="404") as missing:
             fetch(f"http://127.0.0.1:{companions.web.port}/index.html")
         missing.value.close()

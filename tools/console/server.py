@@ -140,6 +140,7 @@ class ConsoleServer(ThreadingHTTPServer):
     def _sql(self, statement: str | None = None, at: str | None = None) -> Row:
         """Without a statement, the columns of all tables."""
         rows_max = SQL_ROWS_MAX if statement is not None else SQL_COLUMNS_MAX
+        self._leave_deleted_folder()
         result = run_sql(self.directory, statement, at=at, app=self.app, rows_max=rows_max)
         return {
             "columns": [column.name for column in result.columns],
@@ -149,7 +150,16 @@ class ConsoleServer(ThreadingHTTPServer):
             "notes": result.notes,
         }
 
+    def _leave_deleted_folder(self) -> None:
+        """A release may have removed the working directory, in which a child could not run. The log
+        has the app's code too."""
+        try:
+            os.getcwd()
+        except FileNotFoundError:
+            os.chdir(self.directory)
+
     def _start_indexer(self) -> None:
+        self._leave_deleted_folder()
         self._work = self._files.enter_context(temporary_directory("leftfold-console"))
         create_index(self._work)
         self._orders: dict[Grid, Sorted] = {}
