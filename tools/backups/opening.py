@@ -51,7 +51,9 @@ def open_log(
         if stored is not None:
             location = str(open_store(location).get(stored.name, scratch))
         with unpacked(location, scratch, key_files) as (directory, name):
-            if directory != Path(location) or (directory / NAME).exists():
+            # A directory may be a replica's, whose backup.json is no manifest. The log's own
+            # checksums still apply.
+            if directory != Path(location):
                 verify(directory, name)
             yield open_history(directory)
 

@@ -29,7 +29,7 @@ from ...runtime.replica.config import KIB, MIB, TransportLimits
 from ...runtime.replica.topology import RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
-from ..replicas.admin_client import AdminClient, address_of
+from ..replicas.admin_client import AdminClient, address_of, is_running, recorded_address
 from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.event_text import quarantine_lines
 from ..replicas.find_cluster import find_cluster
@@ -137,6 +137,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
     pids: dict[str, int] = record.get("pids", {})
     alive = {name: is_leftfold(pid) for name, pid in pids.items()}
     limits = TransportLimits()
+    is_leaderless = _counter(after, "consensus", "leader") == 0
     return {
         "directory": str(directory),
         "state": record["state"],
@@ -155,6 +156,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "migration": _migration(record) if alive.get("supervisor") else None,
         **ask_replica(directory),
         **_ask_cluster(directory),
+        "damaged_batch": _damaged_batch(directory) if is_leaderless else None,
         "backup": backup_status(directory, time.time()),
         "kept": kept_status(directory),
         "fix": fix_status(directory, time.time()),
@@ -208,18 +210,24 @@ def ask_replica(directory: Path) -> dict[str, Any]:
     return {name: reply.get(name) for name in names}
 
 
+def _damaged_batch(directory: Path) -> str | None:
+    """Whom the cluster waits for because of a damaged batch. A replica that has started during that
+    wait is not ready, so this asks any that listens."""
+    if is_running(directory) and (address := recorded_address(directory)):
+        with suppress(OperatorError), AdminClient(address, REPLY_TIMEOUT_S) as client:
+            return damaged_batch(json_module.loads(client.control(CONTROL_MEMBERS).body)) or None
+    return None
+
+
 def _ask_cluster(directory: Path) -> dict[str, Any]:
-    """The members' releases and any damaged batch according to the replica, and effects, holds and
-    sources according to its leader. The values are None if there is no answer."""
-    fields: dict[str, Any] = dict.fromkeys(
-        ("members", "damaged_batch", "effects", "holds", "sources")
-    )
+    """The members' releases according to the replica, and effects, holds and sources according to
+    its leader. The values are None if there is no answer."""
+    fields: dict[str, Any] = dict.fromkeys(("members", "effects", "holds", "sources"))
     address = address_of(directory)
     if address is not None:
         with suppress(OperatorError):
             with AdminClient(address, REPLY_TIMEOUT_S) as client:
                 members = json_module.loads(client.control(CONTROL_MEMBERS).body)
-            fields["damaged_batch"] = damaged_batch(members) or None
             add_releases(members)
             fields["members"] = [
                 {name: member[name] for name in ("id", "release", "python")}
