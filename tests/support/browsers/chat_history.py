@@ -82,7 +82,7 @@ class ChatHistory(ExitStack):
 
     def _end_login(self, tab, channel, text):
         """A message that is written just before must wait for its author."""
-        tab.wait("frame.user")
+        tab.wait("app.caller")
         tab.run(f"toggleFilter(); expire(); say('{channel}', 'patient {text}')")
         tab.wait("app.isLoggedOut && !frame.filtered")
         tab.run("logIn(record.user)")

@@ -9,6 +9,7 @@ import { connect } from "leftfold";
 import { useLive, usePaginated, usePending, useStatus } from "leftfold/react";
 
 const PAGE_SIZE = 4;
+const COPIED = "blue"; // Optimistic updates copy the lines of this channel, so they do not stay the same objects.
 const cursor = line => line.number;
 const record = window.record = JSON.parse(sessionStorage.record ?? '{ "user": "ann", "frames": 0, "staleFrames": 0, "problems": [], "outcomes": {} }');
 addEventListener("pagehide", () => { sessionStorage.record = JSON.stringify(record); });
@@ -34,7 +35,7 @@ window.say = (key, text) => {
   text += ` by ${record.user}`;
   const channel = app.Channel(key);
   const optimistic = update => {
-    update(channel, "latest", lines => [{ text }, ...(lines ?? []).map(line => ({ ...line }))]);
+    update(channel, "latest", lines => [{ text }, ...(lines ?? []).map(line => (key === COPIED ? { ...line } : line))]);
     update(app, "said_by_all", count => count + 1);
   };
   channel.ask("say", { text }, { optimistic }).then(() => "ran", error => error.name).then(outcome => { record.outcomes[text] = outcome; });
@@ -62,17 +63,16 @@ window.drop = () => socket?.close();
 /** How many messages a channel has by this list, including the optimistic ones. */
 const totalOf = lines => lines.filter(line => !line.number).length + (lines.find(cursor)?.number ?? 0);
 
-function checkList(lines, earlier = []) {
+function checkList(lines, earlier = [], isCopied = false) {
   const texts = new Set(lines.map(({ text }) => text));
   expect(!texts.has(undefined), "a message has lost its text", lines);
   const numbers = lines.filter(cursor).map(cursor);
   expect(texts.size === lines.length, "a message is drawn twice", lines);
   expect(numbers.every((number, at) => number === numbers[0] - at), "the list has a gap", lines);
   for (const line of earlier) {
-    // A copy has no class, and a release adds a name.
-    const isAlike = other => other.constructor.name === line.constructor.name && other.body === line.body;
     const now = lines.find(({ number }) => number === line.number);
-    if (line.number) expect(now && (now === line || !isAlike(now)), "a message is gone, or is another object", [line, lines]);
+    const hasNewName = now?.body !== line.body;
+    if (line.number) expect(now && (now === line || isCopied || hasNewName), "a message is gone, or is another object", [line, lines]);
     else expect(texts.has(line.text) || line.text.startsWith("rude"), "an optimistic message has flickered", [line, lines]);
   }
 }
@@ -102,7 +102,7 @@ function checkFrame(frame) {
   expect(user === undefined || user === record.user, "another user's answer is shown", user);
   expect(pending.every(({ fields }) => fields.text.endsWith(record.user)), "another user's command is shown", pending);
   for (const name of ["red", "blue"]) {
-    if (frame[name] || before[name]) checkList(frame[name] ?? [], before[name]);
+    if (frame[name] || before[name]) checkList(frame[name] ?? [], before[name], name === COPIED);
   }
   if (preview) checkList(preview);
   if (preview && red) expect(totalOf(preview) === totalOf(red), "two lists of one channel differ", frame);
