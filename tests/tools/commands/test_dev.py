@@ -27,6 +27,7 @@ from leftfold.tools.commands.dev_check import Check
 from leftfold.tools.commands.dev_files import forget_compiled, is_source
 from leftfold.tools.commands.dev_processes import Processes
 from leftfold.tools.commands.run_display import PROGRESS
+from leftfold.tools.history.answer_groups import AnswerGroups
 from leftfold.tools.history.upgrade_check import UpgradeCheck
 from leftfold.tools.replicas.status_file import is_leftfold
 from leftfold.tools.terminal.console import stdout_console
@@ -387,7 +388,7 @@ def test_a_save_passes_on_the_warnings_of_the_check(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     dropped = Incompatibility("actor", 1, False, "Poll: the data of nickname is dropped.")
-    check = UpgradeCheck("new", 1, 2, 1, is_known=True, findings=[dropped])
+    check = UpgradeCheck("new", 1, 2, 1, AnswerGroups(None), is_known=True, findings=[dropped])
     poll = {"actor": "Poll", "key": "lunch", "quarantine": None}
     check.state.add(poll | {"state": {"votes": 1}}, poll | {"state": {"votes": 2}})
     check.replay.different = 1
