@@ -22,7 +22,6 @@ from typing import Any
 
 import msgspec
 
-from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.replica import acknowledged
@@ -30,6 +29,7 @@ from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
 from ..history import worker
 from ..history.builds import builds_of
+from ..history.check_worker import try_build
 from ..history.fold import environment_of, fold
 from ..history.log_reader import History, open_history
 from ..history.upgrade_check import check_upgrade
@@ -121,12 +121,9 @@ def _refusal(history: History, app: str) -> str:
         machine = fold(history, builds.app, history.last, load=builds.load)
         if builds.load is None:  # The log names no build, so the saved code has replayed it.
             return ""
-        state, record = machine.state, builds.local_record.encode()
-        machine.refused_build = ""
-        machine.apply_entry(state.index + 1, state.time_ns, EntryKind.UPGRADE, record)
+        return try_build(machine, builds.local_record)
     except OperatorError as error:
         return str(error)
-    return machine.refused_build
 
 
 def _link_open_files(history: History, target: Path) -> Path:

@@ -171,7 +171,7 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
 
     gc.disable()  # As on a replica.
     machine.on_migrations = before_migrations
-    result.refused = _refusal(machine, builds.local_record)
+    result.refused = try_build(machine, builds.local_record)
     result.drops = machine.release.drops
     result.warnings = machine.release.warnings
     if result.refused:
@@ -196,8 +196,9 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
     return result
 
 
-def _refusal(machine: Machine, record: BuildRecord) -> str:
-    """Do what the leader does before it proposes a build, and then apply that entry."""
+def try_build(machine: Machine, record: BuildRecord) -> str:
+    """Do what the leader does before it proposes a build, and then apply that entry. Returns why
+    the build is refused, or an empty string."""
     # The entry of a build that is active already would leave the reports of its release in place.
     machine.release = ReleaseReport()
     machine.refused_build = ""
