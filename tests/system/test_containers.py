@@ -27,6 +27,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 PROJECT = ROOT / "tests/support/container_rig/project"
 RELEASE, BROKEN_IMAGE = "A release and its rollback", "An image that does not start"
 FIVE, RESTORE, OPERATOR = "Five replicas, and back", "A restore", "An operator's command"
+WEB = "bank-web.default.svc:8000"
 MISTAKE = "forgotten_name"
 
 
@@ -97,7 +98,7 @@ def project(rig: Rig, wheels: Path) -> Iterator[Path]:
     folder = rig.directory / "bank"
     shutil.copytree(PROJECT, folder)
     shutil.copytree(wheels, folder / "dist")
-    (folder / "leftfold.toml").write_text("[web]\n")
+    (folder / "leftfold.toml").write_text(f'[web]\norigin = ["http://{WEB}"]\n')
     (folder / "requirements.txt").write_text("attrs\n")
     with contextlib.chdir(folder):
         yield folder
@@ -212,11 +213,11 @@ def kubernetes(rig: Rig, project: Path) -> Iterator[Site]:
     rig.shell("\n".join(runbook("Kubernetes")))
     os.chdir("deploy")
     replicas = ",".join(f"bank-{number}.bank.default.svc:7700" for number in range(3))
-    web, script = "bank-web.default.svc:8000", ROOT / "runtime/web/script/leftfold.js"
+    script = ROOT / "runtime/web/script/leftfold.js"
     clients = {
         "client": f"python {PROJECT}/count.py client {replicas}",
-        "http": f"python {PROJECT}/count.py http http://{web}",
-        "page": f"node --experimental-websocket {PROJECT}/page.mjs {script} ws://{web}/leftfold",
+        "http": f"python {PROJECT}/count.py http http://{WEB}",
+        "page": f"node --experimental-websocket {PROJECT}/page.mjs {script} ws://{WEB}/leftfold",
     }
     yield Site("Kubernetes", rig, Load(rig, clients))
     logs = "kubectl logs --prefix --tail -1 -l app.kubernetes.io/name"
@@ -263,7 +264,7 @@ class TestKubernetes:
             rig.shell(f"kubectl uncordon {' '.join(others)}")
             # Otherwise its local volume would be enough to keep it from the other nodes.
             rig.shell("kubectl delete pvc data-bank-0 --wait=false")
-            rig.shell(f"kubectl drain {drained}")
+            rig.shell(f"kubectl drain {drained} --delete-emptydir-data")
             rig.wait_for("kubectl describe pod bank-0", "2 node(s) didn't match pod anti-affinity")
             rig.shell("kubectl uncordon -l kubernetes.io/hostname")
             rig.shell("kubectl rollout status statefulset/bank")
