@@ -144,11 +144,12 @@ class TestCompose:
             write_release(2)
             compose.follow(RELEASE)
             compose.load.wait_for_release(2)
+            layers = inspect(rig, "bank:latest bank:previous", "{{json .RootFS.Layers}}")
             compose.follow(RELEASE, 1)
             compose.load.wait_for_release(1)
 
-        layers = inspect(rig, "bank:latest bank:previous", "{{json .RootFS.Layers}}")
-        old, new = map(json.loads, layers.splitlines())
+        assert inspect(rig, "bank:previous", "{{.Id}}") == inspect(rig, "bank:latest", "{{.Id}}")
+        new, old = map(json.loads, layers.splitlines())
         assert old[:-1] == new[:-1] and old[-1] != new[-1]
         assert rig.shell("docker compose exec bank-1 ls dist") == ""
 

@@ -36,8 +36,7 @@ wait_for() {
     until is_ready "$1"; do
         if [ "$(inspect "$1" '{{.RestartCount}}')" -ge 3 ] || [ "$(date +%s)" -gt $deadline ]; then
             docker compose logs --tail 20 "$1" >&2
-            fail "$1 is not ready, so the release has stopped. Correct the cause and release again," \
-                "or go back with: $0 $name:previous"
+            fail "$1 is not ready, so the release has stopped. $remedy"
         fi
         sleep 1
     done
@@ -66,8 +65,12 @@ done
 # Docker may forget an image that has no tag.
 [ -z "$ready" ] || docker tag "$(inspect "${ready##* }" '{{.Image}}')" "$name:outgoing"
 if [ $# = 0 ]; then docker compose build; else docker tag "$1" "$name:latest"; fi
-if [ -n "$ready" ] && [ "$(docker images -q "$name:outgoing")" != "$(docker images -q "$name:latest")" ]; then
+remedy="Correct the cause, and release again."
+# A rollback leaves that tag alone, or repeating it would bring the faulty image back.
+if [ -n "$ready" ] && [ "${1:-}" != "$name:previous" ] &&
+    [ "$(docker images -q "$name:outgoing")" != "$(docker images -q "$name:latest")" ]; then
     docker tag "$name:outgoing" "$name:previous"
+    remedy="$remedy To go back, run: $0 $name:previous"
 fi
 
 # Those that do not serve go first, and together, since they may need each other for a quorum.
