@@ -277,6 +277,7 @@ class TestKubernetes:
             rig.shell("kubectl scale statefulset/bank --replicas 4")
             rig.wait_for("kubectl describe pod bank-3", "set `join` in the config file")
             rig.shell("kubectl scale statefulset/bank --replicas 3")
+            rig.shell("kubectl delete pvc data-bank-3")
             kubernetes.follow(FIVE)
             kubernetes.wait_for_voters(5)
             kubernetes.follow(FIVE, 1)

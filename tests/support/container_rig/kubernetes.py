@@ -19,6 +19,14 @@ VOLUMES_PER_NODE = 5
 PODS, SERVICES = "10.88.0.0/16", "10.96.0.0/24"
 PAUSE = f"{REGISTRY}/pause:1"
 KUBECONFIG = "--kubeconfig .kube/config"
+SCHEDULER = {
+    "apiVersion": "kubescheduler.config.k8s.io/v1",
+    "kind": "KubeSchedulerConfiguration",
+    "clientConnection": {"kubeconfig": ".kube/config"},
+    "leaderElection": {"leaderElect": False},
+    # On a small machine, a lack of cores would keep replicas apart whatever the manifests say.
+    "profiles": [{"plugins": {"filter": {"disabled": [{"name": "NodeResourcesFit"}]}}}],
+}
 COREFILE = f"""
 . {{
     bind {ADDRESS}
@@ -92,8 +100,11 @@ def _start_control_plane(rig: Rig) -> None:
         --kubelet-preferred-address-types InternalIP""",
     )
     rig.wait_for("kubectl get --raw /readyz")
-    for program in ("kube-controller-manager", "kube-scheduler"):
-        rig.daemon(program, f"{program} {KUBECONFIG} --leader-elect=false --secure-port 0")
+    rig.daemon(
+        "controllers", f"kube-controller-manager {KUBECONFIG} --leader-elect=false --secure-port 0"
+    )
+    (rig.directory / "scheduler.json").write_text(json.dumps(SCHEDULER))
+    rig.daemon("scheduler", "kube-scheduler --config scheduler.json --secure-port 0")
     # With zeros, it leaves the kernel's settings alone.
     rig.daemon(
         "proxy",
@@ -106,6 +117,7 @@ def _start_control_plane(rig: Rig) -> None:
         "apiVersion": "v1",
         "kind": "Node",
         "metadata": {"name": "proxy"},
+        "spec": {"unschedulable": True},
         "status": {"addresses": [{"type": "InternalIP", "address": ADDRESS}]},
     }
     rig.shell("kubectl create -f -", json.dumps(node))
