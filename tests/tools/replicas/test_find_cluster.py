@@ -33,11 +33,11 @@ READING = [
     "kept",
 ]
 SIGNALLING = ["kill 1", "pause 1"]
-WITHOUT_A_DEFAULT = {
+WITH_THEIR_OWN_PATHS = {
     *("run", "dev", "up", "join", "config", "doctor", "bench", "demo"),
-    *("backup", "restore", "certificates"),
+    *("backup", "restore", "survivors", "certificates"),
 }
-"""These create their directory, or must be given one."""
+"""These create their directory, or take paths instead of --dir."""
 
 SINGLE = "leftfold-data"
 LOCAL = "leftfold-cluster"
@@ -150,7 +150,7 @@ def test_all_commands_agree(running, stopped, expected, ports, monkeypatch, caps
 @pytest.mark.campaign
 def test_no_command_is_left_out():
     tested = {line.split()[0] for line in (*CHANGING, *WAITING, *READING, *SIGNALLING)}
-    for name in dict(cli.COMMANDS).keys() - tested - WITHOUT_A_DEFAULT:
+    for name in dict(cli.COMMANDS).keys() - tested - WITH_THEIR_OWN_PATHS:
         if function := cli.cli[name].default_command:
             parameters = inspect.signature(function).parameters
             assert parameters.keys().isdisjoint(("directory", "connect", "address")), name
