@@ -25,8 +25,10 @@ def test_a_few_apps_in_process():
 
 
 @pytest.mark.campaign
-def test_histories_of_releases():
-    check("0-4" if SHORT else "0-299", "releases")
+@pytest.mark.timeout(3_600)
+@pytest.mark.parametrize("mode", ["releases", "strict"])
+def test_histories_of_releases(mode):
+    check("0-4" if SHORT else "0-299", mode)
 
 
 @pytest.mark.campaign

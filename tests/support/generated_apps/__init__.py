@@ -33,7 +33,8 @@ in_process.py       on a `Scenario`
 replicas.py         on real replicas
 release_histories.py  takes an installation through those releases, in a mode of its own
 review_histories.py   adds backfills, careless migrations and the keys of events to that mode
-conversions.py      compares prepared upgrades with direct ones, in another
+strict/             the releases of a strict app and their mistakes, in another mode
+conversions.py      compares prepared upgrades with direct ones, in a third
 web_clients.py      HTTP, server-sent events and the JavaScript client, with page.mjs
 programs.py         leftfold's commands, in forks
 

@@ -24,7 +24,7 @@ def parse_arguments():
     add("--seeds", type=seeds, default="0-99", help="one seed, or FIRST-LAST (default: 0-99)")
     add(
         "--mode",
-        choices=["in-process", "replicas", "releases", "conversions"],
+        choices=["in-process", "replicas", "releases", "strict", "conversions"],
         default="in-process",
     )
     add("--cases", type=argparse.FileType(), help="run the list of cases in this file instead")

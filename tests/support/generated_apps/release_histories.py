@@ -39,21 +39,30 @@ class ReleaseCase:
 
 
 def run_releases(case):
-    """The findings. It writes the releases to the current directory, and imports them."""
-    warnings.simplefilter("ignore")
-    sys.path.insert(0, str(Path.cwd()))
-    history = History(Random(case.seed))
-    try:
+    told = []
+
+    def run():
+        history = History(Random(case.seed), told)
         scenario = Scenario(history.module.app)
         history.run(scenario, STEPS)
         scenario.check_replay(every=5)
         for short_history in MigrationHistory, EventKeyHistory:
-            history.told.clear()
-            short_history(history.rng, load_source, history.told).run()
+            told.clear()
+            short_history(history.rng, load_source, told).run()
+
+    return findings_of(run, case.mode, told)
+
+
+def findings_of(run, mode, told):
+    """Run a history, which writes its releases to the current directory, and its steps to `told`."""
+    warnings.simplefilter("ignore")
+    sys.path.insert(0, str(Path.cwd()))
+    try:
+        run()
     except Exception as error:  # noqa: BLE001 (every kind is a finding)
         what = error.what if isinstance(error, Wrong) else gist(repr(error))
         detail = getattr(error, "detail", repr(error))
-        return [Finding(f"releases: {what}", "\n".join([*history.told, detail]))]
+        return [Finding(f"{mode}: {what}", "\n".join([*told, detail]))]
     return []
 
 
@@ -65,8 +74,8 @@ def load_source(source):
 
 
 class History:
-    def __init__(self, rng):
-        self.rng, self.releases, self.told = rng, draw_releases(rng), []
+    def __init__(self, rng, told):
+        self.rng, self.releases, self.told = rng, draw_releases(rng), told
         self.modules = [self.load(*numbered) for numbered in enumerate(self.releases)]
         self.active, self.previous = rng.choice((0, 0, 1)), None
         self.model = Installation(self.releases[self.active])

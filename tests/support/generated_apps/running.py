@@ -12,9 +12,14 @@ from .release_histories import run_releases
 from .replicas import Replicas
 from .routes import refusal_type
 from .sources import SOURCES
+from .strict.histories import run_strict_releases
 
 WORLDS = {"in-process": InProcess, "replicas": Replicas}
-SEEDED_MODES = {"releases": run_releases, "conversions": run_conversions}
+SEEDED_MODES = {
+    "releases": run_releases,
+    "strict": run_strict_releases,
+    "conversions": run_conversions,
+}
 """In these, a case is only a seed."""
 
 

@@ -26,11 +26,17 @@ from .hardware import Hardware
 from .loop import MS
 from .trials.generated import GeneratedApp
 from .trials.payouts import Payouts
-from .trials.releases import Releases
+from .trials.releases import Releases, StrictReleases
 from .trials.tallies import Tallies
 from .weather import Weather
 
-APPS = {"tallies": Tallies, "payouts": Payouts, "generated": GeneratedApp, "releases": Releases}
+APPS = {
+    "tallies": Tallies,
+    "payouts": Payouts,
+    "generated": GeneratedApp,
+    "releases": Releases,
+    "strict": StrictReleases,
+}
 TURNS = ("tallies", "payouts", "tallies", "generated", "payouts", "tallies", "releases")
 """The apps of consecutive seeds."""
 SIZES = (1, 2, 3, 3, 3, 3, 3, 4, 5, 5)
