@@ -373,8 +373,14 @@ class Journal:
         assert not self._unsynced, "the batch before was not synced"
         if self.spare.file < 0:
             self.spare.fill()
-        if self.spare.file >= 0 and self.log_index.last >= self.current.header.first:
+        if self.spare.file >= 0 and self.log_index.last >= self.first_in_current:
             self._roll([])
+
+    @property
+    def first_in_current(self) -> int:
+        """The first entry of the current segment. After a truncation, it precedes the header's."""
+        header = self.current.header
+        return self.log_index.first_in(header.segment_id, header.first)
 
     @property
     def begin_ns(self) -> int:

@@ -68,12 +68,12 @@ class KeptStates:
             return
         snapshots = [each for each in writer.store.kept if each.index < release.index][-1:]
         first = snapshots[0].index + 1 if snapshots else 1
-        if journal.current.header.first <= release.index:
+        if journal.first_in_current <= release.index:
             journal.start_segment()  # A recovery may cut the current one short.
         closed = [segment for _, segment in sorted(journal.closed.items())]
         while len(closed) > 1 and closed[1].header.first <= first:
             del closed[0]
-        if journal.current.header.first <= release.index:
+        if journal.first_in_current <= release.index:
             self._warn_not_kept(release, "the disk is nearly full")
         elif not closed or closed[0].header.first > first:
             self._warn_not_kept(release, "the leader's snapshot has replaced this replica's log")

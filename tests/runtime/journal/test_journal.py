@@ -186,6 +186,21 @@ def test_a_truncation_resets_the_last_log_time_to_that_of_the_new_last_entry(jou
     journal.close()
 
 
+def test_a_segment_can_be_ended_after_a_truncation_to_before_its_start(journal):
+    write(journal, entries(1, 9, term=1))
+    journal.start_segment()
+    write(journal, slots.pack_truncate(5), entries(5, 6, term=2))
+    last = journal.log_index.last
+    assert journal.first_in_current == 5
+
+    journal.start_segment()
+
+    assert journal.first_in_current == last + 1 == 7
+    journal = reopen(journal)
+    assert (journal.recovered.last, journal.recovered.boundaries) == (6, ((1, 1), (5, 2)))
+    journal.close()
+
+
 def test_skipped_commands_are_remembered_as_long_as_their_entry_is_kept(journal):
     skip = entry(2, 1, slots.pack_skip_body(77, 5), kind=3)
     second_skip = entry(3, 1, slots.pack_skip_body(78, 0), kind=3)
