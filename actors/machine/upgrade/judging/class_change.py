@@ -6,6 +6,7 @@ object, whatever an upcaster makes of it. Of an upcaster's result, only the top-
 
 from collections.abc import Iterator
 from contextlib import suppress
+from decimal import InvalidOperation
 from functools import cached_property
 from typing import Any
 
@@ -60,7 +61,10 @@ class ClassChange(TypeChanges):
                 if returned == name or _is_same(value, result[returned]):
                     return False
                 break
-        return not self.root.new.is_default(new_names[0], _as_stored(value))
+        try:
+            return not self.root.new.is_default(new_names[0], _as_stored(value))
+        except InvalidOperation:  # The field has become a Decimal, and its old text is no number.
+            return True
 
     def rewritten(self, stored: Fields, results: list[Fields]) -> Iterator[str]:
         """Yield the stored fields that any upcaster has returned with another value."""

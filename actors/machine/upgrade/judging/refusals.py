@@ -50,9 +50,16 @@ def holding(problem: Problem, count: int, noun: str) -> str:
 
 def some_keys(actor: ActorType, keys: Instances) -> str:
     """Name a few actors. The choice does not depend on the order in which they were examined."""
-    shown = [repr(actor.decode_key(key)) for key in nsmallest(KEYS_SHOWN_MAX, keys)]
+    shown = [_shown_key(actor, key) for key in nsmallest(KEYS_SHOWN_MAX, keys)]
     others = " and others" if len(keys) > len(shown) else ""
     return f"{actor.name} {', '.join(shown)}{others}"
+
+
+def _shown_key(actor: ActorType, key: bytes) -> str:
+    try:
+        return repr(actor.decode_key(key))
+    except ValueError:  # Cluster version 8 let a release change the type of a stored key.
+        return repr(key)
 
 
 def declaring(problem: Problem) -> str:

@@ -5,6 +5,7 @@ an objection into the log as a plain refusal, which replays without any rule.
 """
 
 from collections.abc import Callable, Iterator, Mapping
+from decimal import InvalidOperation
 from functools import partial
 from itertools import islice
 
@@ -86,7 +87,11 @@ def _nested_fields_left_out(old: Schema, new: App) -> Iterator[Incompatibility]:
         drops = _field_names(Declarations.of(new.removed, versions, was.body["version"]).drops)
         meanings = Meanings(was, now, Intent(drops, drops), may_rename=False)
         samples = upcaster_trials.upcast_samples(old, was.body, versions)
-        for problem in sorted({each for sample in samples for each in meanings.problems(*sample)}):
+        try:
+            problems = {each for sample in samples for each in meanings.problems(*sample)}
+        except InvalidOperation:  # The frozen rules cannot compare just any text with a Decimal.
+            continue
+        for problem in sorted(problems):
             if problem.is_loss and not problem.is_removal and problem.owner != was.name:
                 line = f'@upcast(..., drops=["{problem.owner}.{problem.name}"])'
                 sentence = f"{problem} of {now.name}: return it, or to drop it, write {line}"

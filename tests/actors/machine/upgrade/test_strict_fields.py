@@ -298,3 +298,14 @@ def test_another_app_is_warned_of_each_undeclared_loss(release, source):
     assert not issubclass(ReleaseWarning, AppWarning)
     (finding,) = findings_for(to_freeze(None, old.app), new.app)
     assert "Account.note" in finding.sentence and not finding.breaks
+
+
+def test_text_that_is_no_number_may_be_dropped_from_a_field_that_becomes_a_decimal(strict):
+    def source(options):
+        account = upcast_account("note: Decimal = Decimal(0)", "del fields['note']", options)
+        return "from decimal import Decimal\n" + account
+
+    fold = started(strict(account(NOTE)), a="self.note = 'n/a'")
+    assert 'drops=["note"]' in refusal(fold, strict(source("")))
+    fold.upgrade(strict(source(", drops=['note']")).app)
+    assert drops(fold) == [("Account.note, in 1 Account actor", True)]
