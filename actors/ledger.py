@@ -312,4 +312,4 @@ def too_full() -> Rejected:
     return Rejected(f"an account holds at most {CENTS_MAX} cents")
 
 
-app = App(actors=[Ledger, Account], name="ledger", corrections=False, strict_releases=True)
+app = App(actors=[Ledger, Account], name="ledger", corrections=False)

@@ -235,4 +235,4 @@ class Show:
         context.emit(SeatFreed(seat, found.buyer, expired))
 
 
-app = App(actors=[Show], name="tickets", strict_releases=True)
+app = App(actors=[Show], name="tickets")

@@ -316,7 +316,6 @@ def level_changed(rank: int, level: Level) -> LevelChanged:
 
 app = App(
     actors=[OrderBook],
-    strict_releases=True,
     name="exchange",
     web=[
         *(Limit, ImmediateOrCancel, Market, Cancel, Reduce, Replace),

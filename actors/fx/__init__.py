@@ -533,4 +533,4 @@ def each_currency_sums_to_zero() -> bool:
     return not any(totals.values())
 
 
-app = App(actors=[Member, Pair, Credit, Rfq], name="fx", strict_releases=True)
+app = App(actors=[Member, Pair, Credit, Rfq], name="fx")
