@@ -131,6 +131,8 @@ def growing(query, options, count):
         const waiting = [];
         socket.send = async data => {{
           if (typeof data === "string") return send(data);
+          const opensQuery = Buffer.from(data).includes(key);
+          if (!opensQuery && waiting.length === 0) return send(data);
           if (waiting.push(data.slice()) > 1) return;
           roundTrips++;
           await add({count});
@@ -144,7 +146,7 @@ def growing(query, options, count):
 @pytest.mark.parametrize("options", ["{ pageSize: 4 }", "{ pageSize: 4, cursor }"])
 def test_a_list_that_grows_by_a_page_in_each_round_trip_soon_draws(run, options):
     run(f"""{growing("latest", options, 4)}
-        assert(roundTrips <= 5, `${{roundTrips}} round trips`);
+        assert(roundTrips >= 1 && roundTrips <= 5, `${{roundTrips}} round trips`);
         assert.equal(list.numbers.at(-1), last)""")
 
 
