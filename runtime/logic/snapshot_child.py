@@ -18,7 +18,7 @@ With a million accounts, a fork takes 13 to 17 ms of logic's time, and the longe
 Slices take 120 to 670 ms, with pauses of 30 ms, since everything that is about to change must be
 copied first (a large dict as a whole); this does not include verification and compression. A fork
 needs more memory: 150 to 210 MB are copied, against 2 to 80 MB (CPU time of two runs on two
-cores; `python -m leftfold.tools.benchmarks.snapshot --fork`).
+cores).
 """
 
 import errno

@@ -71,7 +71,7 @@ COMPRESSED_BYTES_MAX = CONTENT_BYTES_MAX + CONTENT_BYTES_MAX // 128
 """An upper bound on zstd's output for a chunk. A reader treats a greater length as corruption
 instead of allocating it."""
 LEVEL = 1
-"""The zstd compression level, as used for the results in docs/benchmarks.md."""
+"""The zstd compression level."""
 
 _FIXED = struct.Struct("<8sII16sQQQQq")
 _LENGTH = struct.Struct("<I")

@@ -57,9 +57,7 @@ BUILDS = (
     "first_release.first_build first_release.rebuild import_effects libraries load_app "
     "source_archive"
 )
-BENCHMARKS = (
-    "cluster connections exchange idle machine placement recovery redis replica ring snapshot"
-)
+BENCHMARKS = "cluster idle replica ring"
 CURRENT_NAMES = {
     **{
         f"{ACTORS}.{former}.{name}".replace("..", "."): (
@@ -78,8 +76,6 @@ CURRENT_NAMES = {
     f"{RUNTIME}.logic.first_build": f"{RUNTIME}.builds.first_release.first_build",
     f"{TOOLS}.former_paths": __name__,
     **{f"{TOOLS}.bench_{name}": f"{TOOLS}.benchmarks.{name}" for name in BENCHMARKS.split()},
-    f"{TOOLS}.bench_large": f"{TOOLS}.benchmarks.large_state",
-    f"{TOOLS}.bench_profiling": f"{TOOLS}.benchmarks.recording",
     f"{TOOLS}.benchmarks.load.bank_plain_app": f"{TOOLS}.benchmarks.load.plain_bank_app",
     f"{TOOLS}.backups.beside": f"{TOOLS}.backups.sidecar",
     f"{TOOLS}.history.backup_manifest": f"{TOOLS}.backups.manifest",

@@ -12,10 +12,7 @@ from leftfold.tools.benchmarks import replica as bench_replica
 BENCHMARKS = sorted(
     path.stem for path in (ROOT / "tools/benchmarks").glob("*.py") if path.stem != "__init__"
 )
-ELSEWHERE = {
-    "recovery": "test_replica_campaign.py",
-    "replica": "test_benchmarks.py",
-}
+ELSEWHERE = {"replica": "test_benchmarks.py"}
 """The test that runs a benchmark, if it is not the test of the same name."""
 
 

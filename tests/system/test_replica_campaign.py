@@ -13,10 +13,8 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
 
 import attrs
-import msgspec
 import pytest
 from campaign_length import SHORT, rounds
 from faults.disks import cut_power, failing_calls, loop_disk, mounted
@@ -40,7 +38,6 @@ from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.config import TransportLimits
 from leftfold.runtime.replica.topology import PROCESSES
 from leftfold.shm import Counters
-from leftfold.tools.benchmarks import recovery as bench_recovery
 from leftfold.tools.history import fold
 from leftfold.tools.history.log_reader import open_history
 from leftfold.tools.orders.order_flow import read_pitch, to_command
@@ -286,21 +283,6 @@ def kill_if_running(running: RunningReplica, victim: str) -> bool:
     except ProcessLookupError:
         return False
     return True
-
-
-@pytest.mark.long
-def test_the_recovery_benchmark_runs(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It runs at a fiftieth of its size; the test does not judge the times."""
-    monkeypatch.setenv("LEFTFOLD_FIGURES", str(tmp_path))
-    bench_recovery.main(["--commands", "20000"])
-    output = capsys.readouterr().out
-    record: dict[str, Any] = msgspec.json.decode((tmp_path / "recovery.json").read_bytes())
-    assert record["commands"] == 20_000
-    assert set(record["seconds"]) == set(ALL_PROCESSES)
-    for process in ALL_PROCESSES:
-        assert process in output and record["seconds"][process] > 0
 
 
 # A real order flow

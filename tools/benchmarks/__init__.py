@@ -3,38 +3,40 @@
     python -m leftfold.tools.benchmarks.ring --runs 3      one of them; --help lists its options
     make bench                                             all of them
 
-bank.py         an actor for each account, through leftfold's own clients
-alternatives.py the same bank on PostgreSQL, Restate and DBOS
-untuned.py      three apps that nobody has tuned, next to their own Python
-orders.py       a warehouse's whole order, against PostgreSQL
-ring.py         messages between two processes
-machine.py      the state machine alone, in one process
-replica.py      one replica                       redis.py        one replica against Redis
-accounts.py     a thousand to a million accounts  clients.py      1 to 500 clients, against Redis
-memory.py       bytes for each item of state      export.py       events into JetStream, and back
-records.py      records in a dict and in a Table
-cluster.py      three replicas, against etcd and PySyncObj
-failover.py     a client's wait when the leader is killed or frozen
-far.py          replicas in distant zones and regions, against etcd
-exchange.py     where the time of an order goes   placement.py    the profiles of --placement
-connections.py  ten thousand connections          idle.py         a replica that no client uses
-snapshot.py     writing and reading a snapshot    large_state.py  a million accounts
-recovery.py     a killed process                  recording.py    the overhead of metrics
-browsers.py     what a browser costs              game.py         what a tick of the game costs
-sql.py          `leftfold sql` over a million actors and their commands
-console.py      the console's three clicks        simulation.py   commands a second in `simulate`
-live_queries.py a click's latency, with idle live queries and on another release
-fix.py          orders over FIX, against QuickFIX
-everyday.py     Decimals, timers, effects, lookups and new actors, next to a deposit
-options.py      each option of a class, a method and a call, next to a plain transfer
-pages.py        a page of a lookup among a million actors
-jobs.py         a job that pays a million bets, against one loop
-threads.py      threads that share a blocking client
-clicks.py       from a click to the other players, against Colyseus and Socket.IO
-grown.py        pauses with half a million accounts: releases, timers, deletions and snapshots
-millions.py     ten million actors on one replica
+Apps, through leftfold's own clients:
+bank.py          an actor for each account
+alternatives.py  the same bank, against PostgreSQL
+orders.py        a warehouse's whole order, against PostgreSQL
 
-load/      clients that send encoded commands, in a closed loop or an open one
+The state machine alone:
+untuned.py       three apps that nobody has tuned, next to their own Python
+everyday.py      Decimals, timers, effects, lookups and new actors, next to a deposit
+options.py       each option of a class, a method and a call, next to a plain transfer
+records.py       records in a dict and in a Table
+memory.py        bytes for each item of state, against Redis
+game.py          a tick of the game
+
+One replica:
+replica.py       its highest rate, and a restart
+accounts.py      a thousand to a million accounts in one actor
+millions.py      ten million actors
+clients.py       1 to 500 Redis clients, against Redis
+idle.py          what it costs while no client uses it
+ring.py          messages between two processes
+
+Three replicas:
+cluster.py       latency and throughput, against etcd and PySyncObj
+failover.py      a client's wait when the leader is killed or frozen
+far.py           distant zones and regions, against etcd
+grown.py         pauses with half a million accounts: releases, timers, deletions and snapshots
+
+The servers around a cluster:
+browsers.py      what a browser costs
+clicks.py        from a click to the other players, against Colyseus and Socket.IO
+fix.py           orders over FIX, against QuickFIX
+export.py        events into JetStream, and back
+
+load/      the apps that are measured, and the clients that load them
 mixes/     the untuned apps, and the calls that they get
 rivals/    the systems that leftfold is compared with
 measure/   measurements that several programs share, and report.py: options and output

@@ -50,12 +50,11 @@ def run(
     rows: list[dict[str, Any]] = []
     for accounts in sizes:
         print(f"Measuring {accounts:,} accounts.", file=sys.stderr)
-        openings = list(map(load.ONE_LEDGER.opening, range(accounts)))
+        openings = list(map(load.opening, range(accounts)))
         draw = random.Random(accounts).randrange
         sources = (draw(accounts) for _ in range(commands))
         transfers = [
-            load.ONE_LEDGER.transfer(source, (source + draw(1, accounts)) % accounts)
-            for source in sources
+            load.transfer(source, (source + draw(1, accounts)) % accounts) for source in sources
         ]
         row: dict[str, Any] = {"accounts": accounts}
         for _ in range(runs):

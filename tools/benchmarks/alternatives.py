@@ -1,13 +1,13 @@
-"""The same bank on leftfold, PostgreSQL, Restate and DBOS, called from one asyncio process.
+"""The same bank on leftfold and on PostgreSQL, called from one asyncio process.
 
     python -m leftfold.tools.benchmarks.alternatives [--accounts N] [--seconds S] [--runs N]
     [--only NAME ...] [--dir DIR] [--json]
 
 A transfer names its caller, is refused unless that is the payer, and moves a decimal amount.
 
-Each system runs on one node and syncs a transfer before it replies. They run in rotation, and after
-each run the sum of all accounts must be unchanged. rivals/ describes how each one is set up. Those that
-are not installed are named, with the way to install them.
+Each system runs on one node and syncs a transfer before it replies. They take turns, and after each
+run the sum of all accounts must be unchanged. rivals/postgresql_bank.py describes how PostgreSQL is
+set up. If it is not installed, the report says how to install it.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ from .load.bank_client import (
     succeeded,
 )
 from .measure.report import Directory, Flag, machine, program
-from .rivals import dbos_bank, postgresql_bank, restate_bank
+from .rivals import postgresql_bank
 from .rivals.bank_interface import Bank
 
 TASKS = (1, 64, 1000)
@@ -46,8 +46,8 @@ PIPELINE = 10_000
 PAYEES = 20
 """In a pipeline each payer makes this many transfers in a row, since `ask_many` takes one caller."""
 WARM_UP_S = 0.3
-SETTLE_S = 120
-RIVALS = {"postgresql": postgresql_bank, "restate": restate_bank, "dbos": dbos_bank}
+DEADLINE_S = 120
+RIVALS = {"postgresql": postgresql_bank}
 SYSTEMS = ("leftfold", *RIVALS)
 
 
@@ -58,7 +58,7 @@ async def _leftfold(names: list[str], directory: Path | None) -> AsyncGenerator[
     balance = app.Wallet.balance()
     transfer = app.Wallet.transfer
     with bank_replica(directory) as replica:
-        async with Client("127.0.0.1", replica.port, deadline_s=SETTLE_S) as client:
+        async with Client("127.0.0.1", replica.port, deadline_s=DEADLINE_S) as client:
             succeeded(await client.ask_many((name, opening) for name in names))
 
             async def total() -> int:
@@ -88,16 +88,7 @@ async def _measure_system(
 ) -> dict[str, Results]:
     pick, expected = picker(names), OPENING_CENTS * len(names)
 
-    async def settle() -> None:
-        """Wait for credits that are applied after the reply."""
-        end_s = asyncio.get_running_loop().time() + SETTLE_S
-        while (total := await bank.total()) != expected:
-            if not bank.credits_later or asyncio.get_running_loop().time() > end_s:
-                raise OperatorError(f"{system} holds {total} cents instead of {expected}.")
-            await asyncio.sleep(0.1)
-
     async def send() -> int:
-        assert bank.pipeline is not None
         payers = [pick() for _ in range(0, min(PIPELINE, len(names)), PAYEES)]
         pairs = [(payer, pick()) for payer in payers for _ in range(PAYEES)]
         await bank.pipeline(pairs)
@@ -109,12 +100,10 @@ async def _measure_system(
     await closed_loop(transfer, 16, min(WARM_UP_S, seconds))
     results: dict[str, Results] = {}
     for tasks in TASKS:
-        if bank.credits_later:
-            await settle()
         results[str(tasks)] = await closed_loop(transfer, tasks, seconds)
-    if bank.pipeline is not None:
-        results["pipelined"] = await in_batches(send, seconds)
-    await settle()
+    results["pipelined"] = await in_batches(send, seconds)
+    if (total := await bank.total()) != expected:
+        raise OperatorError(f"{system} holds {total} cents instead of {expected}.")
     return results
 
 

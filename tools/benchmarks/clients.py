@@ -12,7 +12,8 @@ which preallocates its next files meanwhile, so that the syncing Redis has the d
 
 import itertools
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from statistics import median
 from typing import Annotated, Any
@@ -20,18 +21,33 @@ from typing import Annotated, Any
 from rich.table import Table
 
 from ...runtime.errors import OperatorError
+from ...runtime.supervisor.supervisor import read_status
+from ..replicas.child_process import Child
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import progress
 from .measure.report import Directory, Flag, machine, program
 from .measure.slow_disk import slower_syncs
-from .redis import servers
 from .replica import sync_alone
 from .rivals.redis_server import benchmark, missing, synced_server
 
+CACHE_APP = "leftfold.actors.cache:app"
 LOADS = tuple(itertools.product((1, 50, 500), (1, 16, 128)))
 """Clients, and the commands that each has in flight."""
 KEYS = 100_000
 WARM_UP_S, WARM_UP_RUNS = 0.2, 4
+
+
+@contextmanager
+def _servers(directory: Path) -> Generator[dict[str, int]]:
+    """Run both servers that sync, and yield their ports by name."""
+    redis, redis_port = synced_server(directory / "redis")
+    cache = Child(CACHE_APP, directory / "cache", options=("--resp", "0"))
+    with redis:
+        cache.start()
+        try:
+            yield {"redis": redis_port, "leftfold": int(read_status(cache.directory)["resp_port"])}
+        finally:
+            cache.kill()
 
 
 def run(
@@ -49,11 +65,11 @@ def run(
     with (
         tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch,
         slower_syncs(slower_ms, Path(scratch)),
-        servers(Path(scratch)) as ports,
+        _servers(Path(scratch)) as ports,
         progress("measuring", len(loads), "loads") as advance,
     ):
         unlogged, unlogged_port = synced_server(Path(scratch) / "unlogged", logs=False)
-        ports_by_name = {"redis": ports.redis, "leftfold": ports.cache, "unlogged": unlogged_port}
+        ports_by_name = ports | {"unlogged": unlogged_port}
         with unlogged:
             # A new replica fills its first files with zeros, which would slow down both servers.
             _measure(ports_by_name, 1, 16, min(seconds, WARM_UP_S), WARM_UP_RUNS)

@@ -378,7 +378,7 @@ def away(directory: Path, sizes: Sizes) -> dict[str, Any]:
 
 
 def _paced(host: str, port: int, per_second: float) -> OpenLoop:
-    return OpenLoop.connect(host, port, load.ONE_LEDGER, load.ACCOUNTS, per_second, PACED_S)
+    return OpenLoop.connect(host, port, load.ACCOUNTS, per_second, PACED_S)
 
 
 def _rate(paced: OpenLoop, enough: threading.Event) -> float:

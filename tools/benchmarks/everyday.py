@@ -28,10 +28,11 @@ from rich.table import Table
 
 from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import OperatorError
+from .load.driver import ENTRY_COMMANDS, Driver, Request, compare
 from .load.everyday_app import Customer, Delivery, app
 from .measure.report import Flag, check_baseline, machine, program
-from .plain import ENTRY_COMMANDS, SMALL, Driver, Request, compare
 
+CUSTOMERS = 1_000
 PRICE = Decimal("19.95")
 LOADS: dict[str, tuple[str, Callable[[int], object]]] = {
     "deposit": ("add an integer", lambda _: Customer.deposit(1)),
@@ -71,8 +72,8 @@ class TimerDriver(Driver):
 def variant(command: Callable[[int], object]) -> tuple[Driver, Callable[[], Request]]:
     """A machine with the customers, and a source of requests that visit them in turn."""
     driver = TimerDriver(app)
-    driver.apply_all((str(key), Customer.deposit(1)) for key in range(SMALL))
-    return driver, ((str(number % SMALL), command(number)) for number in count()).__next__
+    driver.apply_all((str(key), Customer.deposit(1)) for key in range(CUSTOMERS))
+    return driver, ((str(number % CUSTOMERS), command(number)) for number in count()).__next__
 
 
 def step_of(name: str) -> Callable[[], float]:

@@ -7,7 +7,7 @@ leftfold, that process is a machine that applies the commands and retains neithe
 replies. Redis stores the same data in the types that its users would choose.
 
 Redis has no sessions, so the comparison is per client: an open connection that has sent a SET,
-which in a replica includes a session. connections.py measures a session alone.
+which in a replica includes a session.
 """
 
 import multiprocessing
@@ -26,11 +26,11 @@ from ...actors.limits import Limits
 from ...actors.testing import Folded
 from ...runtime.supervisor.supervisor import read_status
 from ..replicas.child_process import Child
+from .clients import CACHE_APP
 from .load.connection import connect_socket
 from .load.frames_load import account, opening_cents
 from .measure.memory_use import resident_bytes
 from .measure.report import program
-from .redis import CACHE_APP
 from .rivals.redis_server import LOOPBACK, Server, command, missing, synced_server
 
 BATCH = 1_000

@@ -30,7 +30,6 @@ from ..benchmarks.load import frames_load as load
 from ..benchmarks.load.open_loop import OpenLoop
 from ..benchmarks.measure import ring_latency
 from ..benchmarks.measure.report import machine, print_report
-from ..benchmarks.redis import CLIENTS, PIPELINE
 from ..benchmarks.replica import sync_alone
 from ..benchmarks.rivals.redis_server import LOOPBACK, benchmark, missing, synced_server
 from ..metrics.percentile_curves import Curve, plot, shown_percents, svg_of
@@ -44,6 +43,9 @@ Rate = Annotated[float, between(1, 1_000_000)]
 Count = Annotated[int, between(1, 10**12)]
 Runs = Annotated[int, between(1, 1000)]
 Directory = Annotated[Path | None, Parameter(name="--dir")]
+
+# The load under which Redis is fastest.
+CLIENTS, PIPELINE = 50, 128
 
 # The overview: sized for a minute on two cores.
 BANK_ACCOUNTS, BANK_S = 100_000, 0.7
@@ -323,9 +325,7 @@ def _measure_ledger(
         peak = load.throughput(LOOPBACK, child.port, commands=commands)
         if peak["failures"] or peak["refused"]:
             raise OperatorError(f"The ledger refused transfers: {peak}.")
-        open_loop = OpenLoop.connect(
-            LOOPBACK, child.port, load.ONE_LEDGER, load.ACCOUNTS, rate, seconds
-        )
+        open_loop = OpenLoop.connect(LOOPBACK, child.port, load.ACCOUNTS, rate, seconds)
         curves.append(_curve("leftfold, transfers", open_loop))
     finally:
         child.kill()

@@ -6,7 +6,7 @@ import pytest
 
 from leftfold.tools.benchmarks import everyday
 from leftfold.tools.benchmarks.load import app_loads
-from leftfold.tools.benchmarks.plain import Driver
+from leftfold.tools.benchmarks.load.driver import Driver
 
 THIS_RELEASE = """
 import sys

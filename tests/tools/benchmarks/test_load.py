@@ -24,7 +24,7 @@ def test_every_transfer_of_a_load_is_applied_once(module) -> None:
     assert results["per_second"] > 0
     expected = {load.account(number): load.opening_cents(number) for number in range(50)}
     for connection in range(4):
-        for command in load.transfers(load.ONE_LEDGER, connection, 1003, 50):
+        for command in load.transfers(connection, 1003, 50):
             transfer = msgspec.msgpack.decode(command.body, type=Transfer)
             expected[transfer.source] -= 1
             expected[transfer.target] += 1

@@ -25,7 +25,7 @@ def test_a_schedule_has_the_requested_rate(rate: float) -> None:
 def test_a_stall_delays_every_request_that_was_due_during_it() -> None:
     with RunningGateway(Fold(app)) as served:
         load.prepare(served.host, served.port, 50)
-        paced = OpenLoop.connect(served.host, served.port, load.ONE_LEDGER, 50, RATE, 1)
+        paced = OpenLoop.connect(served.host, served.port, 50, RATE, 1)
 
         def stall() -> None:
             until(lambda: paced.replies.tally.replies > RATE // 10, "replies arrive")

@@ -2,7 +2,6 @@
 
 connection.py    one connection's commands, and how many have been sent
 frames_load.py   transfers in leftfold's frames     resp_load.py   INCR in Redis's protocol
-closed_loop.py   each connection sends its next command when the last was answered
 open_loop.py     commands are due at a given rate, regardless of replies
 click_players.js players in Node.js                 click_room.py  the app that they play
 options_app.py   a transfer with each option
@@ -10,12 +9,11 @@ millions_app.py  accounts with two indexes and a timer
 bank_client.py   calls through leftfold's clients   bank_app.py    the app that it calls
 plain_bank_app.py  the same app with plain methods
 plain_ledger_app.py  the app that frames_load.py sends transfers to
-logs.py          the long logs that SQL and the console read
+driver.py        applies commands to a state machine in this process
 everyday_app.py  the app of the benchmark of everyday handlers
 everyday_worker.py  its process for one release    bare_objects.py  an app without leftfold
 fx_app.py, world_app.py, math_app.py  its apps that also run on bare objects
 app_loads.py     the calls to those three
-bets_app.py      the app of the benchmark of jobs
 notes_app.py     the app of the benchmark of distant replicas
 fix_app.py       the app of the FIX benchmark
 failover_worker.py  the faults of the benchmark of failovers    failover_page.js  its page

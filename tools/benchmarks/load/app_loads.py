@@ -10,8 +10,8 @@ from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
 
-from ..plain import ENTRY_COMMANDS, Driver
 from .bare_objects import on_bare_objects
+from .driver import ENTRY_COMMANDS, Driver
 from .math_app import CALLS
 
 PLAYERS = 1_000

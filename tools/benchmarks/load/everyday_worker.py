@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 OWN = (
-    *(f"load.{name}" for name in ("everyday_app", "fx_app", "world_app", "math_app")),
+    *(f"load.{name}" for name in ("driver", "everyday_app", "fx_app", "world_app", "math_app")),
     *("load.bare_objects", "everyday", "load.app_loads"),
 )
 """The modules that replace those of the release, each after those that it imports."""

@@ -12,9 +12,9 @@ import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
-from attrs import define, field, frozen
+from attrs import define, field
 
-from ....actors.ledger import Deposit, Pay, PayIn, Transfer
+from ....actors.ledger import Deposit, Transfer
 from ....runtime._native import ffi, lib
 from ....runtime.client.codec import Call, call
 from ....runtime.errors import OperatorError
@@ -34,16 +34,6 @@ OPENING_CENTS = 10**9
 BUFFER_BYTES = 512 * 1024
 
 
-@frozen
-class Shape:
-    """How the accounts are stored: the commands that open one, and that move money between two."""
-
-    name: str
-    opening: Callable[[int], Call]
-    transfer: Callable[[int, int], Call]
-    """Takes the numbers of the source and target accounts."""
-
-
 def opening_cents(number: int) -> int:
     """The first deposit into an account: amounts vary, but encode to the same length."""
     return OPENING_CENTS + number * 7_919 % 1_000_003
@@ -54,23 +44,19 @@ def account(number: int) -> str:
     return f"account{number:06}"
 
 
-ONE_LEDGER = Shape(
-    "one ledger",
-    lambda number: call(LEDGER, Deposit(account(number), opening_cents(number))),
-    lambda source, target: call(LEDGER, Transfer(account(source), account(target), 1)),
-)
-AN_ACTOR_EACH = Shape(
-    "an actor each",
-    lambda number: call(account(number), PayIn(opening_cents(number))),
-    lambda source, target: call(account(source), Pay(account(target), 1)),
-)
+def opening(number: int) -> Call:
+    """The command that opens the account with this number."""
+    return call(LEDGER, Deposit(account(number), opening_cents(number)))
 
 
-def prepare(
-    host: str, port: int, accounts: int = ACCOUNTS, shape: Shape = ONE_LEDGER, sessions: int = 8
-) -> None:
+def transfer(source: int, target: int) -> Call:
+    """The command that moves a cent between the accounts with these numbers."""
+    return call(LEDGER, Transfer(account(source), account(target), 1))
+
+
+def prepare(host: str, port: int, accounts: int = ACCOUNTS, sessions: int = 8) -> None:
     """Put money into every account, so that no transfer is rejected."""
-    send_all(host, port, list(map(shape.opening, range(accounts))), sessions)
+    send_all(host, port, list(map(opening, range(accounts))), sessions)
 
 
 def send_all(host: str, port: int, calls: list[Call], sessions: int) -> float:
@@ -91,7 +77,6 @@ def throughput(
     sessions: int = 8,
     window: int = WINDOW,
     accounts: int = ACCOUNTS,
-    shape: Shape = ONE_LEDGER,
     prepared: bool = False,
 ) -> dict[str, Any]:
     """Send transfers from `sessions` connections, each with up to `window` in flight.
@@ -99,23 +84,23 @@ def throughput(
     Returns the reply rate, with the failure counts.
     """
     if not prepared:
-        prepare(host, port, accounts, shape)
+        prepare(host, port, accounts)
     each = commands // sessions
     result = _closed_loop(
         host,
         port,
         sessions,
-        lambda connection: transfers(shape, connection.index, each, accounts),
+        lambda connection: transfers(connection.index, each, accounts),
         window,
     )
     return {"commands": each * sessions, "sessions": sessions, "window": window} | result
 
 
-def transfers(shape: Shape, offset: int, count: int, accounts: int) -> Iterable[Call]:
+def transfers(offset: int, count: int, accounts: int) -> Iterable[Call]:
     """Transfers between neighbors, spread over all accounts."""
     for number in range(1, count + 1):
         source = (number * SCATTER + offset) % accounts
-        yield shape.transfer(source, (source + 1) % accounts)
+        yield transfer(source, (source + 1) % accounts)
 
 
 def _closed_loop(
@@ -183,7 +168,7 @@ def latency(
     connection = FramesConnection.connect(host, port, session, 0)
     took_ns: list[int] = []
     try:
-        connection.load(transfers(ONE_LEDGER, 0, commands + warm_up, accounts), 1)
+        connection.load(transfers(0, commands + warm_up, accounts), 1)
         connection.link.setblocking(True)
         connection.link.settimeout(STALLED_S)
         for number in range(commands + warm_up):

@@ -17,7 +17,7 @@ from attrs import define, field, frozen
 from ....runtime.errors import OperatorError
 from ..measure.steal_time import CpuTicks
 from .connection import STALLED_S
-from .frames_load import FramesConnection, Replies, Shape, connect_frames, transfers
+from .frames_load import FramesConnection, Replies, connect_frames, transfers
 from .resp_load import RespConnection, connect_resp
 
 BURST_NS = 1_000_000
@@ -82,14 +82,14 @@ class OpenLoop:
 
     @classmethod
     def connect(
-        cls, host: str, port: int, shape: Shape, accounts: int, per_second: float, seconds: int
+        cls, host: str, port: int, accounts: int, per_second: float, seconds: int
     ) -> "OpenLoop":
         """Connect, and encode enough transfers for `seconds` at this rate."""
         schedule = Schedule.of(per_second, seconds)
         connections, replies = connect_frames(host, port, schedule.connections)
         for connection in connections:
             connection.load(
-                transfers(shape, connection.index, schedule.count, accounts), connection.window
+                transfers(connection.index, schedule.count, accounts), connection.window
             )
             connection.link.setblocking(False)
         return cls(connections, replies, schedule)

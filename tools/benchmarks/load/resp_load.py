@@ -1,7 +1,7 @@
 """Pre-encoded INCRs of one key, for Redis or for a replica that serves Redis clients.
 
-A RespConnection has the methods of frames_load.FramesConnection, so open_loop.py and closed_loop.py
-drive either. Each INCR is answered by one line; any other answer counts as a failure.
+A RespConnection has the methods of frames_load.FramesConnection, so open_loop.py drives either.
+Each INCR is answered by one line; any other answer counts as a failure.
 """
 
 from attrs import define, field

@@ -1,12 +1,10 @@
-"""The total memory of a replica's processes.
+"""The memory of a process.
 
-This is the sum of their PSS: a shared page counts once, so a forked child adds only what it has
-copied. The kernel walks all page tables to compute it, so read it at most a few times a second.
+In the sum of several processes' PSS, a shared page counts once. The kernel walks all page tables to
+compute it, so read it at most a few times a second.
 """
 
 from pathlib import Path
-
-from ....runtime.supervisor.supervisor import read_status
 
 
 def pss_bytes(pid: int) -> int:
@@ -16,21 +14,6 @@ def pss_bytes(pid: int) -> int:
     except OSError:
         return 0
     return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("Pss:"))
-
-
-def children_of(pid: int) -> list[int]:
-    """The child processes of its first thread."""
-    try:
-        listed = Path(f"/proc/{pid}/task/{pid}/children").read_text()
-    except OSError:
-        return []
-    return [int(child) for child in listed.split()]
-
-
-def footprint(directory: Path) -> int:
-    """The supervisor, the four processes, and logic's child if there is one."""
-    pids: dict[str, int] = read_status(directory)["pids"]
-    return sum(pss_bytes(pid) for pid in [*pids.values(), *children_of(pids["logic"])])
 
 
 def resident_bytes(process: str) -> int:

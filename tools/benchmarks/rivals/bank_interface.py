@@ -26,10 +26,8 @@ class Bank:
     """Moves one cent from the first account to the second, with the first one's owner as the caller."""
     total: Callable[[], Awaitable[int]]
     """The sum of all accounts, in cents."""
-    pipeline: Callable[[list[tuple[str, str]]], Awaitable[None]] | None = None
+    pipeline: Callable[[list[tuple[str, str]]], Awaitable[None]]
     """Sends many transfers without waiting for each reply."""
-    credits_later: bool = False
-    """Whether the reply to a transfer comes before the target is credited."""
 
 
 @frozen
