@@ -4,11 +4,6 @@ asyncio_client.py       `Client`, for asyncio
 blocking_client.py      `BlockingClient`, without an event loop
 errors.py               what a call can raise
 
-asyncio_connection.py   one connection of `Client`
-asyncio_batch.py        `ask_many` of `Client`
-deadlines.py            the deadlines of its calls, on one timer
-blocking_socket.py      the socket of `BlockingClient`
-turns.py                how its threads take turns
 outcomes.py             the outcomes that an exception kept a call from returning
 cluster_client.py       what both clients have in common
 service_client.py       the client of workers, exporters and importers
@@ -21,19 +16,13 @@ positions.py         positions that know their cluster
 subscriptions.py        the events of a session's subscriptions
 codec.py                messages to requests, replies to messages
 callers.py              calls for a caller other than the session's
-failover.py             what to do after a rejection or a disconnect; no I/O
-reconnect.py            which address to try next, and after what pause
-liveness.py             whether the replica still responds
-lookout.py              asks the other replicas whether to leave it; no I/O
-asyncio_lookout.py      the connections that it chooses, and its timer, under asyncio
-outage_log.py           warns a subscriber that no replica serves it
 log_ids.py              an App with the ids that a cluster has assigned
 window_queue.py         `WindowQueue`, kept only for compatibility
-credentials.py          the certificate authority and the token
-greeting.py             how a connection begins, and who is sent the token; no I/O
 pickling.py             how a client is passed to another process
 history.py              a record of all calls, for consistency checkers
 tracing.py              OpenTelemetry spans that carry a position in the log
+transport/              opening, using and waiting on sockets
+reconnecting/           when to leave a replica, and where to go next
 
 session.c, request.c, request_encoding.c and subscriptions.c do the work for every message.
 """
@@ -76,10 +65,10 @@ from .errors import (
     WindowExceeded,
     WrongCluster,
 )
-from .failover import reason_of
 from .history import Recording
 from .outcomes import outcomes_of
 from .positions import ClusterPosition
+from .reconnecting.failover import reason_of
 from .session import why
 from .subscriptions import Subscription
 

@@ -32,18 +32,18 @@ from ...actors.fields.text_keys import Key
 from ...actors.message import Command
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import OLDEST_RETAINED, Position
-from . import failover
-from .asyncio_batch import Replies, send_all
-from .asyncio_connection import Connection, set_done
-from .asyncio_lookout import Watcher
 from .batch import Item
 from .cluster_client import ClusterClient
 from .codec import Event, EventFilter, M, position_of
-from .deadlines import Deadlines
 from .errors import ClientClosed, NotApplied, Unknown
 from .positions import ClusterPosition
+from .reconnecting import failover
+from .reconnecting.asyncio_lookout import Watcher
 from .request import Request
 from .subscriptions import Subscription
+from .transport.asyncio_batch import Replies, send_all
+from .transport.asyncio_connection import Connection, set_done
+from .transport.deadlines import Deadlines
 
 Reply = TypeVar("Reply")
 

@@ -31,20 +31,20 @@ from ...actors.message import Command
 from ...actors.plain.proxy import ActorType, proxy
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import OLDEST_RETAINED, Position
-from . import failover
 from .batch import CHUNK, Item
-from .blocking_socket import ScoutThreads, Wait, open_socket, waiter
 from .cluster_client import ClusterClient, Link
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
 from .errors import ClientClosed, NotApplied, TimedOut, Unknown
-from .liveness import SILENCE_S
 from .outcomes import attach
 from .pickling import shared_copy
 from .positions import ClusterPosition
+from .reconnecting import failover
+from .reconnecting.liveness import SILENCE_S
 from .request import Request
 from .session import Session
 from .subscriptions import Subscription, Subscriptions
-from .turns import HOLD_S, Turns
+from .transport.blocking_socket import ScoutThreads, Wait, open_socket, waiter
+from .transport.turns import HOLD_S, Turns
 
 Reply = TypeVar("Reply")
 

@@ -17,15 +17,16 @@ from ...actors.fields.text_keys import Key
 from ...actors.message import Command
 from ...actors.schema.routes import key_and_message
 from ..protocol import client_frames as frames
-from . import reconnect as addresses
 from . import tracing
 from .batch import Batch
-from .blocking_socket import ScoutThreads
 from .callers import encoded_caller, request_for
 from .codec import CONNECT_S, DEADLINE_S, Codec, call
-from .credentials import Credentials, accepts_older_members
 from .errors import ClientError, Disconnected, DiskFull, TimedOut, Unknown, WrongCluster
-from .failover import (
+from .history import Recorder
+from .outcomes import attach
+from .pickling import recipe_for
+from .reconnecting import reconnect as addresses
+from .reconnecting.failover import (
     FORBIDDEN,
     Ban,
     Departure,
@@ -35,17 +36,16 @@ from .failover import (
     on_exception,
     on_rejection,
 )
-from .greeting import Greeting, Trust
-from .history import Recorder
-from .liveness import PATIENCE_S, Liveness
-from .lookout import Lookout
-from .outage_log import OutageLog
-from .outcomes import attach
-from .pickling import recipe_for
-from .reconnect import Address, Addresses
+from .reconnecting.liveness import PATIENCE_S, Liveness
+from .reconnecting.lookout import Lookout
+from .reconnecting.outage_log import OutageLog
+from .reconnecting.reconnect import Address, Addresses
 from .request import Request
 from .session import DISK_FULL, Session, why
 from .session_resume import Resumption
+from .transport.blocking_socket import ScoutThreads
+from .transport.credentials import Credentials, accepts_older_members
+from .transport.greeting import Greeting, Trust
 
 NOT_SENT = "earlier requests kept the client busy until the deadline: the command was not sent"
 RECEIVE_BYTES = 64 * 1024

@@ -22,8 +22,8 @@ from ..protocol.client_frames import ANY_CLUSTER
 from ..redaction import redact
 from .asyncio_client import Client
 from .cluster_client import inherit_addresses
-from .credentials import Credentials
 from .errors import BadRequest, ClientError, Forbidden, NoSuchActor, UnknownMessage, WrongCluster
+from .transport.credentials import Credentials
 
 Reply = TypeVar("Reply")
 Report = Callable[[str, str], None]

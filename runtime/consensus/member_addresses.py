@@ -8,7 +8,7 @@ A replica that starts at a new address and finds no leader reports that once: al
 have moved, and be unable to find each other.
 
 Clients get the roster: the leader, and where the members serve them. The gateway passes on each
-change (runtime/client/lookout.py). Each poll repeats it, so the gateway notices if consensus hangs.
+change (runtime/client/reconnecting/lookout.py). Each poll repeats it, so the gateway notices if consensus hangs.
 """
 
 from collections.abc import Callable

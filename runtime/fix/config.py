@@ -5,7 +5,7 @@ from pathlib import Path
 
 from attrs import field, frozen
 
-from ..client.credentials import Credentials
+from ..client.transport.credentials import Credentials
 from ..errors import OperatorError
 from ..replica.host_address import is_loopback
 

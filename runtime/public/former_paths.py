@@ -43,6 +43,15 @@ MOVED_IN_ACTORS = {
     ),
 }
 """The modules that have moved, by their former and their current folder."""
+GROUPED = {
+    f"{RUNTIME}.client.transport": (
+        "asyncio_batch asyncio_connection blocking_socket credentials deadlines greeting turns"
+    ),
+    f"{RUNTIME}.client.reconnecting": (
+        "asyncio_lookout failover liveness lookout outage_log reconnect"
+    ),
+}
+"""The modules that have moved into a subfolder of their former folder, by that subfolder."""
 RENAMED_IN_MACHINE = {
     "transactions": "transaction_executor",
     "upgrade_checks": "legacy.releases.upcaster_trials",
@@ -64,6 +73,11 @@ CURRENT_NAMES = {
             f"{ACTORS}.{current}.{name}".replace("..", ".")
         )
         for (former, current), names in MOVED_IN_ACTORS.items()
+        for name in names.split()
+    },
+    **{
+        f"{folder.rpartition('.')[0]}.{name}": f"{folder}.{name}"
+        for folder, names in GROUPED.items()
         for name in names.split()
     },
     f"{RUNTIME}.web.certificate": f"{RUNTIME}.serving.certificate",

@@ -12,16 +12,16 @@ from typing import Protocol, cast
 from attrs import define, field
 
 from ...actors.protocol.slot_layout import HEADER, SlotType
-from ..client import failover
-from ..client.asyncio_connection import set_done
-from ..client.asyncio_lookout import Watcher
 from ..client.codec import CONNECT_S
-from ..client.credentials import Credentials
-from ..client.greeting import Greeting
-from ..client.liveness import Liveness
-from ..client.lookout import Lookout
-from ..client.reconnect import Addresses
+from ..client.reconnecting import failover
+from ..client.reconnecting.asyncio_lookout import Watcher
+from ..client.reconnecting.liveness import Liveness
+from ..client.reconnecting.lookout import Lookout
+from ..client.reconnecting.reconnect import Addresses
 from ..client.session import why
+from ..client.transport.asyncio_connection import set_done
+from ..client.transport.credentials import Credentials
+from ..client.transport.greeting import Greeting
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
 from ..protocol.answer_parts import Joiner

@@ -6,7 +6,7 @@ from typing import Any
 
 from attrs import field, frozen
 
-from ..client.credentials import Credentials
+from ..client.transport.credentials import Credentials
 from ..errors import OperatorError
 from ..replica.host_address import is_loopback
 

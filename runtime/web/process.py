@@ -23,9 +23,9 @@ from ...actors.protocol.rejection import without_details
 from ...actors.protocol.slot_layout import HEADER, REPLY, SlotType, Status
 from ...actors.schema.routes import encode_body
 from ...actors.system_messages.web_requests import Outcome, ReadChanges, WebLoad
-from ..client.credentials import accepts_older_members
-from ..client.greeting import Trust
-from ..client.reconnect import Addresses, parse
+from ..client.reconnecting.reconnect import Addresses, parse
+from ..client.transport.credentials import accepts_older_members
+from ..client.transport.greeting import Trust
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
 from ..serving.certificate import Certificate

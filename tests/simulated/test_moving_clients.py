@@ -10,10 +10,10 @@ from simulated_cluster import CLIENTS, Cluster, tallies
 from leftfold import WrongCluster
 from leftfold.actors.protocol.slot_layout import SlotType
 from leftfold.actors.system_messages.system_requests import ReadIds
-from leftfold.runtime.client.credentials import Credentials
-from leftfold.runtime.client.liveness import PATIENCE_S
-from leftfold.runtime.client.reconnect import Addresses, parse
+from leftfold.runtime.client.reconnecting.liveness import PATIENCE_S
+from leftfold.runtime.client.reconnecting.reconnect import Addresses, parse
 from leftfold.runtime.client.service_client import ServiceClient
+from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.cluster_link import ClusterLink
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from leftfold import BlockingClient, Event
-from leftfold.runtime.client.reconnect import Addresses
+from leftfold.runtime.client.reconnecting.reconnect import Addresses
 
 LONG_S = 30.0
 SHORT_S = 0.2

@@ -33,9 +33,9 @@ from leftfold.runtime.client.errors import (
     Unknown,
     WrongCluster,
 )
-from leftfold.runtime.client.liveness import PING_S, SILENCE_S, Liveness
-from leftfold.runtime.client.reconnect import COLD_S, PAUSE_S, Addresses, parse
-from leftfold.runtime.client.turns import HOLD_S
+from leftfold.runtime.client.reconnecting.liveness import PING_S, SILENCE_S, Liveness
+from leftfold.runtime.client.reconnecting.reconnect import COLD_S, PAUSE_S, Addresses, parse
+from leftfold.runtime.client.transport.turns import HOLD_S
 from leftfold.runtime.errors import OperatorError
 
 PATIENCE_S = 0.15

@@ -27,8 +27,8 @@ from leftfold.actors.limits import Limits
 from leftfold.runtime.client import cluster_client
 from leftfold.runtime.client.asyncio_client import Client
 from leftfold.runtime.client.blocking_client import BlockingClient
-from leftfold.runtime.client.credentials import Credentials
 from leftfold.runtime.client.errors import Disconnected
+from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway.tls import TlsFiles, client_context
 from leftfold.runtime.gateway.tls_renewal import expiry_warning

@@ -14,7 +14,7 @@ from leftfold.actors.ledger import Balance, Held, PayIn
 from leftfold.actors.protocol.slot_layout import COMMAND, SUBSCRIBE, SlotType, Status
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.runtime._native import lib
-from leftfold.runtime.client.credentials import Credentials
+from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots

@@ -14,10 +14,10 @@ from processes.cluster import STEADY, cluster
 from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, Client
-from leftfold.runtime.client.credentials import Credentials
-from leftfold.runtime.client.greeting import Greeting
-from leftfold.runtime.client.lookout import Scout
-from leftfold.runtime.client.reconnect import Addresses
+from leftfold.runtime.client.reconnecting.lookout import Scout
+from leftfold.runtime.client.reconnecting.reconnect import Addresses
+from leftfold.runtime.client.transport.credentials import Credentials
+from leftfold.runtime.client.transport.greeting import Greeting
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.host_address import address_text

@@ -18,7 +18,7 @@ from typing import Any
 
 from attrs import Factory, define, field
 
-from ...runtime.client.credentials import TOKEN_VARIABLE
+from ...runtime.client.transport.credentials import TOKEN_VARIABLE
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
 from ..replicas.fix_sidecar import fix_sidecar

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 from cyclopts import Parameter
 
-from ...runtime.client.credentials import Credentials
+from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.host_address import host_and_port, parse_address

@@ -7,7 +7,7 @@ from typing import Any, Literal
 
 from rich.table import Table
 
-from ...runtime.client.credentials import Credentials
+from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_MEMBERS

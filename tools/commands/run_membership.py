@@ -139,7 +139,7 @@ def join_cluster(
     or 0 if it derives its own. With `rejoin`, a member at this replica's address is replaced.
     """
     # Imported here, because other starts need no client.
-    from ...runtime.client.credentials import Credentials
+    from ...runtime.client.transport.credentials import Credentials
     from ...runtime.replica.host_address import parse_address
     from ..replicas.find_leader import ask, find_leader
     from ..replicas.member_address import advertised

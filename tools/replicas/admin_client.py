@@ -18,9 +18,13 @@ from ...actors.message import Command
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...runtime.client.codec import Reply, call
-from ...runtime.client.credentials import AUTHORITY_VARIABLE, Credentials, accepts_older_members
-from ...runtime.client.failover import reason_of
-from ...runtime.client.greeting import BAD_TOKEN, Greeting, Trust
+from ...runtime.client.reconnecting.failover import reason_of
+from ...runtime.client.transport.credentials import (
+    AUTHORITY_VARIABLE,
+    Credentials,
+    accepts_older_members,
+)
+from ...runtime.client.transport.greeting import BAD_TOKEN, Greeting, Trust
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.protocol.slots import CONTROL

@@ -8,7 +8,7 @@ from typing import Any
 
 from attrs import define, field
 
-from ...runtime.client.credentials import Credentials
+from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from .admin_client import Address, AdminClient

@@ -16,8 +16,8 @@ from ...actors.limits import SECOND_NS
 from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.system_requests import Overview
 from ...runtime.client import BlockingClient, ClientError
-from ...runtime.client.credentials import Credentials
-from ...runtime.client.failover import Departure, TokenRefused
+from ...runtime.client.reconnecting.failover import Departure, TokenRefused
+from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB
 from ...runtime.streams.records import position_text

@@ -8,7 +8,7 @@ from collections.abc import Collection
 
 from attrs import define, field
 
-from ...runtime.client.reconnect import Address
+from ...runtime.client.reconnecting.reconnect import Address
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.client_frames import TOKEN_VARIABLE
 from ...runtime.replica.host_address import address_text

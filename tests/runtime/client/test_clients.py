@@ -44,7 +44,7 @@ from leftfold.runtime.client.errors import (
     Unknown,
     Unreadable,
 )
-from leftfold.runtime.client.turns import Turns
+from leftfold.runtime.client.transport.turns import Turns
 from leftfold.runtime.protocol.client_frames import BEFORE_ALL, Answer, Reply
 
 WINDOW = 64

@@ -41,7 +41,8 @@ from leftfold.actors.machine.machine import Outputs
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.runtime.client import batch, blocking_client, blocking_socket
+from leftfold.runtime.client import batch, blocking_client
+from leftfold.runtime.client.transport import blocking_socket
 
 WINDOW = 16
 NEVER_S = 3_600

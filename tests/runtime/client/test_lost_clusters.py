@@ -7,7 +7,7 @@ from harnesses.scripted_replicas import ScriptedCluster
 
 from leftfold.actors.ledger import app
 from leftfold.actors.system_messages.system_requests import ReadIds
-from leftfold.runtime.client.liveness import PING_S, SILENCE_S, Liveness
+from leftfold.runtime.client.reconnecting.liveness import PING_S, SILENCE_S, Liveness
 from leftfold.runtime.client.service_client import ServiceClient
 from leftfold.runtime.errors import OperatorError
 

@@ -10,9 +10,9 @@ from harnesses.scripted_replicas import ScriptedCluster
 from leftfold.actors import exchange
 from leftfold.actors.ledger import app
 from leftfold.actors.protocol.slot_layout import SlotType
-from leftfold.runtime.client.credentials import Credentials
-from leftfold.runtime.client.reconnect import Addresses
+from leftfold.runtime.client.reconnecting.reconnect import Addresses
 from leftfold.runtime.client.session import NOT_READY
+from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.cluster_link import ClusterLink
 from leftfold.runtime.web.config import WebConfig

@@ -15,7 +15,7 @@ from attrs import evolve
 
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.client.asyncio_client import Client
-from leftfold.runtime.client.reconnect import parse
+from leftfold.runtime.client.reconnecting.reconnect import parse
 from leftfold.runtime.client.session import Session
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 from leftfold.runtime.client import service_client
-from leftfold.runtime.client.credentials import Credentials
+from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.streams import exporter
 from leftfold.runtime.worker import process as worker
 

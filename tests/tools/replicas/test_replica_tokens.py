@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from leftfold.runtime.client.credentials import TOKEN_VARIABLE
+from leftfold.runtime.client.transport.credentials import TOKEN_VARIABLE
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.start_options import StartOptions
 from leftfold.tools.replicas.replica_tokens import environment_without_token, find_tokens

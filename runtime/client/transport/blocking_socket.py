@@ -16,9 +16,9 @@ from typing import Any
 
 from attrs import field, frozen
 
-from .failover import on_exception
-from .lookout import SCOUT_S, Scout
-from .reconnect import Address
+from ..reconnecting.failover import on_exception
+from ..reconnecting.lookout import SCOUT_S, Scout
+from ..reconnecting.reconnect import Address
 from .turns import HOLD_S
 
 SCOUT_READ_BYTES = 4096

@@ -5,12 +5,12 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, cast
 
-from ..protocol import client_frames as frames
-from .cluster_client import Link
-from .failover import Departure, on_exception
+from ...protocol import client_frames as frames
+from ..cluster_client import Link
+from ..reconnecting.failover import Departure, on_exception
 
 if TYPE_CHECKING:
-    from .asyncio_client import Client
+    from ..asyncio_client import Client
 
 
 class Connection(asyncio.BufferedProtocol):

@@ -22,10 +22,10 @@ from typing import Protocol
 
 from attrs import define, field
 
-from ..protocol import client_frames as frames
-from ..replica.host_address import address_text
+from ...protocol import client_frames as frames
+from ...replica.host_address import address_text
+from ..transport.greeting import Greeting, Trust
 from .failover import Departure, Redirect, TryNext, depart
-from .greeting import Greeting, Trust
 from .liveness import Liveness
 from .reconnect import Address, Addresses
 

@@ -25,10 +25,10 @@ from typing import Any
 
 from attrs import define, field
 
-from ..errors import OperatorError
-from ..protocol.client_frames import ANY_CLUSTER, Roster, Welcome
-from ..replica.host_address import address_text, parse_address
-from .greeting import Trust
+from ...errors import OperatorError
+from ...protocol.client_frames import ANY_CLUSTER, Roster, Welcome
+from ...replica.host_address import address_text, parse_address
+from ..transport.greeting import Trust
 
 Address = tuple[str, int]
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from attrs import field, frozen
 
-from ..errors import OperatorError
-from ..protocol.client_frames import (
+from ...errors import OperatorError
+from ...protocol.client_frames import (
     AUTHORITY_VARIABLE,
     OLDER_MEMBERS_VARIABLE,
     TOKEN_BYTES_MAX,

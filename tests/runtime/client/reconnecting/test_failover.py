@@ -4,9 +4,9 @@ import errno
 
 import pytest
 
-from leftfold.runtime.client import failover
-from leftfold.runtime.client.failover import RETRIES_MAX, Ban, Redirect, Retry, TryNext
-from leftfold.runtime.client.reconnect import Addresses
+from leftfold.runtime.client.reconnecting import failover
+from leftfold.runtime.client.reconnecting.failover import RETRIES_MAX, Ban, Redirect, Retry, TryNext
+from leftfold.runtime.client.reconnecting.reconnect import Addresses
 from leftfold.runtime.client.session import (
     DISK_FULL,
     DRAINING,

@@ -10,7 +10,7 @@ from math import inf
 
 from attrs import define, field
 
-from .request import Request
+from ..request import Request
 
 SCAN_GAP_S = 2e-6
 """The minimum time between two scans, for each waiting request; it bounds their share of the CPU."""

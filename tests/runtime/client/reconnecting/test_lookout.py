@@ -18,11 +18,11 @@ from services.certificates import Authority
 from leftfold import BlockingClient, WrongCluster
 from leftfold.actors.ledger import Deposit, app
 from leftfold.runtime._native import lib
-from leftfold.runtime.client.asyncio_lookout import Watcher
-from leftfold.runtime.client.blocking_socket import ScoutThreads
-from leftfold.runtime.client.credentials import Credentials
-from leftfold.runtime.client.lookout import Scout
-from leftfold.runtime.client.reconnect import Addresses
+from leftfold.runtime.client.reconnecting.asyncio_lookout import Watcher
+from leftfold.runtime.client.reconnecting.lookout import Scout
+from leftfold.runtime.client.reconnecting.reconnect import Addresses
+from leftfold.runtime.client.transport.blocking_socket import ScoutThreads
+from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.cluster_link import ClusterLink
 

@@ -3,7 +3,7 @@
 import pytest
 
 from leftfold.runtime._native import lib
-from leftfold.runtime.client.greeting import Greeting, Trust
+from leftfold.runtime.client.transport.greeting import Greeting, Trust
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol.member_proof import KEY_BYTES, KEYS_MAX, MemberKeys
 

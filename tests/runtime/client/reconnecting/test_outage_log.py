@@ -1,8 +1,8 @@
 """A subscriber that no replica serves is told why, although its client keeps trying."""
 
 from leftfold.runtime.client.cluster_client import ClusterClient, Link
-from leftfold.runtime.client.failover import TryNext
-from leftfold.runtime.client.outage_log import OutageLog
+from leftfold.runtime.client.reconnecting.failover import TryNext
+from leftfold.runtime.client.reconnecting.outage_log import OutageLog
 from leftfold.runtime.client.session import NOT_READY
 from leftfold.runtime.protocol import client_frames as frames
 

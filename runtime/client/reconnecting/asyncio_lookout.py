@@ -8,8 +8,8 @@ from typing import Protocol, cast
 
 from attrs import define, field
 
-from .asyncio_connection import set_done
-from .codec import ATTEMPT_S
+from ..codec import ATTEMPT_S
+from ..transport.asyncio_connection import set_done
 from .failover import CLOSED, Departure, on_exception
 from .liveness import SILENCE_S
 from .lookout import SCOUT_S, Lookout, Scout

@@ -14,9 +14,9 @@ from collections.abc import (
 from contextlib import aclosing
 from typing import Any, TypeVar
 
-from .batch import CHUNK, Batch, Item
-from .outcomes import attach, outcomes_of
-from .request import Request
+from ..batch import CHUNK, Batch, Item
+from ..outcomes import attach, outcomes_of
+from ..request import Request
 
 Reply = TypeVar("Reply")
 Start = Callable[[bool], AsyncGenerator[None, None]]

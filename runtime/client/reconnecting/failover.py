@@ -20,10 +20,10 @@ from typing import TypeAlias
 
 from attrs import frozen
 
-from ..protocol import client_frames as frames
-from .greeting import BAD_TOKEN
+from ...protocol import client_frames as frames
+from ..session import ANSWERS_UNREAD, DRAINING, MEMORY_FULL, NOT_LEADER, why
+from ..transport.greeting import BAD_TOKEN
 from .reconnect import Addresses
-from .session import ANSWERS_UNREAD, DRAINING, MEMORY_FULL, NOT_LEADER, why
 
 RETRIES_MAX = 3
 """How often a replica that is not ready is retried before the client tries another one."""

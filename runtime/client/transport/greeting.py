@@ -13,9 +13,9 @@ import secrets
 
 from attrs import define, field
 
-from ..protocol import client_frames as frames
-from ..protocol.member_proof import NONCE_BYTES, Secret
-from ..replica.host_address import address_text
+from ...protocol import client_frames as frames
+from ...protocol.member_proof import NONCE_BYTES, Secret
+from ...replica.host_address import address_text
 
 BAD_TOKEN = 15
 """The code of ERROR with which a replica refuses a token, or a challenge that it cannot answer."""

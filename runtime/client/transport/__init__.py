@@ -1,0 +1,10 @@
+"""How the clients open, use and wait on their sockets.
+
+asyncio_connection.py  one connection of `Client`
+asyncio_batch.py       `ask_many` of `Client`
+deadlines.py           the deadlines of its calls, on one timer
+blocking_socket.py     the socket of `BlockingClient`
+turns.py               how its threads take turns
+credentials.py         the certificate authority and the token
+greeting.py            how a connection begins, and who is sent the token; no I/O
+"""
