@@ -2,7 +2,7 @@
 
 Events, stored replies, dropped results, ended jobs and the reasons of dead letters go once they are
 older than a quarter of the period. The rest is for the snapshots and the log that hold them too
-(runtime/consensus/forgetting_schedule.py).
+(runtime/consensus/compaction/forgetting_schedule.py).
 
 A reply loses only its content. Its request stays answered, so a retry never runs again (I9). Events
 that an exporter still needs stay, and so do parked timers and jobs that are debts: the state then says

@@ -12,10 +12,10 @@ from attrs import define, field
 
 from ...raft import Raft
 from ..protocol import slots
+from .compaction.snapshot_schedule import SnapshotSchedule
 from .divergence.monitor import HAND_OVER_NS
-from .leader_placement import LeaderPlacement
+from .leadership.leader_placement import LeaderPlacement
 from .logic_feed import LogicFeed
-from .snapshot_schedule import SnapshotSchedule
 
 
 @define(eq=False)

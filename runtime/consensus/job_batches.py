@@ -15,7 +15,7 @@ from collections import deque
 from attrs import define, field
 
 from ..protocol.job_slots import Offer, unpack_offer
-from .memory_room import MemoryRoom
+from .admission.memory_room import MemoryRoom
 
 NEARBY_NS = 5_000_000
 """Replicas with a shorter round trip count as nearby. Busy ones on one machine measure a few ms."""

@@ -17,8 +17,8 @@ from attrs import define, field
 from ...raft import Raft
 from ...shm import Producer
 from ..protocol import slots
+from .compaction.snapshot_schedule import SnapshotSchedule
 from .journal_writes import JournalWrites
-from .snapshot_schedule import SnapshotSchedule
 
 READ_AHEAD_ENTRIES = 8192
 ENTRIES_MAX = 1024

@@ -20,7 +20,7 @@ from ...raft import Change, Raft, Refused, Role
 from .._native import lib
 from ..protocol.client_frames import Roster
 from ..protocol.member_proof import PROOFS_SINCE
-from .election_timeout import ElectionTimeout
+from .leadership.election_timeout import ElectionTimeout
 from .peer_messages import PeerMessages
 
 LOST_NS = 3_000_000_000

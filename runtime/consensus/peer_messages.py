@@ -51,7 +51,7 @@ from .preparations import Preparations
 from .windows import FIRST_VERSION, Windows
 
 if TYPE_CHECKING:
-    from .leader_placement import LeaderPlacement
+    from .leadership.leader_placement import LeaderPlacement
     from .state_repair import StateRepair
 
 FOR_REPAIR = 1 << 63

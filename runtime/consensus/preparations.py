@@ -23,7 +23,7 @@ from ...raft import Raft, Role
 from ...shm import Producer
 from ..protocol.build_offer import BuildOffer
 from ..protocol.preparation import Goal, PreparationMessage, Progress, Stage, pack_request
-from .memory_room import NEARLY_FULL, ROOMY, MemoryRoom
+from .admission.memory_room import NEARLY_FULL, ROOMY, MemoryRoom
 
 FIRST_VERSION = 8
 """The first cluster version whose replicas know the message."""

@@ -38,33 +38,33 @@ from ..replica.clock import Clock, LogTime
 from ..replica.config import NS_PER_MS, ReplicaConfig
 from ..replica.duty_cycle import Ends
 from ..replica.identity import Identity
-from .admin_replies import AdminReplies
-from .admin_requests import AdminRequests
-from .disk_handover import DiskHandover
+from .admin.admin_replies import AdminReplies
+from .admin.admin_requests import AdminRequests
+from .admin.skips import Skips
+from .admission.ingress import Ingress
+from .admission.memory_room import MemoryRoom
+from .compaction.forgetting_schedule import ForgettingSchedule
+from .compaction.log_compaction import LogCompaction
+from .compaction.snapshot_schedule import SnapshotSchedule
 from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .drain import Drain
-from .election_timeout import ElectionTimeout
-from .forgetting_schedule import ForgettingSchedule
 from .idle_digest import IdleDigest
-from .ingress import Ingress
 from .job_batches import JobBatches
 from .journal_writes import JournalWrites
-from .leader_placement import LeaderPlacement
+from .leadership.disk_handover import DiskHandover
+from .leadership.election_timeout import ElectionTimeout
+from .leadership.leader_placement import LeaderPlacement
+from .leadership.logic_lag import LagHandover, Work
 from .log_clock import LogClock
-from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
-from .logic_lag import LagHandover, Work
 from .member_addresses import MemberAddresses
-from .memory_room import MemoryRoom
 from .network import Network
 from .peer_messages import PeerMessages
 from .preparations import Preparations
 from .proposals import Proposals
 from .queries import Queries
 from .readiness import Readiness
-from .skips import Skips
-from .snapshot_schedule import SnapshotSchedule
 from .standstill import Standstill
 from .state_repair import StateRepair
 from .stragglers import SnapshotProgress, Stragglers

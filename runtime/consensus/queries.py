@@ -13,8 +13,8 @@ from attrs import define, field
 from ...raft import Raft, Role
 from ...shm import Counters, Producer
 from ..protocol import slots
-from .ingress_split import Refusal
-from .log_compaction import LogCompaction
+from .admission.ingress_split import Refusal
+from .compaction.log_compaction import LogCompaction
 from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
 

@@ -19,7 +19,7 @@ from ...raft import Raft, Role
 from ..protocol.replay_verdict import Finding
 from ..replica.config import NS_PER_MS
 from ..replica.identity import Identity
-from .election_timeout import ElectionTimeout
+from .leadership.election_timeout import ElectionTimeout
 from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
 from .state_repair import StateRepair

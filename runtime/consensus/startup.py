@@ -34,26 +34,28 @@ from ..replica.memory_use import MemoryGauge
 from ..replica.running_command import RunningCommand
 from ..replica.topology import JOURNAL, RINGS
 from ..replica.wiring import Wiring
-from .admin_replies import AdminReplies
-from .admin_requests import AdminRequests
-from .disk_handover import DiskHandover
+from .admin.admin_replies import AdminReplies
+from .admin.admin_requests import AdminRequests
+from .admin.skips import Skips, skips_to_write
+from .admission.ingress import Ingress
+from .admission.memory_room import MemoryRoom
+from .compaction.forgetting_schedule import ForgettingSchedule
+from .compaction.log_compaction import LogCompaction
+from .compaction.snapshot_schedule import SnapshotSchedule
 from .divergence.first_difference import FirstDifference
 from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
 from .drain import Drain
-from .election_timeout import ElectionTimeout
-from .forgetting_schedule import ForgettingSchedule
-from .ingress import Ingress
 from .journal_writes import JournalWrites
-from .leader_placement import LeaderPlacement
+from .leadership.disk_handover import DiskHandover
+from .leadership.election_timeout import ElectionTimeout
+from .leadership.leader_placement import LeaderPlacement
+from .leadership.logic_lag import STUCK_NS, LagHandover, LogicLag
 from .log_clock import LogClock
-from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
-from .logic_lag import STUCK_NS, LagHandover, LogicLag
 from .member_addresses import MemberAddresses
 from .member_clocks import MemberClocks
-from .memory_room import MemoryRoom
 from .network import Network
 from .peer_messages import MESSAGE_FIXED_BYTES, PeerMessages
 from .preparations import Preparations
@@ -61,8 +63,6 @@ from .process import HOUSEKEEPING_NS, Consensus
 from .queries import Queries
 from .raft_trace import RaftTrace
 from .readiness import Readiness
-from .skips import Skips, skips_to_write
-from .snapshot_schedule import SnapshotSchedule
 from .standstill import Standstill
 from .state_repair import StateRepair
 from .stragglers import SnapshotProgress, Stragglers

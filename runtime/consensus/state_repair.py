@@ -27,10 +27,10 @@ from ..protocol.transfer_slots import (
     pack_read_chunk,
     pack_store_chunk,
 )
+from .compaction.snapshot_schedule import SnapshotSchedule
 from .journal_writes import JournalWrites
 from .network import Network
 from .peer_messages import FOR_REPAIR, PeerMessages
-from .snapshot_schedule import SnapshotSchedule
 from .windows import BulkWindow
 
 PEER_TIMEOUT_NS = 10_000_000_000

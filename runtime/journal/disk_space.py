@@ -7,7 +7,7 @@ must write even without commands.
 
 While space is low, the replica still answers queries and takes snapshots. Timers wait, because an
 app may set thousands a second, and each needs a TIME entry in the log
-(runtime/consensus/log_compaction.py).
+(runtime/consensus/compaction/log_compaction.py).
 
 Each change is reported once. To avoid flapping, free space must rise somewhat above the limit
 before it counts as sufficient again.

@@ -7,7 +7,7 @@ state as it was.
       │          │                   ▼                                                 ▼
       └──────────┴──────────────► journal: a thread writes the file, reads it back, renames it
 
-1. Consensus chooses the entry (runtime/consensus/snapshot_schedule.py).
+1. Consensus chooses the entry (runtime/consensus/compaction/snapshot_schedule.py).
 2. Logic forks. The child has one end of a socket to the journal. It sends nothing until logic has
    put SNAPSHOT_BEGUN into the ring, or the journal could not tell whose packets these are.
 3. The journal writes the file, reads it back and checks it; only then is it used

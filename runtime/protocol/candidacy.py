@@ -13,7 +13,7 @@ FIRST_VERSION = 9
 
 @frozen
 class Candidacy:
-    """What a leader needs to know to choose its successor (runtime/consensus/leader_placement.py)."""
+    """What a leader needs to know to choose its successor (runtime/consensus/leadership/leader_placement.py)."""
 
     source: int
     target: int

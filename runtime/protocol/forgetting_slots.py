@@ -1,4 +1,4 @@
-"""The messages of a replica that forgets old data (runtime/consensus/forgetting_schedule.py)."""
+"""The messages of a replica that forgets old data (runtime/consensus/compaction/forgetting_schedule.py)."""
 
 import msgspec
 from attrs import evolve

@@ -50,6 +50,12 @@ GROUPED = {
     f"{RUNTIME}.client.reconnecting": (
         "asyncio_lookout failover liveness lookout outage_log reconnect"
     ),
+    f"{RUNTIME}.consensus.admission": "ingress ingress_split memory_refusal memory_room",
+    f"{RUNTIME}.consensus.leadership": (
+        "disk_handover election_timeout leader_placement logic_lag"
+    ),
+    f"{RUNTIME}.consensus.compaction": "forgetting_schedule log_compaction snapshot_schedule",
+    f"{RUNTIME}.consensus.admin": "admin_replies admin_requests skips",
 }
 """The modules that have moved into a subfolder of their former folder, by that subfolder."""
 RENAMED_IN_MACHINE = {

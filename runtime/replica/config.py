@@ -28,7 +28,7 @@ ELECTION_MS = 240
 
 SNAPSHOT_LOG_BYTES = 256 * MIB
 """The replica takes a snapshot when the log after the last one has this size
-(runtime/consensus/snapshot_schedule.py).
+(runtime/consensus/compaction/snapshot_schedule.py).
 
 This bounds the recovery time and the size of the log; the price is one encoding of the state for
 each snapshot. A start replays about 40 MB/s of the ledger's commands, so replay takes about seven
@@ -233,7 +233,7 @@ class ReplicaConfig:
     random time between this and twice this. If it is 0, the replica derives it from the network.
     """
     priority: int = 0
-    """The lead goes to the voter with the highest (runtime/consensus/leader_placement.py)."""
+    """The lead goes to the voter with the highest (runtime/consensus/leadership/leader_placement.py)."""
     any_build: bool = False
     """Accept replicas that run another build of the app, during an upgrade of the cluster."""
     tls_certificate: str = ""

@@ -4,7 +4,7 @@ import pytest
 from simulated_cluster import MS, tallies
 from simulated_cluster.regions import apart, term_of
 
-from leftfold.runtime.consensus import leader_placement
+from leftfold.runtime.consensus.leadership import leader_placement
 
 FAR = 1
 """The lowest id campaigns first."""

@@ -14,7 +14,8 @@ from leftfold.actors.system_messages.operator_requests import (
     PrepareCorrection,
 )
 from leftfold.actors.system_messages.system_requests import NO_KEY
-from leftfold.runtime.consensus import memory_room, preparations
+from leftfold.runtime.consensus import preparations
+from leftfold.runtime.consensus.admission import memory_room
 from leftfold.runtime.logic import preparer
 
 FIRST = """

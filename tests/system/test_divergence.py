@@ -22,6 +22,7 @@ from leftfold.raft import (
     RequestVoteReply,
     Role,
 )
+from leftfold.runtime.consensus.compaction.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.consensus.divergence.first_difference import FirstDifference
 from leftfold.runtime.consensus.divergence.monitor import HAND_OVER_NS, DivergenceMonitor
 from leftfold.runtime.consensus.divergence.outputs import (
@@ -34,7 +35,6 @@ from leftfold.runtime.consensus.divergence.outputs import (
 )
 from leftfold.runtime.consensus.divergence.state import CHECKS_KEPT, StateChecks
 from leftfold.runtime.consensus.peer_messages import PeerMessages
-from leftfold.runtime.consensus.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol.digests import (
     DIGESTS_MAX,

@@ -14,7 +14,7 @@ import pytest
 from simulated_raft.cluster import SimulatedCluster
 
 from leftfold.raft import Change, Refused
-from leftfold.runtime.consensus.disk_handover import RETRY_NS, DiskHandover
+from leftfold.runtime.consensus.leadership.disk_handover import RETRY_NS, DiskHandover
 from leftfold.runtime.consensus.log_clock import LogClock
 from leftfold.runtime.consensus.member_clocks import MemberClocks
 from leftfold.runtime.protocol.build_offer import BuildOffer

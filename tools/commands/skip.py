@@ -2,7 +2,7 @@
 
 Every replica is asked whether it has finished the command. If none has, the leader commits a SKIP
 entry, and the replicas that have started the command replay without it
-(runtime/consensus/skips.py).
+(runtime/consensus/admin/skips.py).
 """
 
 import json as json_module

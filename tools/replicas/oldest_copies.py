@@ -1,6 +1,6 @@
 """The date of a replica's oldest copy of deleted data, for `leftfold status`.
 
-Consensus finds it (runtime/consensus/forgetting_schedule.py). That of the backups is in
+Consensus finds it (runtime/consensus/compaction/forgetting_schedule.py). That of the backups is in
 backup_record.py.
 """
 

@@ -31,8 +31,8 @@ from ...protocol.digests import (
     unpack_state_digest,
 )
 from ...replica.config import NS_PER_S
+from ..compaction.snapshot_schedule import SnapshotSchedule
 from ..peer_messages import PeerMessages
-from ..snapshot_schedule import SnapshotSchedule
 from .first_difference import FirstDifference
 from .outputs import OutputChecks, Verdict, command_at, divergence_message, may_answer, notice_for
 from .settlement import Settlement

@@ -19,7 +19,7 @@ from ...protocol.digests import Digests
 from ...replica.config import IN_FLIGHT_ENTRIES_MAX
 from ...replica.placement import SPIN_BATCH_BYTES_MAX
 from ...replica.shm_functions import SHM_TABLE
-from ..ingress_split import COMMAND_BYTES_MIN
+from ..admission.ingress_split import COMMAND_BYTES_MIN
 from .handover import copy_writes, entry_buffer, new_entries, numbers_of, writes_in
 
 if TYPE_CHECKING:

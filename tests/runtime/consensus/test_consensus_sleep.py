@@ -6,13 +6,13 @@ from typing import Any, cast
 from simulated_raft.samples import lead, raft_with, take
 
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.runtime.consensus.compaction.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.consensus.divergence.first_difference import FirstDifference
 from leftfold.runtime.consensus.divergence.monitor import DivergenceMonitor
 from leftfold.runtime.consensus.divergence.outputs import OutputChecks
 from leftfold.runtime.consensus.divergence.state import StateChecks
 from leftfold.runtime.consensus.peer_messages import PeerMessages
 from leftfold.runtime.consensus.process import Consensus
-from leftfold.runtime.consensus.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.consensus.startup import Startup
 from leftfold.runtime.protocol.slots import BY_SCHEDULE
 from leftfold.runtime.replica.clock import Clock, LogTime

@@ -9,7 +9,7 @@ from harnesses.consensus_rings import ConsensusRings
 
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.raft import Role
-from leftfold.runtime.consensus.admin_requests import AdminRequests
+from leftfold.runtime.consensus.admin.admin_requests import AdminRequests
 from leftfold.runtime.consensus.upgrades import DIFFERENT_NS, Upgrades
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.runtime.protocol.build_offer import BuildOffer

@@ -12,8 +12,8 @@ import pytest
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
 from leftfold.actors.protocol.slot_layout import REPLY, Status
-from leftfold.runtime.consensus.admin_replies import AdminReplies
-from leftfold.runtime.consensus.admin_requests import AdminRequests
+from leftfold.runtime.consensus.admin.admin_replies import AdminReplies
+from leftfold.runtime.consensus.admin.admin_requests import AdminRequests
 from leftfold.runtime.logic import failure_reports
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.config import ReplicaConfig

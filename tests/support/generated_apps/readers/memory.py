@@ -8,7 +8,7 @@ from leftfold.actors.machine_state.forgetting import Sweep
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.schema.routes import key_and_message
 from leftfold.actors.system_messages.system_requests import ReleaseHold
-from leftfold.runtime.consensus.memory_refusal import sort_out
+from leftfold.runtime.consensus.admission.memory_refusal import sort_out
 from leftfold.runtime.logic.active_build import active_build_of
 
 from ..app_source import app_source

@@ -17,14 +17,14 @@ from typing import Any, NamedTuple
 
 from attrs import define, field
 
-from ...actors.machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Sweep
-from ...raft import Raft
-from ...shm import Counters
-from ..protocol import slots
-from ..protocol.forgetting_slots import pack_new_segment
-from ..protocol.oldest_copy import Keeper
-from ..replica.clock import Clock
-from ..replica.config import NS_PER_S
+from ....actors.machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Sweep
+from ....raft import Raft
+from ....shm import Counters
+from ...protocol import slots
+from ...protocol.forgetting_slots import pack_new_segment
+from ...protocol.oldest_copy import Keeper
+from ...replica.clock import Clock
+from ...replica.config import NS_PER_S
 from .log_compaction import LogCompaction
 
 SWEEP_NS_MAX = 300 * NS_PER_S

@@ -11,9 +11,9 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from ...raft import Raft
-from ..replica.config import ELECTION_MS, NS_PER_MS, NS_PER_S, ReplicaConfig
-from .network import Network
+from ....raft import Raft
+from ...replica.config import ELECTION_MS, NS_PER_MS, NS_PER_S, ReplicaConfig
+from ..network import Network
 
 EXCHANGES_NEEDED = 2
 """An exchange is a round trip and a sync. A transfer of leadership takes two within one timeout."""

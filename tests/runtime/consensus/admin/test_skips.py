@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from simulated_raft.cluster import SimulatedCluster
 
-from leftfold.runtime.consensus.skips import STOPPED_NS, Skips
+from leftfold.runtime.consensus.admin.skips import STOPPED_NS, Skips
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.acknowledged import Acknowledged
 

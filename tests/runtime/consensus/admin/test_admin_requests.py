@@ -7,7 +7,7 @@ from typing import Any
 from simulated_raft.cluster import SimulatedCluster
 
 from leftfold.raft import Refused, Role
-from leftfold.runtime.consensus.admin_requests import AdminRequests
+from leftfold.runtime.consensus.admin.admin_requests import AdminRequests
 from leftfold.runtime.protocol import slots
 
 

@@ -16,14 +16,14 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.protocol.slot_layout import SKIP_BODY, EntryKind
-from ...raft import Persist, Raft, Role
-from ..errors import OperatorError
-from ..protocol import slots
-from ..replica.acknowledged import Acknowledged
-from ..replica.running_command import PID, RunningCommand
+from ....actors.protocol.slot_layout import SKIP_BODY, EntryKind
+from ....raft import Persist, Raft, Role
+from ...errors import OperatorError
+from ...protocol import slots
+from ...replica.acknowledged import Acknowledged
+from ...replica.running_command import PID, RunningCommand
+from ..logic_feed import LogicFeed
 from .admin_replies import AdminReplies
-from .logic_feed import LogicFeed
 
 Position = tuple[int, int]
 STALLED_NS = 1_000_000_000

@@ -13,7 +13,7 @@ to repeat, and each attempt costs a fork.
 
 from attrs import define, field
 
-from ..protocol import slots
+from ...protocol import slots
 
 
 @define

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from leftfold.raft import Role
-from leftfold.runtime.consensus.disk_handover import RETRY_NS, WINDOW_NS, DiskHandover
+from leftfold.runtime.consensus.leadership.disk_handover import RETRY_NS, WINDOW_NS, DiskHandover
 from leftfold.runtime.protocol.condition import Condition
 from leftfold.shm import HistogramSnapshot
 

@@ -1,7 +1,7 @@
 """A snapshot is taken when the log is long enough, on request, and at a clean stop; never two at a
 time."""
 
-from leftfold.runtime.consensus.snapshot_schedule import SnapshotSchedule
+from leftfold.runtime.consensus.compaction.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.protocol import slots
 
 

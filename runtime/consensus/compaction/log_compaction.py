@@ -18,17 +18,17 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from ...raft import Membership, Raft, Received, Role, Stored
-from ...shm import Counters
-from ..protocol import slots
-from ..protocol.transfer_slots import ReceivedSnapshot
-from ..replica.clock import Clock
-from ..replica.config import NS_PER_S
-from .admin_replies import AdminReplies
-from .ingress_split import Refusal
-from .journal_writes import JournalWrites
-from .logic_feed import LogicFeed
-from .peer_messages import PeerMessages
+from ....raft import Membership, Raft, Received, Role, Stored
+from ....shm import Counters
+from ...protocol import slots
+from ...protocol.transfer_slots import ReceivedSnapshot
+from ...replica.clock import Clock
+from ...replica.config import NS_PER_S
+from ..admin.admin_replies import AdminReplies
+from ..admission.ingress_split import Refusal
+from ..journal_writes import JournalWrites
+from ..logic_feed import LogicFeed
+from ..peer_messages import PeerMessages
 from .snapshot_schedule import SnapshotSchedule
 
 MAKE_ROOM_RETRY_NS = 5_000_000_000

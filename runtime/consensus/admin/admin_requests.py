@@ -13,33 +13,33 @@ from typing import Any
 
 from attrs import asdict, define, field, frozen
 
-from ...actors.protocol.build_record import dropping_actors
-from ...raft import Change, Progress, Raft, Refused, Role
-from ..errors import OperatorError
-from ..protocol import slots
-from ..protocol.build_names import Build
-from ..protocol.preparation import Goal
-from ..protocol.release import Release
-from ..replica.config import NS_PER_MS
-from ..replica.host_address import host_and_port
-from ..replica.identity import Identity
-from ..replica.reporting import reporting
-from ..replica.start_options import IS_ELECTION_SET
+from ....actors.protocol.build_record import dropping_actors
+from ....raft import Change, Progress, Raft, Refused, Role
+from ...errors import OperatorError
+from ...protocol import slots
+from ...protocol.build_names import Build
+from ...protocol.preparation import Goal
+from ...protocol.release import Release
+from ...replica.config import NS_PER_MS
+from ...replica.host_address import host_and_port
+from ...replica.identity import Identity
+from ...replica.reporting import reporting
+from ...replica.start_options import IS_ELECTION_SET
+from ..admission.memory_room import MemoryRoom
+from ..compaction.forgetting_schedule import ForgettingSchedule
+from ..compaction.log_compaction import LogCompaction
+from ..compaction.snapshot_schedule import SnapshotSchedule
+from ..leadership.election_timeout import ElectionTimeout
+from ..leadership.leader_placement import LeaderPlacement
+from ..log_clock import LogClock
+from ..logic_feed import LogicFeed
+from ..network import Network
+from ..peer_messages import PeerMessages
+from ..preparations import Preparations
+from ..standstill import wait_for_batch
+from ..upgrades import Upgrades
 from .admin_replies import AdminReplies, status
-from .election_timeout import ElectionTimeout
-from .forgetting_schedule import ForgettingSchedule
-from .leader_placement import LeaderPlacement
-from .log_clock import LogClock
-from .log_compaction import LogCompaction
-from .logic_feed import LogicFeed
-from .memory_room import MemoryRoom
-from .network import Network
-from .peer_messages import PeerMessages
-from .preparations import Preparations
 from .skips import Skips
-from .snapshot_schedule import SnapshotSchedule
-from .standstill import wait_for_batch
-from .upgrades import Upgrades
 
 
 @frozen

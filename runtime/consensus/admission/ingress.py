@@ -17,12 +17,17 @@ from typing import TYPE_CHECKING
 
 from attrs import define, evolve, field
 
-from ...raft import Raft
-from ...shm import Consumer, Producer
-from .._native import lib
-from ..protocol import slots
-from ..replica.config import IN_FLIGHT_ENTRIES_MAX, TransportLimits
-from .admin_replies import AdminReplies
+from ....raft import Raft
+from ....shm import Consumer, Producer
+from ..._native import lib
+from ...protocol import slots
+from ...replica.config import IN_FLIGHT_ENTRIES_MAX, TransportLimits
+from ..admin.admin_replies import AdminReplies
+from ..journal_writes import JournalWrites
+from ..logic_feed import LogicFeed
+from ..queries import Queries
+from ..upgrades import Upgrades
+from ..windows import Allowance
 from .ingress_split import (
     BEHIND_BYTES_MAX,
     BEHIND_ENTRIES_MAX,
@@ -31,16 +36,11 @@ from .ingress_split import (
     IngressSplitter,
     Refusal,
 )
-from .journal_writes import JournalWrites
-from .logic_feed import LogicFeed
 from .memory_refusal import Run, sort_out
 from .memory_room import MemoryRoom
-from .queries import Queries
-from .upgrades import Upgrades
-from .windows import Allowance
 
 if TYPE_CHECKING:
-    from .._native import CData
+    from ..._native import CData
 
 
 @define(eq=False)

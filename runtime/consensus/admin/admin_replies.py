@@ -10,12 +10,12 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.protocol.failure import encoded_text
-from ...actors.protocol.slot_layout import REPLY, SlotType, Status, reply_slot
-from ...raft import Raft
-from ...shm import Producer
-from ..protocol import slots
-from .snapshot_schedule import SnapshotSchedule
+from ....actors.protocol.failure import encoded_text
+from ....actors.protocol.slot_layout import REPLY, SlotType, Status, reply_slot
+from ....raft import Raft
+from ....shm import Producer
+from ...protocol import slots
+from ..compaction.snapshot_schedule import SnapshotSchedule
 
 ANSWERS_WAITING_MAX = 64
 STATUS_TEXT_MAX = 400

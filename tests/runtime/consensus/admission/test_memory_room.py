@@ -12,8 +12,8 @@ from leftfold.actors.post import EncodedCommand
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.system_requests import SYSTEM, FinishEffect, ImportMessage
 from leftfold.actors.system_messages.web_requests import RunOnce
-from leftfold.runtime.consensus.memory_refusal import sort_out
-from leftfold.runtime.consensus.memory_room import MemoryRoom
+from leftfold.runtime.consensus.admission.memory_refusal import sort_out
+from leftfold.runtime.consensus.admission.memory_room import MemoryRoom
 from leftfold.runtime.logic.reusable_memory import reusable_bytes
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol.build_slots import ActiveBuild

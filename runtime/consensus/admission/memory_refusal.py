@@ -14,11 +14,11 @@ from functools import cache
 import msgspec
 from attrs import frozen
 
-from ...actors.machine.requests.system import inner_command
-from ...actors.protocol.slot_layout import COMMAND, SlotType
-from ...actors.system_messages import operator_requests, system_requests, web_requests
-from ..protocol import slots
-from ..protocol.build_slots import ActiveBuild
+from ....actors.machine.requests.system import inner_command
+from ....actors.protocol.slot_layout import COMMAND, SlotType
+from ....actors.system_messages import operator_requests, system_requests, web_requests
+from ...protocol import slots
+from ...protocol.build_slots import ActiveBuild
 
 IMPORTS = (system_requests.ImportMessage, system_requests.RetryDeadLetter)
 FOR_CLIENTS = (web_requests.RunOnce, operator_requests.AskAs)

@@ -15,14 +15,14 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from ...raft import Raft, Role
-from ..protocol.build_offer import BuildOffer
-from ..protocol.candidacy import FIRST_VERSION, Candidacy
-from ..replica.config import NS_PER_MS, NS_PER_S
+from ....raft import Raft, Role
+from ...protocol.build_offer import BuildOffer
+from ...protocol.candidacy import FIRST_VERSION, Candidacy
+from ...replica.config import NS_PER_MS, NS_PER_S
+from ..member_clocks import duration
+from ..network import Network
 from .disk_handover import DiskHandover
 from .logic_lag import LagHandover
-from .member_clocks import duration
-from .network import Network
 
 FARTHER_FACTOR = 2
 FARTHER_NS = 15 * NS_PER_MS

@@ -3,7 +3,7 @@
 import json
 
 from leftfold.actors.protocol.slot_layout import Status
-from leftfold.runtime.consensus.admin_replies import ANSWERS_WAITING_MAX, AdminReplies
+from leftfold.runtime.consensus.admin.admin_replies import ANSWERS_WAITING_MAX, AdminReplies
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
 from leftfold.shm import Consumer, Producer, format_ring, ring_bytes

@@ -21,11 +21,11 @@ from typing import Any, NamedTuple
 
 from attrs import define, field
 
-from ...actors.limits import Limits
-from ...shm import Counters, Producer
-from ..protocol.memory_slots import ASK_MEMORY
-from ..replica.memory_use import GIB, MemoryGauge, Usage, usage_text
-from ..replica.running_command import EVENT_BYTES, MAY_ARCHIVE, PID, RunningCommand
+from ....actors.limits import Limits
+from ....shm import Counters, Producer
+from ...protocol.memory_slots import ASK_MEMORY
+from ...replica.memory_use import GIB, MemoryGauge, Usage, usage_text
+from ...replica.running_command import EVENT_BYTES, MAY_ARCHIVE, PID, RunningCommand
 
 RESERVE_SHARE, RESERVE_BYTES_MAX = 10, 2 * GIB
 EVENTS_KEPT_BYTES = Limits().events_kept_bytes_max

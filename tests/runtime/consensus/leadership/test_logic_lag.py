@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from leftfold.raft import Role
-from leftfold.runtime.consensus.logic_lag import (
+from leftfold.runtime.consensus.leadership.logic_lag import (
     BACKLOG_MAX,
     STUCK_NS,
     LagHandover,

@@ -13,9 +13,9 @@ from people import Person, app
 from leftfold import Folded
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.runtime.consensus.forgetting_schedule import ForgettingSchedule
-from leftfold.runtime.consensus.log_compaction import LogCompaction
-from leftfold.runtime.consensus.snapshot_schedule import SnapshotSchedule
+from leftfold.runtime.consensus.compaction.forgetting_schedule import ForgettingSchedule
+from leftfold.runtime.consensus.compaction.log_compaction import LogCompaction
+from leftfold.runtime.consensus.compaction.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.protocol.forgetting_slots import pack_forgetting, unpack_forgetting
 from leftfold.runtime.protocol.slots import HEADER
 

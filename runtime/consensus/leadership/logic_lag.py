@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 
 from attrs import define, field
 
-from ...raft import Raft, Role
-from ..replica.running_command import RunningCommand
-from .member_clocks import duration
+from ....raft import Raft, Role
+from ...replica.running_command import RunningCommand
+from ..member_clocks import duration
 
 STUCK_NS = 2_000_000_000
 """The least time without progress after which a leader hands over."""

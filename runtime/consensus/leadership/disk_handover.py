@@ -14,10 +14,10 @@ from typing import Any
 
 from attrs import define, field
 
-from ...raft import Raft, Role
-from ...shm import Histogram, HistogramSnapshot
-from .log_compaction import LogCompaction
-from .member_clocks import MemberClocks, duration
+from ....raft import Raft, Role
+from ....shm import Histogram, HistogramSnapshot
+from ..compaction.log_compaction import LogCompaction
+from ..member_clocks import MemberClocks, duration
 
 WINDOW_NS = 1_000_000_000
 SLOW_WINDOWS = 3

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 
 from attrs import define, field, frozen
 
-from ...shm import Consumer
-from .._native import ffi, lib
-from ..replica.config import SLOT_SHARE, TransportLimits
+from ....shm import Consumer
+from ..._native import ffi, lib
+from ...replica.config import SLOT_SHARE, TransportLimits
 
 if TYPE_CHECKING:
-    from .._native import CData
+    from ..._native import CData
 
 COMMAND_BYTES_MIN = 40
 GATHERED_BYTES = 64 * 1024
