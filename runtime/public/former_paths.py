@@ -56,6 +56,11 @@ GROUPED = {
     ),
     f"{RUNTIME}.consensus.compaction": "forgetting_schedule log_compaction snapshot_schedule",
     f"{RUNTIME}.consensus.admin": "admin_replies admin_requests skips",
+    f"{TOOLS}.history.searching": "condition narrowing search value_names",
+    f"{TOOLS}.history.comparing": (
+        "actor_digests answer_difference build_difference change_counts check_worker comparison "
+        "digest_worker fold_worker replay_check state_difference upgrade_check worker"
+    ),
 }
 """The modules that have moved into a subfolder of their former folder, by that subfolder."""
 RENAMED_IN_MACHINE = {

@@ -26,12 +26,12 @@ from ...actors.schema.routes import decode_key
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from ...runtime.streams.records import position_text
 from ..history.builds import builds_of
+from ..history.comparing.digest_worker import STUCK_S, time_limit
+from ..history.comparing.worker import serve
 from ..history.decoding import Line, actor_name, plain_output
-from ..history.digest_worker import STUCK_S, time_limit
 from ..history.fold import begin
 from ..history.log_reader import open_history
 from ..history.steps import DUPLICATE, Step, Steps, Via
-from ..history.worker import serve
 
 COMMANDS = (Via.CLIENT, Via.IDEMPOTENCY_KEY, Via.OPERATOR)
 """The steps that nothing repeats after a restore."""

@@ -17,9 +17,9 @@ import msgspec
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
-from ..history import worker
+from ..history.comparing import worker
+from ..history.comparing.digest_worker import STUCK_S
 from ..history.decoding import Line
-from ..history.digest_worker import STUCK_S
 from ..history.log_reader import History
 from ..terminal.progress_bar import progress
 from .opening import is_series, list_series, logs_at, open_log

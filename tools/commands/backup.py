@@ -45,7 +45,7 @@ from ..backups.series import Retention, StoredBackup, backups_among, describe_ba
 from ..backups.stores import Folder, Store, open_store
 from ..backups.targets import STDOUT, Target, open_target
 from ..history.cluster_log import choose_replica
-from ..history.digest_worker import ReplayStuck, digest_log
+from ..history.comparing.digest_worker import ReplayStuck, digest_log
 from ..history.fold import check_index
 from ..history.log_reader import History, open_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text

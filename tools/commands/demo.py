@@ -26,7 +26,7 @@ from rich.table import Table
 from ...actors.exchange import Depth
 from ...runtime.errors import OperatorError
 from ...runtime.replica.durable_files import contents_of
-from ..history.digest_worker import LogDigest, digest_log
+from ..history.comparing.digest_worker import LogDigest, digest_log
 from ..orders.order_source import OrderSource, generated_orders, orders_of_file
 from ..orders.order_table import COLUMNS_TEXT, EXAMPLE
 from ..orders.send_orders import (

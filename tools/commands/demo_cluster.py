@@ -23,7 +23,7 @@ from ...actors.exchange import app as exchange
 from ...actors.testing import Folded
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_STATUS
-from ..history.digest_worker import digest_log
+from ..history.comparing.digest_worker import digest_log
 from ..orders.order_source import OrderSource
 from ..orders.send_orders import (
     DEPTH_LEVELS,

@@ -23,7 +23,7 @@ from ...actors.protocol import error_texts
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.web.config import DEFAULT_WEB_PORT
-from ..history.answer_difference import contrasted
+from ..history.comparing.answer_difference import contrasted
 from ..history.log_reader import open_history
 from ..history.outputs import command_text
 from ..replicas.configured_app import default_app

@@ -27,12 +27,12 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica import acknowledged
 from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
-from ..history import worker
 from ..history.builds import builds_of
-from ..history.check_worker import try_build
+from ..history.comparing import worker
+from ..history.comparing.check_worker import try_build
+from ..history.comparing.upgrade_check import check_upgrade
 from ..history.fold import environment_of, fold
 from ..history.log_reader import History, open_history
-from ..history.upgrade_check import check_upgrade
 from ..replicas.temporary_directory import temporary_directory
 
 

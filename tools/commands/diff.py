@@ -26,15 +26,15 @@ from rich.table import Table
 from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
 from ..history.cluster_log import choose_replica
-from ..history.comparison import Side, decode, differing_actors
+from ..history.comparing.comparison import Side, decode, differing_actors
+from ..history.comparing.release_changes import ReleaseChanges, changes_of_release
+from ..history.comparing.state_difference import DIFFERENCES_MAX, StateDifferences
 from ..history.decoding import Line
 from ..history.fold import check_index
 from ..history.kept_state import choose_log
 from ..history.log_position import parse_position
 from ..history.log_reader import History, open_history
 from ..history.outputs import command_text, output_text
-from ..history.release_changes import ReleaseChanges, changes_of_release
-from ..history.state_difference import DIFFERENCES_MAX, StateDifferences
 from ..terminal.console import stdout_console
 from ..terminal.plurals import counted
 from ..terminal.progress_bar import progress

@@ -23,7 +23,6 @@ from ...runtime.errors import OperatorError
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
 from ..history.cluster_log import open_for_replay
-from ..history.condition import Condition
 from ..history.decoding import Line, lines_of
 from ..history.fold import (
     apply,
@@ -36,7 +35,8 @@ from ..history.log_position import parse_position
 from ..history.log_reader import History
 from ..history.moment import time_text
 from ..history.outputs import arguments, command_text, value_text
-from ..history.search import find_broken, find_first
+from ..history.searching.condition import Condition
+from ..history.searching.search import find_broken, find_first
 from ..history.steps import OK, Step, Steps, Via
 
 NOT_COMMANDS = {

@@ -58,7 +58,7 @@ from ..backups.restore_target import move_into_place, require_empty, scratch_dir
 from ..backups.series import choose, local_text
 from ..backups.stores import open_store
 from ..history.builds import recorded_builds
-from ..history.digest_worker import digest_log
+from ..history.comparing.digest_worker import digest_log
 from ..history.log_reader import History, open_history, open_segments, read_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
 from ..history.open_files import DIRECTORY

@@ -305,7 +305,7 @@ def run(
     if old_sources is not None and not accept_build:
         raise OperatorError("--old-sources only applies to --accept-build: pass that too.")
     if accept_build and listed:
-        from ..history.build_difference import report_differences
+        from ..history.comparing.build_difference import report_differences
 
         loaded = _checked_app(app, config_file, strict)
         report_differences(directory, app, loaded, old_sources, json=json)

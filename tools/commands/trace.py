@@ -23,7 +23,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.metrics.entry_times import TRACED_HISTOGRAMS, table_name_of, took_ns
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from ..history.checked_replay import CONSEQUENCE
-from ..history.comparison import Side
+from ..history.comparing.comparison import Side
 from ..history.decoding import Line, decoders_of, lines_of
 from ..history.log_position import POSITION, parse_position
 from ..history.log_reader import History, open_history

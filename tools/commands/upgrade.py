@@ -19,8 +19,8 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
 from ..history.cluster_log import replica_in
+from ..history.comparing.upgrade_check import check_upgrade
 from ..history.log_reader import open_history
-from ..history.upgrade_check import check_upgrade
 from ..replicas.admin_client import Address
 from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import ask, find_leader, statuses

@@ -9,8 +9,8 @@ from rich.console import Console
 
 from ...actors.machine.upgrade.report import Drop
 from ...actors.protocol.rules import NEWEST
-from ..history.replay_check import ReplayCheck, Span
-from ..history.upgrade_check import UpgradeCheck
+from ..history.comparing.replay_check import ReplayCheck, Span
+from ..history.comparing.upgrade_check import UpgradeCheck
 from ..terminal.console import stdout_console
 from ..terminal.plurals import counted
 from .diff import print_fields

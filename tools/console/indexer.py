@@ -24,9 +24,9 @@ from ...shm import die_with_parent
 from ..history.batches import BATCH_BYTES, BATCH_OTHERS, RUN_KINDS, StepBatch, by_value
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
+from ..history.comparing.fold_worker import FROM_LOG
 from ..history.decoding import actor_name
 from ..history.fold import begin, check_index
-from ..history.fold_worker import FROM_LOG
 from ..history.log_reader import History, open_history
 from ..history.outputs import rejection_text
 from ..history.steps import OK, Step, Steps, Via

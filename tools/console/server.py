@@ -24,9 +24,9 @@ import msgspec
 from ...runtime.errors import OperatorError
 from ...runtime.journal.kept_files import read_kept
 from ...runtime.replica.identity import load_identity
+from ..history.comparing.fold_worker import FROM_LOG
+from ..history.comparing.worker import command_for
 from ..history.fold import environment_of
-from ..history.fold_worker import FROM_LOG
-from ..history.worker import command_for
 from ..replicas.temporary_directory import temporary_directory
 from ..sql import run_sql
 from .index_files import DATABASE, create_index

@@ -15,8 +15,8 @@ from ...actors.protocol.build_record import BuildRecord
 from ...actors.snapshot import format as snapshot_format
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import read_outputs_note
-from . import worker
 from .builds import Builds, named_builds
+from .comparing import worker
 from .log_reader import History
 from .start_point import snapshot_content
 

@@ -21,10 +21,10 @@ from attrs import evolve, frozen
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import load_identity
+from ..history.comparing.worker import command_for
 from ..history.fold import environment_of
 from ..history.log_position import POSITION
 from ..history.moment import parse_moment
-from ..history.worker import command_for
 from ..terminal.progress_bar import waiting
 
 Format = Literal["json", "csv", "parquet"]

@@ -23,8 +23,8 @@ from leftfold.tools.backups.series import Retention, StoredBackup, backups_among
 from leftfold.tools.cli import call
 from leftfold.tools.commands import backup as backup_module
 from leftfold.tools.commands.backup import add_backup
-from leftfold.tools.history import digest_worker
-from leftfold.tools.history.digest_worker import digest_log
+from leftfold.tools.history.comparing import digest_worker
+from leftfold.tools.history.comparing.digest_worker import digest_log
 from leftfold.tools.history.moment import parse_moment
 from leftfold.tools.metrics.prometheus import Collector
 from leftfold.tools.replicas.backup_record import backup_lines, backup_status

@@ -34,7 +34,7 @@ from leftfold.tools.backups.stores import Folder
 from leftfold.tools.cli import call
 from leftfold.tools.commands import backup as backup_module
 from leftfold.tools.commands import restore as restore_module
-from leftfold.tools.history import digest_worker
+from leftfold.tools.history.comparing import digest_worker
 from leftfold.tools.history.fold import fold
 from leftfold.tools.history.log_reader import open_history
 from leftfold.tools.history.moment import time_ns_of

@@ -27,8 +27,8 @@ from leftfold.tools.commands.dev_check import Check
 from leftfold.tools.commands.dev_files import forget_compiled, is_source
 from leftfold.tools.commands.dev_processes import Processes
 from leftfold.tools.commands.run_display import PROGRESS
-from leftfold.tools.history.answer_groups import AnswerGroups
-from leftfold.tools.history.upgrade_check import UpgradeCheck
+from leftfold.tools.history.comparing.answer_groups import AnswerGroups
+from leftfold.tools.history.comparing.upgrade_check import UpgradeCheck
 from leftfold.tools.replicas.status_file import is_leftfold
 from leftfold.tools.terminal.console import stdout_console
 

@@ -13,9 +13,9 @@ from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.cli import call
 from leftfold.tools.commands.diff import _truncated
-from leftfold.tools.history.comparison import Side
+from leftfold.tools.history.comparing.comparison import Side
+from leftfold.tools.history.comparing.state_difference import ABSENT, field_differences
 from leftfold.tools.history.log_reader import open_history
-from leftfold.tools.history.state_difference import ABSENT, field_differences
 
 APP = "diffed_bank:app"
 BANK = """

@@ -23,9 +23,9 @@ from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.tools.commands import upgrade as command
 from leftfold.tools.commands.upgrade import next_step
-from leftfold.tools.history.answer_groups import AnswerGroups
-from leftfold.tools.history.state_difference import DIFFERENCES_MAX
-from leftfold.tools.history.upgrade_check import UpgradeCheck
+from leftfold.tools.history.comparing.answer_groups import AnswerGroups
+from leftfold.tools.history.comparing.state_difference import DIFFERENCES_MAX
+from leftfold.tools.history.comparing.upgrade_check import UpgradeCheck
 
 UPCASTER = """\
     @upcast(from_version=0)

@@ -21,7 +21,7 @@ from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.replica import acknowledged
 from leftfold.tools.history.builds import builds_of
-from leftfold.tools.history.digest_worker import digest_log
+from leftfold.tools.history.comparing.digest_worker import digest_log
 from leftfold.tools.history.fold import fold
 from leftfold.tools.history.log_reader import open_history
 

@@ -14,7 +14,7 @@ from processes.console_server import console
 from processes.replica import DEADLINE_S, replica
 
 from leftfold.tools.cli import call
-from leftfold.tools.history.state_difference import ABSENT
+from leftfold.tools.history.comparing.state_difference import ABSENT
 
 pytestmark = pytest.mark.campaign
 

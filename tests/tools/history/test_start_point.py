@@ -14,11 +14,11 @@ from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal.snapshot_store import snapshot_name
 from leftfold.runtime.protocol.snapshot_file import read_header
-from leftfold.tools.history.condition import Condition
-from leftfold.tools.history.digest_worker import digest_log
+from leftfold.tools.history.comparing.digest_worker import digest_log
 from leftfold.tools.history.fold import begin, check_index, fold
 from leftfold.tools.history.log_reader import open_history
-from leftfold.tools.history.search import find_first
+from leftfold.tools.history.searching.condition import Condition
+from leftfold.tools.history.searching.search import find_first
 
 
 @pytest.fixture

@@ -18,10 +18,10 @@ from typing import BinaryIO, Self, TypeVar
 
 from attrs import define, field
 
-from ...runtime.errors import OperatorError
-from ...runtime.replica.identity import Identity
-from ...shm import die_with_parent
-from .fold import environment_of
+from ....runtime.errors import OperatorError
+from ....runtime.replica.identity import Identity
+from ....shm import die_with_parent
+from ..fold import environment_of
 
 PROGRAM = """
 from leftfold.runtime.start_time import shorten_start
@@ -35,7 +35,7 @@ T = TypeVar("T")
 _kept: list[object] = []
 
 
-def command_for(module: str, folder: str = "history") -> list[str]:
+def command_for(module: str, folder: str = "history.comparing") -> list[str]:
     """The command that runs `main` of a module in one of the folders of tools/."""
     return [sys.executable, "-P", "-c", PROGRAM.format(folder, module)]
 

@@ -17,8 +17,8 @@ from leftfold.actors import App
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
-from leftfold.tools.history import build_difference as accepted
-from leftfold.tools.history.build_difference import report_differences
+from leftfold.tools.history.comparing import build_difference as accepted
+from leftfold.tools.history.comparing.build_difference import report_differences
 
 NAME = "accepted_shop:app"
 SHOP = """

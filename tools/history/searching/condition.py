@@ -24,12 +24,12 @@ from uuid import UUID
 
 from attrs import define, field
 
-from ...actors import App
-from ...actors.fields.text_keys import Key
-from ...actors.invariants import Actors, NoSuchKey
-from ...actors.machine_state.state import State
-from ...actors.message import message_class
-from ...runtime.errors import OperatorError
+from ....actors import App
+from ....actors.fields.text_keys import Key
+from ....actors.invariants import Actors, NoSuchKey
+from ....actors.machine_state.state import State
+from ....actors.message import message_class
+from ....runtime.errors import OperatorError
 from .value_names import STANDARD_NAMES, value_classes
 
 COMMAND_NAMES = (

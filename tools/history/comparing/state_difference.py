@@ -7,7 +7,7 @@ from typing import Any
 from attrs import define, field, frozen
 from msgspec.json import encode
 
-from .decoding import Line
+from ..decoding import Line
 
 DIFFERENCES_MAX = 1_000
 ABSENT = "absent"

@@ -9,12 +9,12 @@ checks is missed, so short logs are not narrowed at all.
 import sys
 from collections.abc import Callable
 
-from ...actors import App
-from ...actors.machine.machine import Machine
-from ...actors.snapshot.reader import LoadBuild
-from ..terminal.progress_bar import progress
-from .fold import fold
-from .log_reader import History
+from ....actors import App
+from ....actors.machine.machine import Machine
+from ....actors.snapshot.reader import LoadBuild
+from ...terminal.progress_bar import progress
+from ..fold import fold
+from ..log_reader import History
 
 COMMAND_BYTES = 64
 """About the size of a command in the log. Measuring in bytes saves counting the slots."""

@@ -10,8 +10,8 @@ from typing import Any
 
 from attrs import frozen
 
-from .decoding import Line
-from .outputs import command_text, output_text
+from ..decoding import Line
+from ..outputs import command_text, output_text
 
 
 @frozen

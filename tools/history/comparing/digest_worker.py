@@ -3,7 +3,7 @@
 The replay needs the replica's hash seed from the start of the interpreter, so it runs in its own
 process:
 
-    python -P -m leftfold.tools.history.digest_worker DIRECTORY [INDEX]
+    python -P -m leftfold.tools.history.comparing.digest_worker DIRECTORY [INDEX]
 
 A handler that does not return ends the process, so that a backup or a restore does not wait forever.
 """
@@ -24,14 +24,14 @@ from typing import Any
 
 from attrs import frozen
 
-from ...actors.machine.machine import Outputs
-from ...actors.post import POST
-from ...actors.protocol.slot_layout import EntryKind, SlotType
-from ...runtime.errors import OperatorError
-from ...runtime.protocol.slots import EntryHeader, slots_of
-from .builds import builds_of
-from .fold import apply, begin, entries_between, environment_of
-from .log_reader import open_history
+from ....actors.machine.machine import Outputs
+from ....actors.post import POST
+from ....actors.protocol.slot_layout import EntryKind, SlotType
+from ....runtime.errors import OperatorError
+from ....runtime.protocol.slots import EntryHeader, slots_of
+from ..builds import builds_of
+from ..fold import apply, begin, entries_between, environment_of
+from ..log_reader import open_history
 from .worker import command_for, take_stdout
 
 STUCK_S = 30

@@ -11,14 +11,14 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from attrs import define, field
 
-from ...actors import App
-from ...actors.codec.integers import encode
-from ...actors.machine.upgrade.predicting.rollback_conditions import Condition
-from ...actors.machine.upgrade.report import Drop
-from ...actors.machine_state.state import State
-from ...actors.schema.compatibility import Incompatibility
+from ....actors import App
+from ....actors.codec.integers import encode
+from ....actors.machine.upgrade.predicting.rollback_conditions import Condition
+from ....actors.machine.upgrade.report import Drop
+from ....actors.machine_state.state import State
+from ....actors.schema.compatibility import Incompatibility
+from ..decoding import Line
 from .actor_digests import Actor
-from .decoding import Line
 from .state_difference import DIFFERENCES_MAX, Difference, StateDifferences, actor_differences
 
 EXAMPLES_MAX = 2

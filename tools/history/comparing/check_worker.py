@@ -1,7 +1,7 @@
 """The replays of an upgrade check (upgrade_check.py). Loading a state is most of their work, so
 this process loads each one once, and forks for every replay:
 
-    python -P -m leftfold.tools.history.check_worker DIRECTORY APP SOURCES FIRST LAST CHANNEL...
+    python -P -m leftfold.tools.history.comparing.check_worker DIRECTORY APP SOURCES FIRST LAST CHANNEL...
 
 baseline    a JSON line about the build that is active at LAST; its answers from the state before
             FIRST on; an empty line, and each actor as APP reads it
@@ -25,27 +25,27 @@ from pathlib import Path
 import msgspec
 from attrs import define, field
 
-from ...actors import ActorsError
-from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.converting.build_change import ids_with
-from ...actors.machine.upgrade.predicting.rollback_conditions import (
+from ....actors import ActorsError
+from ....actors.machine.machine import Machine
+from ....actors.machine.upgrade.converting.build_change import ids_with
+from ....actors.machine.upgrade.predicting.rollback_conditions import (
     full_schema,
     rollback_conditions,
 )
-from ...actors.machine.upgrade.predicting.screening import objection_to
-from ...actors.machine.upgrade.report import ReleaseReport
-from ...actors.protocol.build_record import BuildRecord
-from ...actors.protocol.slot_layout import EntryKind
-from ...actors.schema.compatibility import compare
-from ...actors.schema.routes import ActorType
-from ...runtime.errors import OperatorError
+from ....actors.machine.upgrade.predicting.screening import objection_to
+from ....actors.machine.upgrade.report import ReleaseReport
+from ....actors.protocol.build_record import BuildRecord
+from ....actors.protocol.slot_layout import EntryKind
+from ....actors.schema.compatibility import compare
+from ....actors.schema.routes import ActorType
+from ....runtime.errors import OperatorError
+from ..builds import Builds, builds_of
+from ..checked_replay import Replay
+from ..fold import advance_to, begin
+from ..log_reader import History, open_history
 from . import fold_worker, replay_check
 from .actor_digests import Actor
-from .builds import Builds, builds_of
 from .change_counts import Conversion, Encodings, encodings_of, survey
-from .checked_replay import Replay
-from .fold import advance_to, begin
-from .log_reader import History, open_history
 from .worker import Forker, never_freed, take_stdin, take_stdout
 
 BASELINE, UPGRADED, ACTIVATION, REPLAY, UNMIGRATED = CHANNELS = range(5)

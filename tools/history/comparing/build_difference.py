@@ -17,17 +17,17 @@ from pathlib import Path
 import msgspec
 from attrs import asdict, frozen
 
-from ...actors import App
-from ...actors.protocol.slot_layout import EntryKind
-from ...runtime.builds.app_build import build_of
-from ...runtime.errors import OperatorError
-from ...runtime.protocol.build_names import Build
-from ...runtime.protocol.snapshot_file import read_header
-from ..terminal.progress_bar import progress
+from ....actors import App
+from ....actors.protocol.slot_layout import EntryKind
+from ....runtime.builds.app_build import build_of
+from ....runtime.errors import OperatorError
+from ....runtime.protocol.build_names import Build
+from ....runtime.protocol.snapshot_file import read_header
+from ...terminal.progress_bar import progress
+from ..builds import Builds, named_builds
+from ..log_reader import BUILD_KINDS, History, open_history
 from .answer_difference import Answer, Difference, differences, read_answers, unanswered
-from .builds import Builds, named_builds
 from .comparison import Side
-from .log_reader import BUILD_KINDS, History, open_history
 
 SHOWN_MAX = 40
 

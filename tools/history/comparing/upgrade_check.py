@@ -24,31 +24,31 @@ import attrs
 import msgspec
 from attrs import define, field
 
-from ...actors import App
-from ...actors.codec.json_values import to_plain
-from ...actors.machine.upgrade.predicting.advice import advice_for
-from ...actors.machine.upgrade.predicting.rollback_conditions import Condition
-from ...actors.machine.upgrade.report import Drop
-from ...actors.message import message_version
-from ...actors.protocol.rules import NEWEST
-from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
-from ...actors.schema.compatibility import Incompatibility, compare
-from ...actors.system_messages import system_requests as requests
-from ...actors.system_messages import web_requests
-from ...runtime.builds.app_build import build_of
-from ...runtime.builds.load_app import load_app
-from ...runtime.errors import OperatorError
-from ...runtime.protocol.slots import slots_of
-from ..terminal.progress_bar import Advance, progress, waiting
+from ....actors import App
+from ....actors.codec.json_values import to_plain
+from ....actors.machine.upgrade.predicting.advice import advice_for
+from ....actors.machine.upgrade.predicting.rollback_conditions import Condition
+from ....actors.machine.upgrade.report import Drop
+from ....actors.message import message_version
+from ....actors.protocol.rules import NEWEST
+from ....actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
+from ....actors.schema.compatibility import Incompatibility, compare
+from ....actors.system_messages import system_requests as requests
+from ....actors.system_messages import web_requests
+from ....runtime.builds.app_build import build_of
+from ....runtime.builds.load_app import load_app
+from ....runtime.errors import OperatorError
+from ....runtime.protocol.slots import slots_of
+from ...terminal.progress_bar import Advance, progress, waiting
+from ..builds import named_builds
+from ..decoding import Line
+from ..log_reader import History
 from .answer_difference import Answer, Difference, differences, read_answers
 from .answer_groups import AnswerGroups
-from .builds import named_builds
 from .change_counts import Conversion, CountedDifferences
 from .check_worker import ACTIVATION, CHANNELS
 from .comparison import Side, WorkerOutput, decode, differing_actors, pairs
-from .decoding import Line
 from .field_alignment import FieldAlignment
-from .log_reader import History
 from .replay_check import ReplayCheck
 from .state_difference import actor_differences
 

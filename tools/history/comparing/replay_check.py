@@ -16,19 +16,19 @@ from zlib import crc32
 
 from attrs import define, field, frozen
 
-from ...actors import App
-from ...actors.machine.machine import Machine
-from ...actors.machine.quarantines import QuarantineRecord
-from ...actors.protocol.slot_layout import SKIP_BODY, EntryKind
-from ...runtime.builds.build_loader import BuildLoader
-from ...runtime.protocol.slots import EntryHeader, read_outputs_note
+from ....actors import App
+from ....actors.machine.machine import Machine
+from ....actors.machine.quarantines import QuarantineRecord
+from ....actors.protocol.slot_layout import SKIP_BODY, EntryKind
+from ....runtime.builds.build_loader import BuildLoader
+from ....runtime.protocol.slots import EntryHeader, read_outputs_note
+from ..builds import Builds
+from ..log_reader import History
+from ..outputs import describe
 from .actor_digests import differing, digests_of
 from .answer_difference import Difference
-from .builds import Builds
 from .comparison import pairs
 from .fold_worker import actors_of, outputs_by_command
-from .log_reader import History
-from .outputs import describe
 from .state_difference import StateDifferences
 
 SPANS_MAX = 1_000

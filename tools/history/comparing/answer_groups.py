@@ -11,10 +11,10 @@ from typing import Any
 
 from attrs import Factory, define, evolve
 
+from ..decoding import Line
+from ..outputs import command_text
 from .answer_difference import Difference
-from .decoding import Line
 from .field_alignment import FieldAlignment
-from .outputs import command_text
 from .state_difference import ABSENT, field_differences
 
 GROUPS_MAX = 20

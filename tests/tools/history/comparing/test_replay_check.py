@@ -22,9 +22,9 @@ from leftfold.runtime.builds.source_archive import SourceArchive
 from leftfold.runtime.protocol.slots import outputs_note
 from leftfold.tools.commands.upgrade import upgrade
 from leftfold.tools.history.builds import builds_of
+from leftfold.tools.history.comparing.replay_check import ReplayCheck, compare
 from leftfold.tools.history.fold import begin, fold
 from leftfold.tools.history.log_reader import open_history
-from leftfold.tools.history.replay_check import ReplayCheck, compare
 
 NAME = "worded:app"
 SOURCE = """

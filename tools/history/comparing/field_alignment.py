@@ -11,12 +11,12 @@ from typing import Any, Self, get_origin
 import msgspec.inspect
 from attrs import Factory, define
 
-from ...actors import App
-from ...actors.codec.former_names import former_names_of
-from ...actors.codec.records import field_names, is_record
-from ...actors.codec.unions import TAG
-from ...actors.machine.upgrade.converting.lost_fields import NO_DEFAULT, default_of
-from ...actors.schema.schema import Description
+from ....actors import App
+from ....actors.codec.former_names import former_names_of
+from ....actors.codec.records import field_names, is_record
+from ....actors.codec.unions import TAG
+from ....actors.machine.upgrade.converting.lost_fields import NO_DEFAULT, default_of
+from ....actors.schema.schema import Description
 
 
 @define

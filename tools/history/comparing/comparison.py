@@ -15,12 +15,12 @@ from typing import BinaryIO
 import msgspec
 from attrs import define, field, frozen
 
-from ...runtime.errors import OperatorError
+from ....runtime.errors import OperatorError
+from ..decoding import Line
+from ..log_reader import History
 from . import actor_digests, worker
 from .actor_digests import Digests, differing
-from .decoding import Line
 from .fold_worker import FROM_LOG, MARK
-from .log_reader import History
 
 Mark = tuple[int, int, int]
 """An index, the crc of its entry, the digest of all outputs up to it."""

@@ -15,10 +15,10 @@ from samples.written_log import WrittenLog
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.errors import OperatorError
-from leftfold.tools.history.condition import COMMAND_NAMES, Condition, names_of
 from leftfold.tools.history.fold import fold
 from leftfold.tools.history.log_reader import open_history
-from leftfold.tools.history.search import find_first
+from leftfold.tools.history.searching.condition import COMMAND_NAMES, Condition, names_of
+from leftfold.tools.history.searching.search import find_first
 
 APP = "sample_bank:app"
 

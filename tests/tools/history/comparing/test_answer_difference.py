@@ -2,7 +2,7 @@
 
 import pytest
 
-from leftfold.tools.history.answer_difference import contrasted, outputs_text
+from leftfold.tools.history.comparing.answer_difference import contrasted, outputs_text
 
 VALUE = {"status": "OK", "value": 5}
 REPLY = {"status": "OK", "reply": "Balance", "fields": {"cents": 5}}

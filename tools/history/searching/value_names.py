@@ -12,10 +12,10 @@ from zoneinfo import ZoneInfo
 import msgspec.inspect
 from attrs import Factory, define
 
-from ...actors import App
-from ...actors.codec.field_types import FIELD_TYPES
-from ...actors.codec.unions import expanded
-from ...actors.schema.schema import Description, Type
+from ....actors import App
+from ....actors.codec.field_types import FIELD_TYPES
+from ....actors.codec.unions import expanded
+from ....actors.schema.schema import Description, Type
 
 STANDARD_NAMES: dict[str, Any] = {
     **{row.cls.__name__: row.cls for row in FIELD_TYPES if row.cls is not None},

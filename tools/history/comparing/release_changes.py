@@ -4,7 +4,7 @@ A worker process loads the state that is kept from before the release, and appli
 entry. The actors are compared by their encodings, since describing millions would take too long.
 What a backfill has done later is not included.
 
-    python -P -m leftfold.tools.history.release_changes KEPT_DIRECTORY
+    python -P -m leftfold.tools.history.comparing.release_changes KEPT_DIRECTORY
 """
 
 import gc
@@ -19,21 +19,21 @@ from typing import Any
 import msgspec
 from attrs import Factory, define, frozen
 
-from ...actors import App
-from ...actors.codec.former_names import former_names_of
-from ...actors.codec.integers import decode_untyped, encode
-from ...actors.codec.json_values import STATE, to_plain
-from ...actors.codec.records import field_names
-from ...actors.schema.routes import ActorType
-from ...runtime.errors import OperatorError
-from ...runtime.replica.identity import load_identity
-from ..terminal.progress_bar import waiting
+from ....actors import App
+from ....actors.codec.former_names import former_names_of
+from ....actors.codec.integers import decode_untyped, encode
+from ....actors.codec.json_values import STATE, to_plain
+from ....actors.codec.records import field_names
+from ....actors.schema.routes import ActorType
+from ....runtime.errors import OperatorError
+from ....runtime.replica.identity import load_identity
+from ...terminal.progress_bar import waiting
+from ..builds import builds_of
+from ..fold import advance_to, fold
+from ..log_reader import open_history
 from . import worker
-from .builds import builds_of
 from .change_counts import EXAMPLES_MAX, UNKNOWN, encodings_of
 from .field_alignment import FieldAlignment
-from .fold import advance_to, fold
-from .log_reader import open_history
 from .state_difference import ABSENT, Difference, field_differences
 
 _decode_fields = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode

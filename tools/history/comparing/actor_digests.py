@@ -8,8 +8,8 @@ from collections.abc import Collection
 from hashlib import blake2b
 from typing import NamedTuple
 
-from ...actors.codec.integers import encode
-from ...actors.machine.machine import Machine
+from ....actors.codec.integers import encode
+from ....actors.machine.machine import Machine
 
 Actor = tuple[int, bytes]
 """The id of its type, and its key."""

@@ -13,22 +13,22 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors import App
-from ...actors.invariants import BrokenInvariant, Invariants
-from ...actors.machine.machine import Machine, Outputs
-from ...actors.machine.requests.system import inner_command
-from ...actors.machine_state.state import State
-from ...actors.protocol.rejection import reason_in
-from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
-from ...actors.snapshot.reader import LoadBuild
-from ...runtime.errors import OperatorError
-from ...runtime.protocol.slots import EntryHeader, slots_of
-from ..terminal.progress_bar import progress
+from ....actors import App
+from ....actors.invariants import BrokenInvariant, Invariants
+from ....actors.machine.machine import Machine, Outputs
+from ....actors.machine.requests.system import inner_command
+from ....actors.machine_state.state import State
+from ....actors.protocol.rejection import reason_in
+from ....actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
+from ....actors.snapshot.reader import LoadBuild
+from ....runtime.errors import OperatorError
+from ....runtime.protocol.slots import EntryHeader, slots_of
+from ...terminal.progress_bar import progress
+from ..fold import apply, entries_between, fold, with_watch
+from ..log_reader import History
+from ..outputs import ANSWERED
 from .condition import MESSAGE_NAMES, REPLY_NAMES, Condition, namespace
-from .fold import apply, entries_between, fold, with_watch
-from .log_reader import History
 from .narrowing import narrow
-from .outputs import ANSWERED
 
 Position = tuple[int, int]
 NO_VALUES: dict[str, Any] = dict.fromkeys(MESSAGE_NAMES | REPLY_NAMES)

@@ -1,22 +1,22 @@
 """One side of a comparison: replays a log with an app, and writes the result to stdout for
 comparison.py to read.
 
-python -P -m leftfold.tools.history.fold_worker outputs DIRECTORY APP SOURCES FIRST LAST
+python -P -m leftfold.tools.history.comparing.fold_worker outputs DIRECTORY APP SOURCES FIRST LAST
     a MARK for each entry: what the entry is, and the digest of all outputs up to it
-python -P -m leftfold.tools.history.fold_worker entry DIRECTORY APP SOURCES INDEX [1]
+python -P -m leftfold.tools.history.comparing.fold_worker entry DIRECTORY APP SOURCES INDEX [1]
     a JSON line for each command of one entry, with its outputs, and given 1, its later work
     (later_work.py); then one with `Replay.difference`
-python -P -m leftfold.tools.history.fold_worker answers DIRECTORY APP SOURCES FIRST LAST
+python -P -m leftfold.tools.history.comparing.fold_worker answers DIRECTORY APP SOURCES FIRST LAST
     for each command, and each entry of timers: INDEX ORDINAL, the command as JSON and its outputs
     as JSON, separated by tabs
-python -P -m leftfold.tools.history.fold_worker build DIRECTORY APP SOURCES
+python -P -m leftfold.tools.history.comparing.fold_worker build DIRECTORY APP SOURCES
     the names of the app's build, one per line
-python -P -m leftfold.tools.history.fold_worker state DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
+python -P -m leftfold.tools.history.comparing.fold_worker state DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
     a JSON line about the state, with its digest if DIGEST is 1; the actors that have changed after
     entry SINCE, unless that is 0; then a line for each actor, sorted by type name and key
-python -P -m leftfold.tools.history.fold_worker state_by_id DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
+python -P -m leftfold.tools.history.comparing.fold_worker state_by_id DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
     the same, sorted by type id, which a rename does not change
-python -P -m leftfold.tools.history.fold_worker unchanged DIRECTORY APP SOURCES FIRST LAST
+python -P -m leftfold.tools.history.comparing.fold_worker unchanged DIRECTORY APP SOURCES FIRST LAST
     a line for each entry that could have changed the build, but did not (refused_builds.py)
 
 Only the actors that differ between two sides are wanted. So wherever a side's actors are sorted, it
@@ -41,31 +41,31 @@ from typing import Any
 import attrs
 import msgspec
 
-from ...actors import ActorsError, App
-from ...actors.machine.adoption import adopt_all
-from ...actors.machine.legacy.releases.upcaster_trials import check_upcasters
-from ...actors.machine.machine import Machine, Outputs
-from ...actors.machine.recording.change_log import OBSERVED_MAX
-from ...actors.machine.upgrade.converting.build_change import ids_with, rules_of, take_over
-from ...actors.machine.upgrade.judge_protocol import Judge
-from ...actors.machine.upgrade.judges import judge_for
-from ...actors.machine_state.jobs import Jobs
-from ...actors.machine_state.timers import Timers
-from ...actors.protocol.build_record import BuildRecord
-from ...actors.protocol.rules import NEWEST, Rules
-from ...actors.protocol.slot_layout import EntryKind
-from ...actors.table import Table
-from ...runtime.builds.app_build import build_of
-from ...runtime.errors import OperatorError
-from ...runtime.protocol.slots import EntryHeader
+from ....actors import ActorsError, App
+from ....actors.machine.adoption import adopt_all
+from ....actors.machine.legacy.releases.upcaster_trials import check_upcasters
+from ....actors.machine.machine import Machine, Outputs
+from ....actors.machine.recording.change_log import OBSERVED_MAX
+from ....actors.machine.upgrade.converting.build_change import ids_with, rules_of, take_over
+from ....actors.machine.upgrade.judge_protocol import Judge
+from ....actors.machine.upgrade.judges import judge_for
+from ....actors.machine_state.jobs import Jobs
+from ....actors.machine_state.timers import Timers
+from ....actors.protocol.build_record import BuildRecord
+from ....actors.protocol.rules import NEWEST, Rules
+from ....actors.protocol.slot_layout import EntryKind
+from ....actors.table import Table
+from ....runtime.builds.app_build import build_of
+from ....runtime.errors import OperatorError
+from ....runtime.protocol.slots import EntryHeader
+from ..builds import Builds, builds_of
+from ..checked_replay import Replay
+from ..decoding import Line, lines_of
+from ..fold import advance_to, apply, begin, check_index, entries_between, fold
+from ..later_work import LaterWork
+from ..log_reader import BUILD_KINDS, History, open_history
+from ..outputs import by_ordinal, describe
 from .actor_digests import Actor, digests_of, type_name
-from .builds import Builds, builds_of
-from .checked_replay import Replay
-from .decoding import Line, lines_of
-from .fold import advance_to, apply, begin, check_index, entries_between, fold
-from .later_work import LaterWork
-from .log_reader import BUILD_KINDS, History, open_history
-from .outputs import by_ordinal, describe
 from .worker import never_freed, serve, take_stdin
 
 MARK = struct.Struct("<QII")
