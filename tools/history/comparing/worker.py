@@ -48,7 +48,7 @@ def start(
     *arguments: str,
     stdin: int = subprocess.DEVNULL,
     inherited: Sequence[int] = (),
-    folder: str = "history",
+    folder: str = "history.comparing",
 ) -> "subprocess.Popen[bytes]":
     """Start a module in a folder of tools/ as a program, in the directory of the sources.
 
