@@ -20,8 +20,7 @@ from processes.cluster import STEADY, Cluster
 from processes.command import leftfold
 from processes.command import start as start_command
 from processes.replica import DEADLINE_S, RunningReplica, read_metric, refusal, replica, wait_until
-from processes.web_server import plain_browser, web_server
-from test_http_api import request
+from processes.web_server import plain_browser, request, web_server
 
 from leftfold import BlockingClient, MemoryFull, NoSuchActor, Unknown
 from leftfold.actors.protocol.slot_layout import Status

@@ -1,6 +1,7 @@
 """Runs `leftfold web` for tests, and talks to it without a browser."""
 
 import contextlib
+import http.client
 import json
 import os
 import secrets
@@ -115,3 +116,17 @@ def plain_browser(server: RunningWebServer, **options: Any) -> Iterator[PlainBro
     """Open a WebSocket connection without a browser."""
     with connect(server.socket_url, **options) as connection:
         yield PlainBrowser(connection)
+
+
+def request(
+    server: RunningWebServer, method: str, path: str, body: bytes = b"", **headers: str
+) -> tuple[int, Any]:
+    """Send a request, and return the status and the JSON body of the response."""
+    connection = http.client.HTTPConnection("127.0.0.1", server.http_port, timeout=DEADLINE_S)
+    sent = {name.replace("_", "-"): value for name, value in headers.items()}
+    try:
+        connection.request(method, path, body, sent)
+        response = connection.getresponse()
+        return response.status, json.loads(response.read())
+    finally:
+        connection.close()

@@ -13,7 +13,7 @@ PYTEST = "-m pytest -q -p no:xdist --assert=plain"  # Rewriting assertions takes
 SHORT_STEPS = {
     "the command loop, back pressure and the Redis port": (
         f"{PYTEST} -m 'not long' tests/actors/machine/test_command_loop.py "
-        "tests/runtime/gateway/test_back_pressure.py tests/system/test_redis_bursts.py"
+        "tests/runtime/gateway/test_back_pressure.py tests/system/protocols/test_redis_bursts.py"
     ),
 }
 STEPS = {
@@ -27,7 +27,7 @@ STEPS = {
     ),
     "generated apps": "-m generated_apps --seeds 0-9 --jobs 1",
     "simulated clusters": "-m simulated_cluster --seeds 0-3",
-    "redis-benchmark": f"{PYTEST} -m 'not long' tests/system/test_redis_clients.py -k benchmark",
+    "redis-benchmark": f"{PYTEST} -m 'not long' tests/system/protocols/test_redis_clients.py -k benchmark",
     "the load generator": "-m leftfold.tools bench replica --commands 50000 --rate 500 --seconds 2",
 }
 PLANTED_FAULTS = """

@@ -1,4 +1,4 @@
-"""Who is sent a token without TLS. tests/system/test_tunnels.py does the same with real members."""
+"""Who is sent a token without TLS. tests/system/clients/test_tunnels.py does the same with real members."""
 
 import pytest
 

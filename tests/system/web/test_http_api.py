@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from processes.replica import DEADLINE_S, replica, wait_until
-from processes.web_server import RunningWebServer, web_server
+from processes.web_server import RunningWebServer, request, web_server
 
 
 @pytest.fixture(scope="module")
@@ -19,20 +19,6 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningWebServe
     ):
         wait_until(lambda: ask(web, "Cancel", order_id=1)[0] == 409, "the cluster is connected")
         yield web
-
-
-def request(
-    server: RunningWebServer, method: str, path: str, body: bytes = b"", **headers: str
-) -> tuple[int, Any]:
-    """Send a request, and return the status and the JSON body of the response."""
-    connection = http.client.HTTPConnection("127.0.0.1", server.http_port, timeout=DEADLINE_S)
-    sent = {name.replace("_", "-"): value for name, value in headers.items()}
-    try:
-        connection.request(method, path, body, sent)
-        response = connection.getresponse()
-        return response.status, json.loads(response.read())
-    finally:
-        connection.close()
 
 
 def ask(server: RunningWebServer, message: str, key: str = "", **fields: Any) -> tuple[int, Any]:
