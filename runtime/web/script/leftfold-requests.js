@@ -114,12 +114,13 @@ export class Requests {
   }
 
   /** Send the commands that have not been sent on this connection. They are stored first, so that a page that is
-   *  reloaded meanwhile knows their numbers. */
+   *  reloaded meanwhile knows their numbers, and that they may have run. */
   flush() {
-    const { outbox } = this.client;
+    const { outbox, ready, session } = this.client;
+    const commands = ready && session.opened ? outbox.takeSendable(this.client.window) : [];
     outbox.save();
-    if (!this.client.ready || outbox.waiting.size === 0) return;
-    if (!this.client.session.opened) {
+    if (!ready || outbox.waiting.size === 0) return;
+    if (!session.opened) {
       if (!this.opening) this.client.send(this.client.request(TYPE.OPEN, 0, 0));
       this.opening = true;
       return;
@@ -127,7 +128,7 @@ export class Requests {
     const { answered } = outbox;
     const frames = [];
     let bytes = 0;
-    for (const command of outbox.takeSendable(this.client.window)) {
+    for (const command of commands) {
       if (command.type >= TYPE.PRESENT && !this.isPageNamed) {
         this.client.text({ type: "page", id: this.client.leaving.page });
         this.isPageNamed = true;

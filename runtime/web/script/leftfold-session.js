@@ -57,9 +57,9 @@ const locksLeftBy = item => item.left ?? [item.id];
  *
  * A command is { type, actor, key, name, fields, login, sent, resolve, reject }, where `sent` counts how often it may
  * have reached the cluster. It is `unnumbered` until the caller and the schema are known. Then it is encoded, gets the
- * session's next number, and is `waiting` for its reply. The stored item uses the same two names. A command from `ask`
- * also has its `call`: { actor, key, name, fields }, packed. With the option `waitForLogin`, an unsent command gives up
- * its number while a guest has the page.
+ * session's next number, and is `waiting` for its reply. The stored item uses the same two names. It `isInDoubt` if it
+ * had been sent before the latest resend. A command from `ask` also has its `call`: { actor, key, name, fields },
+ * packed. With the option `waitForLogin`, an unsent command gives up its number while a guest has the page.
  *
  * Invariants, which outbox_model.mjs checks after every step:
  * 1. The numbers in `waiting` ascend, and none exceeds `session.last`.
@@ -67,6 +67,7 @@ const locksLeftBy = item => item.left ?? [item.id];
  * 3. While the caller is known, none of that user's commands is unnumbered, so none can overtake an earlier one.
  * 4. While there is an `inherited` item, no command has a number, since the session is not decided yet.
  * 5. Every command of the outbox is in the stored item too, unless the storage has no room.
+ * 6. A command that is stored as unsent has not been sent.
  */
 export class Outbox {
   waiting = new Map();          // by number
@@ -121,11 +122,11 @@ export class Outbox {
     return held;
   }
 
-  /** The page before may have sent any command that has a number, so each counts as sent. */
+  /** An older script has not noted which commands are unsent, so each of its commands counts as sent. */
   continueSession({ id, caller, opened, last, at, cluster, waiting = [], lost = [] }) {
     this.session = { id, caller, opened, last, at, cluster };
-    for (const stored of waiting) {
-      const command = this.resumed({ ...stored, key: unhex(stored.key), body: unhex(stored.body), sent: 1 });
+    for (const { key, body, isUnsent, ...stored } of waiting) {
+      const command = this.resumed({ ...stored, key: unhex(key), body: unhex(body), sent: isUnsent ? 0 : 1 });
       this.waiting.set(command.number, command);
     }
     for (const name of lost) this.resumed({ name }).reject(unknown("the page had no room to store its commands"));
@@ -187,8 +188,8 @@ export class Outbox {
         unnumbered: [...(inherited.unnumbered ?? []), ...unnumbered],
       };
     }
-    const waiting = [...this.waiting.values()].map(({ number, type, name, id, version, key, body, login, call }) =>
-      ({ number, type, name, id, version, key: hex(key), body: hex(body), login, call }));
+    const waiting = [...this.waiting.values()].map(({ number, type, name, id, version, key, body, login, call, sent }) =>
+      ({ number, type, name, id, version, key: hex(key), body: hex(body), login, call, isUnsent: sent === 0 }));
     return { ...session, previous, left, waiting, unnumbered };
   }
 
@@ -255,7 +256,8 @@ export class Outbox {
     const { login } = this;
     this.login = { previous: null };
     const isKnownByToken = login.token !== undefined && typeof this.client.options.token === "function";
-    if (login.caller === undefined && !isKnownByToken) {
+    const isNobodys = !login.token && login.previous === null;
+    if (login.caller === undefined && (!isKnownByToken || isNobodys)) {
       this.dropUnnumbered(command => command.login === login, callerChanged());
     }
     this.save();
@@ -312,7 +314,7 @@ export class Outbox {
     return oldest - 1;
   }
 
-  /** The commands to send now, which count as sent. */
+  /** The commands to send now, which count as sent. Save the outbox before sending them. */
   takeSendable(window) {
     const last = Math.min(this.answered + window, this.session.last);
     const commands = [];
@@ -336,12 +338,13 @@ export class Outbox {
     const error = new LeftfoldError("Disconnected", reason);
     this.dropUnnumbered(({ isResumed }) => !isResumed, error);
     for (const { number, sent, isResumed, reject } of [...this.waiting.values()].reverse()) {
+      if (isResumed) continue;
       // The session may continue later, so its numbers must have no gap.
       if (!sent && number === this.session.last) {
         this.waiting.delete(number);
         this.session.last--;
         reject(error);
-      } else if (!isResumed) {
+      } else {
         reject(unknown(reason));
       }
     }
@@ -366,15 +369,15 @@ export class Outbox {
   /** The session is gone. A command that was sent once, just now, has not run; the outcome of one that was sent earlier
    *  is unknown. With `isAllUnknown`, the outcome of every command is unknown. */
   expire(reason, isAllUnknown) {
-    this.replaceSession(({ isResumed, sent }) => (isAllUnknown || isResumed || sent > 1) && unknown(reason));
+    this.replaceSession(({ isInDoubt }) => (isAllUnknown || isInDoubt) && unknown(reason));
   }
 
   changeCaller(caller) {
     const kept = [...this.waiting.values()].filter(command => this.awaitsAuthor(command));
     for (const command of kept) {
-      const { key, fields } = unpack(command.call);
+      const { actor, key, fields } = unpack(command.call);
       this.waiting.delete(command.number);
-      Object.assign(command, { number: undefined, key: pack(key), fields: pack(fields) });
+      Object.assign(command, { number: undefined, actor, key: pack(key), fields: pack(fields) });
     }
     this.unnumbered = [...kept, ...this.unnumbered];
     this.replaceSession(({ sent }) => (sent ? unknown("another user has logged in") : callerChanged()), caller);

@@ -31,6 +31,7 @@ class World {
   timers = new Set();
   history = [];
   calls = [];
+  order = [];                   // in which the calls have run
   locks = new Map();            // by name: the requests, of which the first holds it
   sessions = new Map();
   sockets = new Set();
@@ -124,6 +125,7 @@ class World {
     if (number <= replies.floor) return socket.deliver(reply(ANSWER_FORGOTTEN, "the client said that it has this answer"));
     if (number > replies.length) {
       this.note(`call${id - 1} runs as "${socket.caller}"`);
+      this.order.push(id - 1);
       this.calls[id - 1].runs.push({ caller: socket.caller, isIntact: Buffer.from(frame).toString().endsWith(`text ${id - 1}`) });
       replies.push(this.canReadReplies ? reply(0) : reply(ANSWER_FORGOTTEN, "the web server cannot decode it"));
     }
@@ -206,26 +208,51 @@ class World {
     assert(this.calls.every(({ runs }) => runs.length === 1), "a call has not run exactly once");
   }
 
-  /** A login ends during an outage, and some user logs in later. */
+  /** A login ends during an outage, and some user logs in later. Reloads and an idle hour may come in between. */
   async playEndedLogin() {
     const [tab] = this.tabs, next = this.pick(["ann", "ann", "bob"]);
-    const after = async action => {
+    const after = async (text, action) => {
+      this.note(text);
       action();
       await this.run(5000);
     };
+    const maybe = (text, action) => this.random() < 0.4 && after(text, action);
+    const maybeReload = () => maybe("the tab reloads", () => tab.reload(tab.user, this.random() < 0.3));
     this.hasOneUser = false;
     this.setServer(true);
     this.setCluster(true);
-    await after(() => tab.renew("ann"));
-    await after(() => this.setServer(false));
-    await after(() => tab.call());
-    tab.hasExpired = true;
-    await after(() => this.setServer(true));
+    await after("ann logs in", () => tab.renew("ann"));
+    await after("she calls", () => tab.call());
+    await after("the web server goes down", () => this.setServer(false));
+    await after("she calls twice", () => { tab.call(); tab.call(); });
+    const beforeReload = tab.page;
+    await after("her login ends", () => { tab.hasExpired = true; });
+    await maybeReload();
+    // Without the option, commands from before a reload outlast a refusal too.
+    const isKept = this.waitsForLogin || (tab.page !== beforeReload && !this.admitsGuests);
+    await after("the web server is back", () => this.setServer(true));
     assert.deepEqual(tab.app.pending, [], "a command is shown while its author is logged out");
     assert.equal("beforeunload" in tab.page.listeners, this.waitsForLogin, "the warning");
-    if (this.random() < 0.5) await after(() => tab.reload());
-    await after(() => tab.renew(next));
-    assert.equal(this.calls[0].runs.length, this.waitsForLogin && next === "ann" ? 1 : 0);
+    await maybeReload();
+    await maybe("idle sessions expire", () => this.expireSessions());
+    await maybeReload();
+    await after(`${next} logs in`, () => tab.renew(next));
+    await after(`${next} calls`, () => tab.call());
+    assert.deepEqual(this.order, isKept && next === "ann" ? [0, 1, 2, 3] : [0, 3]);
+    assert(this.calls.every(({ told }) => !told.join().includes("Unknown")), "an unsent call has an unknown outcome");
+  }
+
+  /** A page calls right after its user has logged out. No later login can claim that command. */
+  async playCallAfterLogout() {
+    const [tab] = this.tabs;
+    this.hasOneUser = false;
+    this.setServer(true);
+    this.setCluster(true);
+    tab.renew("ann");
+    await this.run(5000);
+    tab.renew("");
+    tab.call();
+    await this.run(5000);
   }
 
   check(totals) {
@@ -350,6 +377,7 @@ class Tab {
     assert(!identified || unnumbered.every(command => !outbox.isOfCurrentUser(command)), "invariant 3");
     assert(!inherited || waiting.size === 0, "invariant 4");
     assert([...waiting.values(), ...unnumbered].every(({ name }) => storedNames.includes(name)), "invariant 5");
+    assert(stored.waiting.every(({ number, isUnsent }) => !isUnsent || !waiting.get(number)?.sent), "invariant 6");
     for (const call of this.app.pending) if (identified) this.checkOwner(call);
     if (identified) assert.equal(this.app.pending.length, waiting.size, "a command is not shown as pending");
     if (!this.app.isLoggedOut) assert.equal("beforeunload" in this.page.listeners, waiting.size + unnumbered.length > 0, "the warning");
@@ -397,9 +425,11 @@ for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); see
   try {
     await (seed % 25 ? world.play() : world.playOutdatedCopy());
     world.check(totals);
-    world = new World(seed);
-    await world.playEndedLogin();
-    world.check(totals);
+    for (const story of ["playEndedLogin", "playCallAfterLogout"]) {
+      world = new World(seed);
+      await world[story]();
+      world.check(totals);
+    }
   } catch (error) {
     console.error(`${world.history.join("\n")}\nseed ${seed}: ${error.stack}`);
     process.exit(1);
