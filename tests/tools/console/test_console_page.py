@@ -318,6 +318,28 @@ def test_the_live_tab_counts_pages_until_their_web_server_is_gone(page: Page, tm
         assert page.errors == []
 
 
+BEFORE_THE_INDEX = """{
+  const json = Response.prototype.json;
+  Response.prototype.json = async function () { return { ...await json.call(this), indexed_entry: undefined }; };
+}"""
+"""The page hears that the indexer is still loading its first state."""
+
+
+@pytest.mark.campaign
+def test_the_live_tab_does_not_wait_for_the_index(page: Page, tmp_path: Path):
+    with replica(tmp_path / "data", "kanban:app"), console(tmp_path / "data") as running:
+        running.indexed()
+        page.go(running.url)
+        page.wait("document.querySelector('#app').textContent && indexing.hidden")
+        page.run(BEFORE_THE_INDEX)
+        page.wait("!indexing.hidden")
+
+        press(page, "4")
+
+        shows(page, "#live", "leader")
+        assert page.errors == []
+
+
 @pytest.mark.campaign
 def test_a_job_is_one_row_that_opens_into_its_visits(page: Page, tmp_path: Path):
     fold = Folded(betting.app)

@@ -432,7 +432,8 @@ function render() {
   $("#timeline").hidden = tab === "live";
   Object.assign($("#slider"), { max: overview.steps, value: at });
   $("#latest").ariaPressed = state.at === null;
-  if (overview.indexed_entry === undefined) return;
+  if (tab === "live") drawLive(Math.floor(Date.now() / POLL_MS));
+  if (overview.indexed_entry === undefined) return; // The other tabs need the index.
   drawMoment(at);
   if (tab === "actors") {
     const { order, descending } = state;
@@ -448,7 +449,6 @@ function render() {
     drawDetail(field === null ? { step, field } : { step, field, actor, key, path });
   }
   if (tab === "sql") drawTables(overview.build);
-  if (tab === "live") drawLive(Math.floor(Date.now() / POLL_MS));
 }
 
 function showProblem(text) {
