@@ -12,7 +12,7 @@ import shutil
 import sys
 from collections import deque
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -272,17 +272,48 @@ def test_message_classes_and_versions(reader: Reader):
         name: str = ""
         city: str = ""
 
-        @timer
-        def confirm(self) -> None: ...
+        @command
+        def move(self, city: str) -> None:
+            self.city = city
 
     import users
 
     scenario = Scenario(App(actors=[User]))
-    scenario.given("ann", User(city="Oslo"))
-    scenario.given_timer("ann", User.confirm())
-    scenario.upgrade(users.app)
-    assert [message for _, message, _ in scenario.timers] == [users.Address.confirm()]
+    scenario.ask("ann", User.move("Oslo"))
+    with pytest.warns(AppWarning, match="W206"):  # The guide's class has no `move`.
+        scenario.upgrade(users.app)
     assert scenario.at(users.Address, "ann").show() == "Oslo"
+
+
+@follows("releases")
+def test_a_migration_moves_timers_and_schedules(reader: Reader):
+    reader.follow()
+
+    class User(Actor[str]):
+        name: str = ""
+
+        @command
+        def register(self, is_daily: bool) -> None:
+            if is_daily:
+                self.context.schedule(User.confirm(), every=timedelta(days=1))
+            else:
+                self.context.set_timer(User.confirm(), after=timedelta(days=1))
+
+        @timer
+        def confirm(self) -> None: ...
+
+    import confirmations
+
+    scenario = Scenario(App(actors=[User]))
+    scenario.ask("ann", User.register(is_daily=False))
+    scenario.ask("bob", User.register(is_daily=True))
+    with pytest.warns(AppWarning, match="W206"):  # The page's class has no `register`.
+        scenario.upgrade(confirmations.app)
+    scenario.advance(timedelta(days=1))
+
+    assert scenario.actor(confirmations.Address, "ann").is_confirmed
+    assert scenario.actor(confirmations.Address, "bob").is_confirmed
+    assert [message for _, message, _ in scenario.timers] == [confirmations.Address.confirm()]
 
 
 @pytest.mark.campaign
