@@ -3,7 +3,7 @@
 rivals/click_servers.js does the same in other systems.
 """
 
-from leftfold.actors import App, Command, Context, actor, handler, message
+from leftfold.actors import App, Command, Context, actor, handler, message, query
 
 
 @message(id=1)
@@ -21,6 +21,18 @@ class Clicked:
     count: int
 
 
+@message(id=3)
+class Count:
+    """How many clicks a room has had."""
+
+    count: int
+
+
+@message(id=4)
+class CountOf(Command[Count]):
+    """The query of a page in benchmarks/failover.py."""
+
+
 @actor(id=1, key=str, emits=(Clicked,))
 class Room:
     """Counts clicks."""
@@ -33,10 +45,15 @@ class Room:
         self.count += 1
         context.emit(Clicked(command.x, self.count))
 
+    @query
+    def count_of(self, query: CountOf, context: Context) -> Count:
+        """The clicks so far."""
+        return Count(self.count)
+
 
 def who(token: str) -> str:
     """The caller function: a token is its user's name."""
     return token
 
 
-app = App(actors=[Room], name="clicks", web=[Click, Clicked])
+app = App(actors=[Room], name="clicks", web=[Click, Clicked, CountOf])
