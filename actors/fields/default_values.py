@@ -25,6 +25,9 @@ from ..table import Table
 class DefaultValue:
     """The factory of one field."""
 
+    _is_empty = False
+    """A new empty container is much faster to make than a copy."""
+
     def __init__(self, value: object) -> None:
         self._shared = value
         # Under older rules, handlers mutate the shared value.

@@ -101,6 +101,8 @@ class IndexedField:
 
     def encode(self, value: Any) -> bytes:
         """Encode a value. No encoding is a prefix of another."""
+        if value is None:
+            return ABSENT
         if type(value) is not self.kind:
             if encoded := self.constants.get(id(value)):
                 return encoded

@@ -31,6 +31,7 @@ from .criteria import (
     comparable,
     incomparable,
 )
+from .former_shortcuts import FormerShortcuts
 from .index_paths import Exhausted, Path, Range, path_of
 from .indexes import KEY, DeclaredIndex, kept
 from .keys import STARTS_WITH, KeyOrder, order_of, rank_of_parts
@@ -83,6 +84,8 @@ class Lookup:
     _keys: KeyOrder = attrs.field(init=False)
     _by_key: Order = attrs.field(init=False)
     _fields: frozenset[str] = attrs.field(init=False)
+    _misread: frozenset[str] = attrs.field(init=False)
+    """The fields whose names a plan takes for conditions, such as `x__gt`."""
     _shortcuts: dict[Form, Shortcut | None] = attrs.field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -90,6 +93,8 @@ class Lookup:
         self._declared, self._keys = kept(self.actor, self.rules), order_of(self.actor, self.rules)
         self._by_key = Order((), (False,), text_of_key if self._keys.parts is None else _tuple_rank)
         self._fields = frozenset(field_names(self.actor.cls))
+        suspects = () if self.rules.fields_before_operators else self._fields
+        self._misread = frozenset(filter(self._is_operator, suspects))
 
     def all(self) -> list[Any]:
         """All actors, in creation order."""
@@ -205,6 +210,8 @@ class Lookup:
         return conditions
 
     def _condition(self, name: str, value: Any) -> Condition:
+        if name in self._fields and self.rules.fields_before_operators:
+            return Condition(name, "", value)
         if name in KEY_CONDITIONS and self.is_paged:
             return self._key_condition(name, value)
         field, _, suffix = name.rpartition("__")
@@ -217,6 +224,10 @@ class Lookup:
         if suffix and value is None:
             raise ContextMisuse(f"find: {name} needs a value other than None")
         return Condition(field, suffix, value)
+
+    def _is_operator(self, name: str) -> bool:
+        field, _, suffix = name.rpartition("__")
+        return (name in KEY_CONDITIONS and self.is_paged) or (bool(field) and suffix in OPERATORS)
 
     def _key_condition(self, name: str, value: Any) -> Condition:
         operator = KEY_CONDITIONS[name]
@@ -250,7 +261,12 @@ class Lookup:
         form = (order_by, *filters)
         shortcut = self._shortcuts.get(form) or self._choose_shortcut(form)
         if shortcut is None:
-            return None
+            if self._misread.isdisjoint(filters):
+                return None
+            former = FormerShortcuts(
+                self._declared, self.indexes, self.actor.domains, self._conditions
+            )
+            return former.keys(filters, order_by, limit)
         keys = shortcut.entries.keys_of(shortcut.fixed, filters, shortcut.is_backward, limit)
         if keys is None:
             if (span := shortcut.span(filters)) is None:
@@ -274,6 +290,8 @@ class Lookup:
     def _choose_shortcut(self, form: Form) -> Shortcut | None:
         if form not in self._shortcuts:
             order_by, *filtered = form
+            if not self._misread.isdisjoint(filtered):
+                return None
             try:
                 order = None if order_by is COUNTED else self.order(order_by)
             except ContextMisuse:

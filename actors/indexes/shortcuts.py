@@ -5,7 +5,7 @@ Whether a lookup is such a one depends on its names alone, so lookups.py asks on
 A shortcut finds what the plan would find, and leaves every unusual value to it.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Any
 
 from attrs import frozen
@@ -31,16 +31,21 @@ class Shortcut:
         """Return where the entries with these values start and end, or None if that takes a plan."""
         if span := self.entries.span(self.fixed, filters):
             return span
-        start = b""
-        for field in self.declared.fields[: len(self.fixed)]:
-            value = filters[field.name]
-            if type(comparable(value)) is not field.kind:
-                return None
-            try:
-                start += field.encode(value)
-            except TypeError:
-                return None
-        return start, prefix_end(start)
+        start = exact_prefix(self.declared, [filters[name] for name in self.fixed])
+        return None if start is None else (start, prefix_end(start))
+
+
+def exact_prefix(declared: DeclaredIndex, values: Iterable[Any]) -> bytes | None:
+    """Return how the entries with these first values begin, or None if that takes a plan."""
+    prefix = b""
+    for field, value in zip(declared.fields, values, strict=False):
+        if type(comparable(value)) is not field.kind:
+            return None
+        try:
+            prefix += field.encode(value)
+        except TypeError:
+            return None
+    return prefix
 
 
 def shortcut_for(

@@ -42,7 +42,7 @@ def describe_effects(app: App, index: EffectIndex, numbers: Mapping[Route, int])
 
 
 def _is_simple(route: Route) -> bool:
-    if route.method.kind != "on_result" or not codec_for(route.message) or checker(route.message):
+    if route.method.kind != "on_result" or checker(route.message) or not codec_for(route.message):
         return False
     options = options_of(route.message)
     spans_s = options.lease_s, options.retry.give_up_after_s or 0

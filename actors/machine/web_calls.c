@@ -53,9 +53,9 @@ PyObject *answer_live_query(struct command_loop *self, const struct execution *e
 {
     if (self->transaction == Py_None || self->slow)
         Py_RETURN_NONE;
-    return make_answer_from(self, execution,
-                            PyObject_CallMethod(self->executor, "answer_system_query", "iy#", TRACK_QUERY, execution->body,
-                                                (Py_ssize_t)execution->body_bytes));
+    PyObject *new_parts = PyObject_CallMethod(self->executor, "answer_system_query", "iy#", TRACK_QUERY, execution->body,
+                                              (Py_ssize_t)execution->body_bytes);
+    return new_parts == Py_None ? new_parts : make_answer_from(self, execution, new_parts);
 }
 
 typedef PyObject *query_step(struct command_loop *self, struct target *target, const struct execution *execution, PyObject *instance);

@@ -353,15 +353,16 @@ def _with_constraints(
         if checker(message, True) is None:
             return function
     skipped = len(signature.parameters) - len(field_names(message))
-    parameters = signature.parameters.values()
     names = [*signature.parameters][skipped:]
-    may_be_positional = all(each.kind is not each.KEYWORD_ONLY for each in parameters)
+    parameters = signature.parameters.values()
+    has_keywords = any(each.kind is each.KEYWORD_ONLY for each in parameters)
+    positions = None if has_keywords else len(parameters)
 
     @wraps(function)
     def call(*arguments: Any, **named: Any) -> Any:
         check = checker(message, True)
         if check and are_enforced():
-            if may_be_positional and not named and len(arguments) == len(parameters):
+            if _are_all_positional(arguments, named, positions):
                 given = zip(names, arguments[skipped:], strict=True)  # `bind` is slow.
             else:
                 given = [*signature.bind(*arguments, **named).arguments.items()][skipped:]
@@ -370,6 +371,10 @@ def _with_constraints(
         return function(*arguments, **named)
 
     return call
+
+
+def _are_all_positional(arguments: tuple[Any, ...], named: object, positions: int | None) -> bool:
+    return not named and len(arguments) == positions
 
 
 def _is_context(annotation: object) -> bool:

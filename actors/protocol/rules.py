@@ -226,6 +226,9 @@ class Rules:
     posts_returned_once = Rule(10)
     """A post comes back at most once, and not at all if a restore has forgotten that it was sent
     (machine_state/returned_posts.py). Before, every return reached the sending actor."""
+    fields_before_operators = Rule(10)
+    """In a lookup, a field with a name like `x__gt` means that field. Before, most lookups took it for
+    a condition on `x` (indexes/former_shortcuts.py)."""
     strict_releases = Rule(10)
     """A build with `App(strict_releases=True)` is judged by what it declares
     (machine/upgrade/judging/). Before, all builds were judged by machine/legacy/releases/."""

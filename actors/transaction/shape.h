@@ -70,10 +70,13 @@ static inline int is_utf8(PyObject *text)
     return 0;
 }
 
-extern PyObject *unset_value; /* `UNSET` of fields/required_fields.py; NULL until there is a transaction */
+extern PyObject *unset_value; /* `UNSET` of fields/required_fields.py; None turns `is_placeholder` off, for a test */
 
 /* Whether a field of a new actor holds this in place of a value. No type takes it, so nothing need try to convert it. */
-static inline int is_placeholder(PyObject *value) { return value == unset_value || Py_IS_TYPE(value, &PyBaseObject_Type); }
+static inline int is_placeholder(PyObject *value)
+{
+    return (value == unset_value || Py_IS_TYPE(value, &PyBaseObject_Type)) && unset_value != Py_None;
+}
 
 /* Whether a commit has nothing to do for this value in this place. */
 static inline int is_settled(const struct shape *declared, PyObject *value)

@@ -1,42 +1,81 @@
 """Turns off the shortcuts of the machine, so that a test can compare them with the general paths."""
 
 from contextlib import ExitStack, contextmanager
+from types import SimpleNamespace
 from unittest import mock
 
 from leftfold.actors import _native
+from leftfold.actors.fields.default_values import DefaultValue
 from leftfold.actors.fields.text_keys import TextKey
 from leftfold.actors.indexes import lookups
+from leftfold.actors.indexes.indexes import IndexedField
 from leftfold.actors.machine import execution, simple_effects, targets, transaction_executor
 from leftfold.actors.machine.machine import Machine
+from leftfold.actors.machine_state import pending_effects
+from leftfold.actors.message import message_version
+from leftfold.actors.plain import methods
+from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages.web_requests import TrackQuery
+from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.web.cluster_calls import system_reply
 
 
 def _exists(cls, key):
     return _native.active_context()._exists(cls, key)
 
 
+def _declined(*arguments):
+    return None
+
+
+def _always(make):
+    """An attribute that has this value in every instance, whatever is assigned to it."""
+    return property(lambda _: make(), _declined)
+
+
+SWITCHES = {
+    "codecs": [
+        (module, "codec_for", _declined) for module in (execution, targets, transaction_executor)
+    ],
+    "effects": [(simple_effects, "_is_simple", _declined)],
+    "pending effects": [(pending_effects, "EFFECT_CODEC", SimpleNamespace(decode=_declined))],
+    "lookups": [(lookups, "shortcut_for", _declined)],
+    "enums and None in indexes": [(IndexedField, "constants", _always(dict))],
+    "tuple keys": [(TextKey, "plain_parts", ())],
+    "exists": [(_native, "actor_exists", _exists)],
+    "unset fields": [(transaction_executor, "UNSET", None)],
+    "empty defaults": [(DefaultValue, "_is_empty", _always(bool))],
+    "positional arguments": [(methods, "_are_all_positional", _declined)],
+    "live queries": [(execution.Executor, "answer_system_query", _declined)],
+}
+"""For each fast path, the replacements that turn it off."""
+
+
 @contextmanager
 def general_paths():
-    """The machines that are made and run in it leave messages to msgspec, lookups to their plans, and
-    effects and keys to Python."""
-    users_of_codecs = execution, targets, transaction_executor
-    replacements = [
-        *((module, "codec_for", lambda cls: None) for module in users_of_codecs),
-        (simple_effects, "_is_simple", lambda route: False),
-        (lookups, "shortcut_for", lambda *arguments: None),
-        (TextKey, "plain_parts", ()),
-        (_native, "actor_exists", _exists),
-    ]
+    """The machines that are made and run in it take none of the fast paths."""
     with ExitStack() as stack:
-        for replacement in replacements:
-            stack.enter_context(mock.patch.object(*replacement))
+        for replacements in SWITCHES.values():
+            for replacement in replacements:
+                stack.enter_context(mock.patch.object(*replacement))
         yield
 
 
-def replayed(fold):
-    """The outputs of each entry and the state at the end, if a replica applies a `Folded`'s log."""
+def _live_answer(machine, request):
+    """It leaves out what the query has read, since a plan may read more than a shortcut."""
+    body = encode_body(TrackQuery(*request, with_ranges=True))
+    slot = machine.query(frames.query(0, bytes(16), 1, b"", body, message_version(TrackQuery)), 0)
+    tracked = system_reply(TrackQuery, frames.decode(slot[: int.from_bytes(slot[:4], "little")]))
+    return tracked.outcome, tracked.refusals, tracked.reads_time, tracked.is_shared
+
+
+def replayed(fold, live_queries=()):
+    """If a replica applies a `Folded`'s log: the outputs of each entry, the state at the end, and
+    then the answers to these live queries."""
     app, load = fold._builds()
     machine = Machine(app, fold.machine.limits, fold.machine.seed, load=load)
     entries = enumerate(fold.log, 1)
     outputs = [machine.apply_entry(at, each.time_ns, each.kind, each.body) for at, each in entries]
     machine.state.timers.check()
-    return [*outputs, machine.state_digest()]
+    answers = [_live_answer(machine, request) for request in live_queries]
+    return [*outputs, machine.state_digest(), *answers]

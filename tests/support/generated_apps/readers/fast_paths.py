@@ -10,6 +10,8 @@ from .registry import reader
 def _fast_paths(world):
     scenario = world.scenario
     recorded = [*(entry.egress for entry in scenario.log), scenario.machine.state_digest()]
-    expect("outputs of the fast paths", replayed(scenario), recorded)
+    live_queries = world.live_answers.pages.requests.values()
+    fast = replayed(scenario, live_queries)
+    expect("outputs of the fast paths", fast[: len(recorded)], recorded)
     with general_paths():
-        expect("outputs of the general paths", replayed(scenario), recorded)
+        expect("outputs of the general paths", replayed(scenario, live_queries), fast)

@@ -1,0 +1,66 @@
+"""The shortcuts of cluster versions 7 to 9, for the one case in which they decided an outcome.
+
+A plan of those versions takes a field named `x__gt` for a condition on `x`, which usually fails. A
+shortcut took it for the field. So which lookups had a shortcut is replicated, and cannot change.
+"""
+
+from collections.abc import Callable, Container, Sequence
+from typing import Any
+
+from attrs import frozen
+
+from .. import _native
+from .indexes import DeclaredIndex
+from .shortcuts import exact_prefix
+from .sortable import END, prefix_end
+
+
+@frozen
+class FormerShortcuts:
+    """Those of one actor type."""
+
+    declared: dict[str, DeclaredIndex]
+    indexes: dict[str, _native.Index]
+    with_domains: Container[str]
+    parse: Callable[[dict[str, Any]], object]
+    """Reads conditions as a plan does, and raises if it cannot."""
+
+    def keys(
+        self, filters: dict[str, Any], order_by: str | Sequence[str] | None, limit: int
+    ) -> list[bytes] | None:
+        """Return the keys of a `find`, or None if it took a plan."""
+        if order_by is None and len(filters) == 1:
+            ((name, value),) = filters.items()
+            if name not in self.indexes or type(value) not in (int, str):
+                return None
+            return self.indexes[name].keys_of((name,), filters, False, limit)
+        if isinstance(order_by, str):
+            return self._by_one(filters, order_by, limit)
+        return self._by_several(filters, order_by or (), limit)
+
+    def _by_one(self, filters: dict[str, Any], order_by: str, limit: int) -> list[bytes] | None:
+        name = self._index_of(filters, [order_by])
+        start = None if name is None else exact_prefix(self.declared[name], filters.values())
+        if name is None or start is None:
+            return None
+        return self.indexes[name].keys(start, start + END, order_by.startswith("-"), limit) or None
+
+    def _by_several(
+        self, filters: dict[str, Any], order_by: Sequence[str], limit: int
+    ) -> list[bytes] | None:
+        name = self._index_of(filters, order_by)
+        directions = {term.startswith("-") for term in order_by}
+        if name is None or len(filters) + len(order_by) < 2 or len(directions) > 1:
+            return None
+        if any(field in self.with_domains for field in filters):
+            self.parse(filters)
+        start = exact_prefix(self.declared[name], filters.values())
+        if start is None:
+            return None
+        return self.indexes[name].keys(start, prefix_end(start), True in directions, limit)
+
+    def _index_of(self, filters: dict[str, Any], order_by: Sequence[str]) -> str | None:
+        """The name of the index that has exactly these fields, in this order."""
+        names = (*filters, *(term.removeprefix("-") for term in order_by))
+        name = ", ".join(names)
+        return name if name in self.declared and self.declared[name].names == names else None
