@@ -27,6 +27,7 @@ from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
 from ..history.cluster_log import choose_replica
 from ..history.comparing.comparison import Side, decode, differing_actors
+from ..history.comparing.field_alignment import FieldAlignment, Record
 from ..history.comparing.release_changes import ReleaseChanges, changes_of_release
 from ..history.comparing.state_difference import DIFFERENCES_MAX, StateDifferences
 from ..history.decoding import Line
@@ -175,7 +176,17 @@ def _since_kept_state(kept: Side, side: Side, to: str | None, with_digests: bool
     later = parse_position(to) if to else (side.history.last, None)
     check_index(side.history, later[0])
     report = _sides_of(kept, side) | {"compared": None, "log": None, "outputs": None}
-    return report | {"state": _states(kept, side, (kept.history.last, None), later, with_digests)}
+    options = int(with_digests), 0
+    with (
+        kept.trace("state_by_id", *options, kept.history.last) as left,
+        side.trace("state_with_records", *options, *later) as right,
+    ):
+        heads = {"a": decode(next(left.lines())), "b": decode(next(right.lines()))}
+        records = msgspec.convert(decode(next(right.lines()))["records"], list[Record])
+        differences = StateDifferences()
+        for pair in FieldAlignment.of(records).differing(differing_actors(left, right)):
+            differences.add(*pair)
+    return report | {"state": heads | differences.to_dict()}
 
 
 def _show_release(release: ReleaseChanges, *, as_json: bool) -> int:

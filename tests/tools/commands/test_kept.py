@@ -106,6 +106,11 @@ def test_the_changes_of_a_release_leave_out_renames_and_new_defaults(depot):
     ]
 
 
+def test_the_changes_since_a_release_leave_out_renames_and_new_defaults(depot):
+    since = json.loads(depot.run("diff", "--before", "last", "--json", code=3))
+    assert {each["field"] for each in since["state"]["differences"]} == {"tracking"}
+
+
 def test_the_values_go_back_by_the_manual_and_the_audit_log_counts_them(depot):
     typed = [step.text for step in steps_of(PAGE["upgrades"]) if re.search("last|lost", step.text)]
     diff, sql, words = (shlex.split(text)[1:] for text in typed)
@@ -117,6 +122,9 @@ def test_the_values_go_back_by_the_manual_and_the_audit_log_counts_them(depot):
     assert depot.run(*words, "--yes").endswith("Set 2,998 values.\n")
     again = json.loads(depot.run(*words, "--yes", "--json"))
     assert again["planned"] == {"set": 0, "already_set": 2_998, "left_alone": 2, "no_actor": 0}
+
+    since = json.loads(depot.run("diff", "--before", "last", "--json", code=3))
+    assert [each["key"] for each in since["state"]["differences"]] == [0, 1]
 
     def counts():
         *lines, _ = (depot.data / "audit.jsonl").read_text().split("\n")

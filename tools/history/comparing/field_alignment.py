@@ -5,11 +5,11 @@ default, at any depth. Plain values do not name their classes, so a record of th
 recognized by the names of its fields. This serves reports only.
 """
 
-from collections.abc import Callable
-from typing import Any, Self, get_origin
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NamedTuple, Self, get_origin
 
 import msgspec.inspect
-from attrs import Factory, define
+from attrs import frozen
 
 from ....actors import App
 from ....actors.codec.former_names import former_names_of
@@ -17,29 +17,60 @@ from ....actors.codec.records import field_names, is_record
 from ....actors.codec.unions import TAG
 from ....actors.machine.upgrade.converting.lost_fields import NO_DEFAULT, default_of
 from ....actors.schema.schema import Description
+from ..decoding import Line
+
+ActorPair = tuple[Line | None, Line | None]
+"""An actor in the old state and in the new one; None where it is absent."""
+AsPlain = Callable[[object], object]
+"""Gives a default the form of the values that will be compared."""
 
 
-@define
+class RecordField(NamedTuple):
+    """A field of a record class, in a form that another process can read."""
+
+    former_names: tuple[str, ...]
+    default: str | None
+    """The repr of its plain value; None if it has no default."""
+
+
+Record = dict[str, RecordField]
+"""The fields of a class, by name."""
+
+
+def record_of(cls: type, as_plain: AsPlain) -> Record:
+    """The fields of an actor, a message or any other record class."""
+    former_names = former_names_of(cls)
+    record = Record()
+    for name in field_names(cls):
+        default = default_of(cls, name)
+        text = None if default is NO_DEFAULT else repr(as_plain(default))
+        record[name] = RecordField(former_names.get(name, ()), text)
+    return record
+
+
+def records_of(app: App, as_plain: AsPlain) -> list[Record]:
+    """All record classes of an app, at any depth."""
+    roots = [*app.messages.values(), *(actor.cls for actor in app.actor_types.values())]
+    description = Description()
+    for info in msgspec.inspect.multi_type_info(roots):
+        description.body(info)
+    classes = (get_origin(hint) or hint for hint in (*roots, *description.described))
+    return [record_of(cls, as_plain) for cls in classes if is_record(cls)]
+
+
+@frozen
 class FieldAlignment:
     """The record classes of the new build."""
 
-    _classes: dict[frozenset[str], list[type]]
+    _records: dict[frozenset[str], list[Record]]
     """By the names of their fields."""
-    _as_plain: Callable[[object], object]
-    _defaults: dict[tuple[type, str], str | None] = Factory(dict[tuple[type, str], str | None])
 
     @classmethod
-    def of(cls, app: App, as_plain: Callable[[object], object]) -> Self:
-        """`as_plain` gives a default the form of the values that will be compared."""
-        roots = [*app.messages.values(), *(actor.cls for actor in app.actor_types.values())]
-        description = Description()
-        for info in msgspec.inspect.multi_type_info(roots):
-            description.body(info)
-        classes: dict[frozenset[str], list[type]] = {}
-        for hint in (*roots, *description.described):
-            if is_record(record := get_origin(hint) or hint):
-                classes.setdefault(frozenset(field_names(record)), []).append(record)
-        return cls(classes, as_plain)
+    def of(cls, records: Iterable[Record]) -> Self:
+        by_names: dict[frozenset[str], list[Record]] = {}
+        for record in records:
+            by_names.setdefault(frozenset(record), []).append(record)
+        return cls(by_names)
 
     def aligned(self, old: Any, new: Any) -> Any:
         """The old value with the new names, and with each new field that has its default in `new`."""
@@ -49,28 +80,28 @@ class FieldAlignment:
             return self._aligned_dict(old, new)
         return old
 
+    def differing(self, actors: Iterable[ActorPair]) -> Iterator[ActorPair]:
+        """Yield the actors that still differ once their old states are aligned."""
+        for old, new in actors:
+            if old and new:
+                old = old | {"state": self.aligned(old["state"], new["state"])}
+            if repr(old) != repr(new):  # `==` would ignore order and types.
+                yield old, new
+
     def _aligned_dict(self, old: dict[Any, Any], new: dict[Any, Any]) -> dict[Any, Any]:
         if [*old] != [*new]:
-            for cls in self._classes.get(frozenset(new.keys() - {TAG}), ()):
-                old = self._as_record(cls, old, new)
+            for record in self._records.get(frozenset(new.keys() - {TAG}), ()):
+                old = _as_record(record, old, new)
         return {name: self.aligned(value, new.get(name)) for name, value in old.items()}
 
-    def _as_record(self, cls: type, old: dict[str, Any], new: dict[str, Any]) -> dict[str, Any]:
-        former_names = former_names_of(cls)
-        rest = dict(old)
-        fields: dict[str, Any] = {}
-        for name, value in new.items():
-            if stored := [each for each in (name, *former_names.get(name, ())) if each in rest]:
-                fields[name] = rest.pop(stored[0])
-            elif name == TAG or self.is_default(cls, name, value):
-                fields[name] = value
-        return fields | rest
 
-    def is_default(self, cls: type, name: str, value: object) -> bool:
-        """Whether a plain value is the default of this field, in a class of either build."""
-        if (cls, name) not in self._defaults:
-            default = default_of(cls, name)
-            self._defaults[cls, name] = (
-                None if default is NO_DEFAULT else repr(self._as_plain(default))
-            )
-        return repr(value) == self._defaults[cls, name]
+def _as_record(record: Record, old: dict[str, Any], new: dict[str, Any]) -> dict[str, Any]:
+    rest = dict(old)
+    fields: dict[str, Any] = {}
+    for name, value in new.items():
+        former_names = () if name == TAG else record[name].former_names
+        if stored := [each for each in (name, *former_names) if each in rest]:
+            fields[name] = rest.pop(stored[0])
+        elif name == TAG or repr(value) == record[name].default:
+            fields[name] = value
+    return fields | rest

@@ -16,6 +16,8 @@ python -P -m leftfold.tools.history.comparing.fold_worker state DIRECTORY APP SO
     entry SINCE, unless that is 0; then a line for each actor, sorted by type name and key
 python -P -m leftfold.tools.history.comparing.fold_worker state_by_id DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
     the same, sorted by type id, which a rename does not change
+python -P -m leftfold.tools.history.comparing.fold_worker state_with_records DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
+    the same, with a second line that describes the app's record classes (field_alignment.py)
 python -P -m leftfold.tools.history.comparing.fold_worker unchanged DIRECTORY APP SOURCES FIRST LAST
     a line for each entry that could have changed the build, but did not (refused_builds.py)
 
@@ -42,6 +44,7 @@ import attrs
 import msgspec
 
 from ....actors import ActorsError, App
+from ....actors.codec.json_values import STATE, to_plain
 from ....actors.machine.adoption import adopt_all
 from ....actors.machine.legacy.releases.upcaster_trials import check_upcasters
 from ....actors.machine.machine import Machine, Outputs
@@ -66,6 +69,7 @@ from ..later_work import LaterWork
 from ..log_reader import BUILD_KINDS, History, open_history
 from ..outputs import by_ordinal, describe
 from .actor_digests import Actor, digests_of, type_name
+from .field_alignment import records_of
 from .worker import never_freed, serve, take_stdin
 
 MARK = struct.Struct("<QII")
@@ -92,6 +96,7 @@ def _result(operation: str, directory: str, name: str, sources: str, *rest: str)
         "answers": answers,
         "state": actors,
         "state_by_id": partial(actors, by_id=True),
+        "state_with_records": partial(actors, by_id=True, with_records=True),
         "unchanged": unchanged,
     }
     yield from operations[operation](history, builds, *map(int, rest))
@@ -203,6 +208,7 @@ def actors(
     index: int,
     ordinal: int | None = None,
     by_id: bool = False,
+    with_records: bool = False,
 ) -> Iterator[bytes]:
     """The state at a position: first a summary, then every actor, sorted by type and key."""
     check_index(history, index)
@@ -226,8 +232,15 @@ def actors(
             "difference": machine.difference() or None,
         }
     )
+    if with_records:
+        yield _line({"records": records_of(machine.app, _as_described)})
     only = yield from _narrowed(changed)
     yield from _wanted_actors(machine, by_id, only)
+
+
+def _as_described(value: object) -> object:
+    """A value as the reader of an actor's line gets it."""
+    return json.loads(msgspec.json.encode(to_plain(value, STATE)))
 
 
 def _only_handlers_run(history: History, since: int, index: int) -> bool:

@@ -13,6 +13,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from enum import StrEnum
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +34,7 @@ from ..fold import advance_to, fold
 from ..log_reader import open_history
 from . import worker
 from .change_counts import EXAMPLES_MAX, UNKNOWN, encodings_of
-from .field_alignment import FieldAlignment
+from .field_alignment import FieldAlignment, record_of, records_of
 from .state_difference import ABSENT, Difference, field_differences
 
 _decode_fields = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
@@ -109,9 +110,7 @@ def _result(directory: Path) -> Iterator[bytes]:
     if machine.refused_build or machine.build is None:
         raise OperatorError(f"here, its build is refused: {machine.refused_build.rstrip('.')}.")
     after = encodings_of(machine.state, _keyed(machine.app))
-    tally = _Tally(
-        old, machine.app, FieldAlignment.of(machine.app, lambda value: _plain(encode([value]))[0])
-    )
+    tally = _Tally(old, machine.app, FieldAlignment.of(records_of(machine.app, _as_plain)))
     for id in before | after:
         tally.add_class(id, before.get(id, {}), after.get(id, {}))
     changes = ReleaseChanges(
@@ -132,6 +131,15 @@ def _keyed(app: App) -> list[int]:
 
 def _plain(encoded: bytes | msgspec.Raw | None) -> Any:
     return to_plain(decode_untyped(bytes(encoded)), STATE) if encoded else ABSENT
+
+
+def _as_plain(value: object) -> Any:
+    return _plain(encode([value]))[0]
+
+
+@cache
+def _default(cls: type, name: str) -> str | None:
+    return record_of(cls, _as_plain)[name].default
 
 
 @define
@@ -174,12 +182,11 @@ class _Tally:
     def _add_field(
         self, id: int, key: bytes, old_name: str, new_name: str, was: Any, now: Any
     ) -> None:
-        is_default = self.alignment.is_default
         if not new_name:
-            if not is_default(self.old.actor_types[id].cls, old_name, was):
+            if repr(was) != _default(self.old.actor_types[id].cls, old_name):
                 self._count(id, key, old_name, Change.DROPPED, was, now)
             return
-        has_default = is_default(self.new.actor_types[id].cls, new_name, now)
+        has_default = repr(now) == _default(self.new.actor_types[id].cls, new_name)
         if not old_name:
             if not has_default:
                 self._count(id, key, new_name, Change.ADDED, was, now)

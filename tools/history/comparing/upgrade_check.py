@@ -48,7 +48,7 @@ from .answer_groups import AnswerGroups
 from .change_counts import Conversion, CountedDifferences
 from .check_worker import ACTIVATION, CHANNELS
 from .comparison import Side, WorkerOutput, decode, differing_actors, pairs
-from .field_alignment import FieldAlignment
+from .field_alignment import FieldAlignment, records_of
 from .replay_check import ReplayCheck
 from .state_difference import actor_differences
 
@@ -189,13 +189,13 @@ def check_upgrade(history: History, name: str, sources: Path, last: int) -> Upgr
     Raises OperatorError if the app cannot be imported."""
     app = load_app(name, sources)
     new = str(build_of(app, name.partition(":")[0]))
-    alignment = FieldAlignment.of(app, lambda value: json.loads(json.dumps(to_plain(value))))
+    records = records_of(app, lambda value: json.loads(json.dumps(to_plain(value))))
     advice = advice_for(app)
     side = Side("The new code", history, name, sources)
 
     def check(count: int, *, after: int) -> UpgradeCheck:
         first, commands = last_commands(history, count, after=after)
-        groups = AnswerGroups(alignment)
+        groups = AnswerGroups(FieldAlignment.of(records))
         result = UpgradeCheck(new, first, history.last, commands, groups, warnings=[*advice])
         _run(side, result)
         return result
