@@ -53,6 +53,11 @@ function previousCaller(item) {
 /** The locks that the page which has stored an item leaves to its successor. An older script always leaves its own. */
 const locksLeftBy = item => item.left ?? [item.id];
 
+/** What is stored of a command that has a number. */
+function storedWaiting({ number, type, name, id, version, key, body, login, call, sent }) {
+  return { number, type, name, id, version, key: hex(key), body: hex(body), login, call, isUnsent: sent === 0 };
+}
+
 /** A page's commands, from their call to their reply.
  *
  * A command is { type, actor, key, name, fields, login, sent, resolve, reject }, where `sent` counts how often it may
@@ -188,9 +193,7 @@ export class Outbox {
         unnumbered: [...(inherited.unnumbered ?? []), ...unnumbered],
       };
     }
-    const waiting = [...this.waiting.values()].map(({ number, type, name, id, version, key, body, login, call, sent }) =>
-      ({ number, type, name, id, version, key: hex(key), body: hex(body), login, call, isUnsent: sent === 0 }));
-    return { ...session, previous, left, waiting, unnumbered };
+    return { ...session, previous, left, waiting: Array.from(this.waiting.values(), storedWaiting), unnumbered };
   }
 
   locksToLeave() {
