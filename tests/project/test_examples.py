@@ -248,6 +248,23 @@ def test_an_app_in_production(reader: Reader):
 
     assert state(reader, "Bet", "1")["pick"] == "away"
 
+    class User(Actor[str]):
+        city: str = ""
+
+        @command
+        def move(self, city: str) -> None:
+            self.city = city
+
+    import addresses
+
+    fold = Folded(App(actors=[User]))
+    fold.at(User, "ann").move("Oslo")
+    fold.upgrade(addresses.app)
+    fold.at(addresses.User, "bob").move("Rome")
+    fold.advance()
+    cities = [fold.actor(addresses.Address, name).city for name in ("ann", "bob")]
+    assert cities == ["Oslo", "Rome"]
+
 
 @follows("message-classes", "schema-migration")
 def test_message_classes_and_versions(reader: Reader):
