@@ -239,6 +239,8 @@ def test_the_tutorial(reader: Reader):
 
 @follows("actors", "testing", "schedules")
 def test_plain_actors(reader: Reader):
+    reader.follow(until="# test_release.py")
+    shutil.copy("market.py", "market_before.py")
     reader.follow()
 
 
