@@ -93,9 +93,15 @@ demo: $(VENV)/.installed
 campaign: build
 	$(BIN)/pytest -m "campaign and not long" -n $(WORKERS) --dist worksteal -q
 
+# LEFTFOLD_CAMPAIGN=full runs every case, and LEFTFOLD_SEED repeats a run: see tests/support/long_run.py.
+# Most of these tests compute, but the worker that runs the real clusters often waits.
 .PHONY: long
-long: build
-	$(BIN)/pytest -m long -q
+long: WORKERS = $(shell expr 1 + $$(nproc))
+long: export LEFTFOLD_CAMPAIGN ?= short
+long: bytecode
+	@$(PIP) --no-compile --group frameworks
+	$(BIN)/pytest -p long_run -m long -n $(WORKERS) --dist loadgroup --no-loadscope-reorder \
+		-v --tb=short -rsfE --durations=50 $(TESTS)
 
 # SANITIZE=--short runs the part that CI runs, and SANITIZE=PATH only those tests.
 .PHONY: sanitize

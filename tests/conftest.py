@@ -12,7 +12,7 @@ from importlib.util import find_spec
 
 import pytest
 from hypothesis import HealthCheck, settings
-from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, may_take_a_turn
+from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, starts_a_cluster
 
 from leftfold.actors import App  # noqa: F401 - or a test might be the first to import it, and unload it
 from leftfold.actors._native import PYTHON_MINOR_MIN
@@ -96,11 +96,6 @@ def missing_modules(item: pytest.Item) -> list[str]:
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
     """Real clusters run one at a time, so they come first: see processes/turns.py."""
-
-    def starts_a_cluster(item: pytest.Function) -> bool:
-        fixtures = (getattr(item.module, name, None) for name in item.fixturenames)
-        return may_take_a_turn(item.function, *map(inspect.unwrap, fixtures))
-
     if "PYTEST_XDIST_WORKER" in os.environ:
         items.sort(key=starts_a_cluster, reverse=True)
 

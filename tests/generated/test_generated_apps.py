@@ -3,7 +3,7 @@
 import shutil
 
 import pytest
-from campaign_length import SHORT
+from campaign_length import SHORT, as_option, fresh_seeds, rounds
 from generated_apps.pasted import generate
 
 needs_programs = pytest.mark.skipif(
@@ -11,8 +11,8 @@ needs_programs = pytest.mark.skipif(
 )
 
 
-def check(seeds, mode, *options):
-    findings = generate("--seeds", seeds, "--mode", mode, "--jobs", 2, *options)
+def check(seeds, mode, *options, jobs=2):
+    findings = generate("--seeds", seeds, "--mode", mode, "--jobs", jobs, *options)
     assert not findings, "\n".join(
         f"{finding['signature']}: {finding['detail']}\n"
         f"Shrink it with: --mode {mode} --seeds {finding['seeds'][0]} --shrink"
@@ -46,7 +46,17 @@ def test_many_apps():
 
 @needs_programs
 @pytest.mark.long
-@pytest.mark.timeout(4 * 3_600)
-@pytest.mark.parametrize(("mode", "seeds"), [("in-process", "1000-10999"), ("replicas", "0-549")])
-def test_very_many_apps(mode, seeds):
-    check(seeds, mode)
+@pytest.mark.timeout(16 * 3_600)
+@pytest.mark.parametrize(
+    ("mode", "few", "whole"), [("in-process", 15, 10_000), ("replicas", 2, 550)]
+)
+def test_fresh_apps(mode, few, whole):
+    check(as_option(fresh_seeds(few if SHORT else whole)), mode, jobs=1)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3_600)
+@pytest.mark.parametrize("part", range(6))
+def test_fresh_histories_of_a_strict_app(part):
+    """The parts let several workers share them."""
+    check(as_option(fresh_seeds(rounds(500))), "strict", jobs=1)

@@ -1,16 +1,17 @@
-"""Checks of conftest.py: the tests that may skip on CI all exist, and Ctrl-C works."""
+"""Checks of conftest.py and long_run.py: the tests that they list exist, and Ctrl-C works."""
 
 import ast
 import signal
 import subprocess
 import sys
 
+import long_run
 import pytest
 from conftest import MAY_SKIP_ON_CI
 from paths import ROOT, TESTS
 
 
-def test_every_test_that_may_skip_on_ci_exists() -> None:
+def test_every_listed_test_exists() -> None:
     """If a test were renamed but not its entry in the list, the entry would have no effect."""
     names = {
         node.name
@@ -18,8 +19,11 @@ def test_every_test_that_may_skip_on_ci_exists() -> None:
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.FunctionDef)
     }
+    listed = (*MAY_SKIP_ON_CI, *long_run.FIRST, *long_run.ONLY_IN_FULL)
 
-    assert set(MAY_SKIP_ON_CI) - names == set()
+    assert {name.partition("[")[0] for name in listed} - names == set()
+    assert set(long_run.SLOWEST_FILES) <= {path.name for path in TESTS.rglob("test_*.py")}
+    assert all((ROOT / path).exists() for path in long_run.SAMPLED_TOGETHER)
 
 
 def test_child_processes_do_not_ignore_ctrl_c() -> None:

@@ -5,11 +5,13 @@ They install the last commit, not the working tree, and need a package index.
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from built_wheels import built_wheels, shares_wheels
 from documentation.manual import PAGE, steps_of
 from documentation.new_project import assert_project_works
 from paths import ROOT
@@ -21,8 +23,10 @@ def pip_command(page: str) -> str:
     return next(step.text for step in steps_of(PAGE[page]) if step.text.startswith("pip install"))
 
 
-@pytest.mark.parametrize("source", ["clone", "git", "wheels"])
-def test_an_installation_runs_the_demo_and_a_new_project(source: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("source", ["clone", "git", pytest.param("wheels", marks=shares_wheels)])
+def test_an_installation_runs_the_demo_and_a_new_project(
+    source: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     clone, home, programs = tmp_path / "clone", tmp_path / "home", tmp_path / "venv/bin"
     home.mkdir()
     subprocess.run(["git", "clone", "--quiet", ROOT, clone], check=True)
@@ -40,7 +44,7 @@ def test_an_installation_runs_the_demo_and_a_new_project(source: str, tmp_path: 
     elif source == "git":
         shell(f"pip install {from_url} pytest".replace("URL", f"file://localhost{clone}"))
     else:
-        shell("make wheel", clone)
+        shutil.copytree(built_wheels(tmp_path_factory), clone / "dist")
         shell(pip_command("deploy"), clone)
         shell("pip install --find-links dist 'leftfold[dev,web]' pytest", clone)
     clone.rename(tmp_path / "out-of-reach")

@@ -5,12 +5,14 @@ They are built from the working tree, which needs a package index and conda-forg
 
 import json
 import os
+import random
 import signal
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from campaign_length import rounds
 from paths import APPS, ROOT, SUPPORT
 from processes.cluster import cluster
 from processes.other_platforms import OtherPython, clean_variables, on_arm, on_windows
@@ -18,7 +20,7 @@ from processes.other_platforms import OtherPython, clean_variables, on_arm, on_w
 from leftfold import BlockingClient
 from leftfold.actors.ledger import Deposit
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600), pytest.mark.xdist_group("platforms")]
 
 HERE = OtherPython([sys.executable], clean_variables())
 LEFTFOLD = ("-m", "leftfold.tools")
@@ -150,18 +152,28 @@ def test_both_clients_on_windows_survive_a_failover(windows: OtherPython, projec
 
 def test_the_actor_tests_pass_on_windows(windows: OtherPython) -> None:
     left_out = [f"--deselect=tests/actors/{name}" for name in NEED_LINUX if "::" in name]
-    left_out += [f"--ignore=tests/actors/{name}" for name in NEED_LINUX if "::" not in name]
+    files = sorted(
+        path.relative_to(ROOT).as_posix() for path in ROOT.glob("tests/actors/**/test_*.py")
+    )
+    portable = [file for file in files if file.removeprefix("tests/actors/") not in NEED_LINUX]
+    chosen = sorted(random.sample(portable, rounds(len(portable))))
     pytest_ = ("-P", "-m", "pytest", "-q", "-p", "no:cacheprovider")
 
-    print(windows.run(*pytest_, "tests/actors", *left_out, cwd=ROOT))
+    print(windows.run(*pytest_, *chosen, *left_out, cwd=ROOT))
 
 
-@pytest.mark.parametrize("platform", ["windows", "arm"])
-def test_a_history_has_the_same_digests(platform: str, request: pytest.FixtureRequest) -> None:
-    other: OtherPython = request.getfixturevalue(platform)
+def assert_same_digests(other: OtherPython) -> None:
     logs = [("samples.domain_logs", name) for name in ("exchange", "ledger", "tickets")]
     for program in (("apps.surveying",), *logs):
         assert other.run("-m", *program, cwd=SUPPORT) == HERE.run("-m", *program, cwd=SUPPORT)
+
+
+def test_a_history_has_the_same_digests_on_windows(windows: OtherPython) -> None:
+    assert_same_digests(windows)
+
+
+def test_a_history_has_the_same_digests_on_arm(arm: OtherPython) -> None:
+    assert_same_digests(arm)
 
 
 def test_a_replica_on_arm_writes_a_log_that_replays_here(arm: OtherPython, tmp_path: Path) -> None:

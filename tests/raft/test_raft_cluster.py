@@ -9,7 +9,7 @@ import subprocess
 import sys
 
 import pytest
-from campaign_length import rounds, seeds
+from campaign_length import fresh_seeds, rounds, seeds
 from paths import SUPPORT
 from simulated_raft.campaign import NEEDED, NEEDED_IN_EPISODES, STEPS, campaign
 from simulated_raft.chaos import Chaos
@@ -64,7 +64,8 @@ def test_entries_that_leave_memory_during_a_bulk_transfer_are_read_from_the_jour
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_thousands_of_random_histories_are_safe() -> None:
-    counts, failures = campaign(100_000, rounds(5_000), STEPS)
+    fresh = fresh_seeds(rounds(5_000))
+    counts, failures = campaign(fresh.start, len(fresh), STEPS)
 
     print(dict(counts))
     assert not failures, "\n".join(failures)

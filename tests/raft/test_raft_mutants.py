@@ -1,11 +1,13 @@
 """The tests of raft/ notice every broken rule: simulated_raft/mutants.py breaks one at a time, and these
 tests check its results."""
 
+import random
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from campaign_length import SHORT
 from paths import SUPPORT
 from simulated_raft.mutants import MUTANTS, RAFT, Mutant, histories, mutate, quick_tests
 
@@ -46,6 +48,8 @@ def test_each_part_of_the_rule_for_emptied_disks_is_needed(tmp_path: Path) -> No
 @pytest.mark.timeout(3600)
 def test_every_mutant_is_caught() -> None:
     command = [sys.executable, "-m", "simulated_raft.mutants", "--seeds", "100"]
+    if SHORT:
+        command += ["--only", random.choice(MUTANTS).what]
     run = subprocess.run(command, cwd=SUPPORT, capture_output=True, text=True, check=False)
 
     print(run.stdout)

@@ -6,12 +6,16 @@ import subprocess
 import sys
 
 import pytest
-from campaign_length import rounds
+from campaign_length import as_option, fresh_seeds, rounds
 from paths import ROOT
 from simulated_cluster.campaign import run_seed
 from simulated_cluster.planted import PLANTED
 
 SEEDS_FOR_A_BUG_MAX = 200
+DISK_FAULTS = (
+    *("bad_block", "damaged_last_batch", "damaged_journal", "damaged_snapshot"),
+    *("crash_while_writing", "power_cut", "full_disk", "lost_disk"),
+)
 FINDINGS = {
     "ready_too_early": "was committed before it started",
     "commit_without_quorum": "have on disk",
@@ -62,6 +66,15 @@ def test_a_seed_finds_nothing(seed):
 @pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.long) for n in (0, 3, 4))])
 def test_a_seed_repeats_exactly_in_another_process(seed):
     assert passed(seed).fingerprint in campaign("--seeds", str(seed)).stdout
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("fault", DISK_FAULTS)
+def test_fresh_seeds_find_nothing_with_much_of_a_disk_fault(fault):
+    """Each seed also draws other faults, as always."""
+    done = campaign("--seeds", as_option(fresh_seeds(rounds(250))), "--fault", fault)
+    assert done.returncode == 0, f"With --fault {fault}:\n{done.stdout}"
 
 
 @pytest.mark.long

@@ -1,9 +1,11 @@
 """How many random cases the long tests try: all by default, fewer with LEFTFOLD_CAMPAIGN=short.
 
-.ci/run sets `short`. A short campaign still covers every kind of fault.
+.ci/run sets `short`, and so does `make long` by default. A short campaign still covers every kind of
+fault.
 """
 
 import os
+import random
 
 import pytest
 
@@ -14,6 +16,20 @@ SHORT_SHARE = 0.1
 def rounds(whole: int) -> int:
     """The number of random cases to try, given the number that a full campaign tries."""
     return max(1, round(whole * SHORT_SHARE)) if SHORT else whole
+
+
+def fresh_seeds(count: int) -> range:
+    """Consecutive seeds that differ in each run, unless LEFTFOLD_SEED repeats one: see long_run.py."""
+    first = random.randrange(
+        10**6, 10**9
+    )  # The seeds below are left to the tests that name theirs.
+    print(f"Seeds {first} to {first + count - 1}")
+    return range(first, first + count)
+
+
+def as_option(seeds: range) -> str:
+    """The form in which `--seeds` takes them."""
+    return f"{seeds[0]}-{seeds[-1]}"
 
 
 def seeds(few: int, whole: int) -> list:

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 from attrs import frozen
+from built_wheels import built_wheels, shares_wheels
 from container_rig.docker import add_compiler, start_docker
 from container_rig.kubernetes import kill_node, start_kubernetes
 from container_rig.load import Load
@@ -22,7 +23,7 @@ from container_rig.namespaces import Rig, eventually, running_rig
 from documentation.manual import PAGE
 from paths import ROOT
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600), shares_wheels]
 
 PROJECT = ROOT / "tests/support/container_rig/project"
 RELEASE, BROKEN_IMAGE = "A release and its rollback", "An image that does not start"
@@ -85,12 +86,9 @@ def rig(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
 
 
 @pytest.fixture(scope="class")
-def wheels(rig: Rig, clone: Path) -> Path:
-    """Those in LEFTFOLD_WHEELS, or else new ones, once it is clear that the rig can run."""
-    folder = Path(os.environ.get("LEFTFOLD_WHEELS", clone.with_name("wheels"))).absolute()
-    if not folder.exists():
-        subprocess.run(["make", "-C", clone, "wheel", f"DIST={folder}"], check=True)
-    return folder
+def wheels(rig: Rig, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """They are built only once it is clear that the rig can run."""
+    return built_wheels(tmp_path_factory)
 
 
 @pytest.fixture(scope="class")

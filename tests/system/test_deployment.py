@@ -11,13 +11,13 @@ import os
 import re
 import shlex
 import shutil
-import subprocess
 import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from built_wheels import built_wheels, shares_wheels
 from documentation.manual import PAGE, readme_file, replace_words, steps_of
 from faults.machines import INSTALLATION, Machine, Machines, machines
 from paths import ROOT
@@ -94,16 +94,14 @@ def type_in(machine: Machine, lines: list[str]) -> None:
     scope="module",
     params=[
         "installed",
-        pytest.param("wheels", marks=[pytest.mark.long, pytest.mark.timeout(1800)]),
+        pytest.param("wheels", marks=[pytest.mark.long, pytest.mark.timeout(1800), shares_wheels]),
     ],
 )
 def wheels(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path | None:
     """What `make wheel` makes, which takes minutes; or None for the leftfold of this test."""
     if request.param == "installed":
         return None
-    folder = tmp_path_factory.mktemp("dist")
-    subprocess.run(["make", "-C", ROOT, "wheel", f"DIST={folder}"], check=True)
-    return folder
+    return built_wheels(tmp_path_factory)
 
 
 def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ from random import Random
 
 import mpmath
 import pytest
+from campaign_length import rounds
 
 from leftfold.actors import _native
 from leftfold.actors.determinism.handler_calls import FLOAT_FUNCTIONS
@@ -92,7 +93,8 @@ def hard_cases(name: str, count: int) -> Iterator[tuple[float, ...]]:
 
 
 @pytest.mark.parametrize(
-    "count", [300, pytest.param(1_250_000, marks=[pytest.mark.long, pytest.mark.timeout(1800)])]
+    "count",
+    [300, pytest.param(rounds(1_250_000), marks=[pytest.mark.long, pytest.mark.timeout(1800)])],
 )
 @pytest.mark.parametrize("name", PROVED)
 def test_only_the_nearest_float_is_proved_to_be_it(name: str, count: int) -> None:

@@ -7,7 +7,7 @@ from collections import Counter
 from random import Random
 
 import pytest
-from campaign_length import rounds
+from campaign_length import fresh_seeds, rounds
 from generated_handlers import Desk, Twin, app, mutable_objects, picture, source
 
 from leftfold import ActorFailed, Folded, Rejected
@@ -93,7 +93,6 @@ def test_every_difference_is_one_that_the_author_was_told_about():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", range(rounds(6)))
-def test_the_same_for_many_seeds(first):
-    for seed in range(100 * first + 100, 100 * first + 120):
+def test_the_same_for_many_seeds():
+    for seed in fresh_seeds(rounds(120)):
         compare(seed, 40)

@@ -6,7 +6,7 @@ from collections import Counter
 from random import Random
 
 import pytest
-from campaign_length import seeds
+from campaign_length import fresh_seeds, rounds, seeds
 from random_writes import KEYS, Peek, Scribble, app
 from tiles import DIFFERENCES, TILES, Tile, survey
 
@@ -81,9 +81,9 @@ def test_rollbacks_hold_as_the_state_grows(seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first_seed", range(100, 300, 5))
-def test_rollbacks_hold_for_a_hundred_thousand_commands(first_seed):
+@pytest.mark.timeout(3_600)
+def test_rollbacks_hold_for_a_hundred_thousand_commands():
     """Uses many short histories, because the state keeps growing and is encoded several times per
     command."""
-    for seed in range(first_seed, first_seed + 5):
+    for seed in fresh_seeds(rounds(200)):
         run_commands(seed, 500)

@@ -11,9 +11,12 @@ import signal
 from collections.abc import Iterator
 from pathlib import Path
 from types import CodeType
-from typing import IO
+from typing import IO, TYPE_CHECKING
 
 from paths import TESTS
+
+if TYPE_CHECKING:
+    import pytest  # The programs that tests start would take long to import it.
 
 LOCK_VARIABLE = "LEFTFOLD_CLUSTER_LOCK"
 """The path of the lock, which the programs that tests start inherit. Unset without workers."""
@@ -44,6 +47,11 @@ class Turns:
 
 
 CLUSTER_TURNS = Turns()
+
+
+def starts_a_cluster(item: "pytest.Function") -> bool:
+    fixtures = (getattr(item.module, name, None) for name in item.fixturenames)
+    return may_take_a_turn(item.function, *map(inspect.unwrap, fixtures))
 
 
 def may_take_a_turn(*starts: object) -> bool:

@@ -1,9 +1,14 @@
 """With its default settings, `simulate` finds most of the bugs in realistic apps, and none in the
-correct ones. `pytest -m long -s` shows the figures."""
+correct ones. `pytest -m long -s` shows the figures.
+
+The seeds are fixed, since the figures are compared. A short campaign tries the others only if the
+first falls short.
+"""
 
 import sys
 
 import pytest
+from campaign_length import SHORT
 from support.planted_bugs import APPS, DEEP_APPS, bugs, happy_path, load
 
 from leftfold.testing import SimulationFailed, simulate
@@ -53,6 +58,8 @@ def check_median(name, directory, found_min, *, has_fixture):
         missed = [bug for bug, search in searches.items() if not is_found(*search, seed)]
         found.append(len(searches) - len(missed))
         print(f"{name}, {has_fixture=}, {seed=}: found {found[-1]}, missed {missed}", flush=True)
+        if SHORT and found[0] >= found_min:
+            return
         if sum(count >= found_min for count in found) > len(SEEDS) / 2:
             return
     pytest.fail(f"the median of {found} is below {found_min}")
@@ -74,9 +81,11 @@ def test_most_are_found_from_the_happy_path(name, tmp_path, no_reports):
 def test_a_correct_app_passes_and_its_commands_succeed(name, tmp_path):
     app = load(name, None, tmp_path).app
 
-    untested = [
-        [*simulate(app, seed=seed, determinism=seed == 0).never_succeeded] for seed in SEEDS
-    ]
+    untested = []
+    for seed in SEEDS:
+        untested.append([*simulate(app, seed=seed, determinism=seed == 0).never_succeeded])
+        if SHORT and untested == [[]]:
+            return
 
     print(f"{name}: never succeeded {untested}")
     assert untested.count([]) >= (len(SEEDS) - 1 if name in DEEP_APPS else len(SEEDS))

@@ -10,6 +10,7 @@ from types import ModuleType
 from typing import Annotated
 
 import pytest
+from campaign_length import fresh_seeds, rounds
 from msgspec import Meta
 
 from leftfold.actors import Rejected, Table
@@ -206,7 +207,7 @@ def test_a_prepared_switch_equals_a_direct_one(change, seed):
 @pytest.mark.long
 @pytest.mark.parametrize("change", CHANGES)
 def test_more_prepared_switches(change):
-    for seed in range(2, 60):
+    for seed in fresh_seeds(rounds(60)):
         check_switch(change, seed)
 
 

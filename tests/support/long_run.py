@@ -1,0 +1,135 @@
+"""The pytest plugin of `make long`: which of the long tests run, in what order, and from what seed.
+
+A full campaign runs them all. A short one runs FIRST, leaves out ONLY_IN_FULL, and draws a tenth of
+the cases of every other test, at least one. The tests of a class count as the cases of one test.
+
+Each run draws a seed and prints it. It decides that sample, and what `random` returns in each test,
+so LEFTFOLD_SEED repeats a run or any test of it. A failure is printed as soon as it happens.
+"""
+
+import os
+import random
+import secrets
+from collections import defaultdict
+
+import pytest
+from campaign_length import SHORT, rounds
+from processes.turns import starts_a_cluster
+
+SEED = os.environ.setdefault("LEFTFOLD_SEED", str(secrets.randbelow(10**9)))
+"""The workers inherit it, since they must all collect the same tests."""
+
+FIRST = (
+    "test_an_installation_runs_the_demo_and_a_new_project",
+    "test_no_page_has_an_error",
+    "test_fresh_histories_of_a_strict_app",
+    "test_fresh_seeds_find_nothing_with_much_of_a_disk_fault",
+    "test_most_planted_bugs_are_found",
+    "test_fresh_apps",
+)
+"""The tests that a release depends on most. They run before the others, with all their cases."""
+
+ONLY_IN_FULL = (
+    "test_an_installation_runs_the_demo_and_a_new_project[clone]",
+    "test_its_image_runs_the_demo",
+    "test_five_hundred_seeds_take_every_rare_path",
+    "test_misused_clients_lose_nothing_in_ten_minutes",
+    "test_a_flood_of_keys_leaves_others_served_and_memory_bounded[1000000]",
+)
+"""Each takes minutes, and has a smaller variation in the same file."""
+
+SAMPLED_TOGETHER = (
+    "tests/tools/benchmarks/",
+    "tests/actors/machine/test_steady_memory.py",
+    "tests/system/protocols/test_fix_engines.py",
+    "tests/system/test_full_memory.py",
+)
+"""The tests in each of these are slow and of one kind, so they count as the cases of one test."""
+
+SLOWEST_FILES = (
+    "test_containers.py",
+    "test_platforms.py",
+    "test_benchmark.py",
+    "test_campaigns.py",
+    "test_raft_mutants.py",
+    "test_fix_engines.py",
+    "test_jobs_served.py",
+    "test_steady_memory.py",
+    "test_web_key_flood.py",
+    "test_random_rollbacks.py",
+    "test_jobs_in_a_cluster.py",
+    "test_long_links.py",
+    "test_new_project_pages.py",
+)
+"""These come next, so that the workers end together."""
+
+
+def pytest_report_header() -> str:
+    length = "short" if SHORT else "full"
+    return f"To repeat this run: make long LEFTFOLD_CAMPAIGN={length} LEFTFOLD_SEED={SEED}"
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    terminalreporter.write_line(pytest_report_header())
+
+
+def pytest_itemcollected(item: pytest.Function) -> None:
+    """Real clusters take turns. If one worker runs them all, no other waits for its turn."""
+    if starts_a_cluster(item) and not item.get_closest_marker("xdist_group"):
+        item.add_marker(pytest.mark.xdist_group("clusters"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]):
+    """As a wrapper, it sees only the tests that the options have selected."""
+    yield
+    if SHORT:
+        chosen = sample(items)
+        config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
+        items[:] = (item for item in items if item in chosen)
+    items.sort(key=rank)
+
+
+def sample(items: list[pytest.Function]) -> set[pytest.Function]:
+    families = defaultdict(list)
+    for item in items:
+        if item.name not in ONLY_IN_FULL:
+            paths = (path for path in SAMPLED_TOGETHER if item.nodeid.startswith(path))
+            families[next(paths, item.cls or item.function)].append(item)
+    chosen = set()
+    for cases in families.values():
+        rng = random.Random(f"{SEED} {cases[0].name}")  # The other tests do not affect its sample.
+        is_whole = cases[0].originalname in FIRST
+        chosen.update(cases if is_whole else rng.sample(cases, rounds(len(cases))))
+    return chosen
+
+
+def rank(item: pytest.Function) -> tuple[int, str, int]:
+    """The other tests of a file stay together, since they may share fixtures."""
+    order = (*FIRST, *SLOWEST_FILES)
+    places = [order.index(name) for name in (item.originalname, item.path.name) if name in order]
+    return min(places, default=len(order)), str(item.path), item.location[1]
+
+
+@pytest.fixture(autouse=True)
+def seeded_random(request: pytest.FixtureRequest) -> None:
+    random.seed(f"{SEED} {request.node.name}")
+
+
+class FailurePrinter:
+    def __init__(self, terminal: pytest.TerminalReporter) -> None:
+        self.terminal = terminal
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.failed:
+            self.terminal.write_sep("_", report.nodeid, red=True)
+            self.terminal.write_line(report.longreprtext)
+            self.terminal.flush()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_configure(config: pytest.Config) -> None:
+    if "PYTEST_XDIST_WORKER" not in os.environ:
+        terminal = config.pluginmanager.get_plugin("terminalreporter")
+        config.pluginmanager.register(FailurePrinter(terminal))
