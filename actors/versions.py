@@ -45,7 +45,7 @@ from .codec.integers import decoder, encode, read_extension
 from .codec.records import field_names, is_record
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
 from .fields.field_rules import check_types
-from .fields.hooks import Decoding, Source
+from .fields.hooks import DataOrigin, Decoding
 from .protocol.entry_rules import RUNNING_ENTRY
 from .protocol.failure import describe_error
 
@@ -187,9 +187,9 @@ class Versions:
         refusal = self.refusal(version)
         if refusal is not None:
             raise UnreadableVersion(refusal)
-        is_checked = Decoding.source is Source.OTHER_BUILD and RUNNING_ENTRY.rules.values_kept
+        is_checked = Decoding.source is DataOrigin.OTHER_BUILD and RUNNING_ENTRY.rules.values_kept
         stored = tuple(fields) if is_checked else ()  # An upcaster may change the dict.
-        if Decoding.source is Source.OTHER_BUILD and RUNNING_ENTRY.rules.upcasters_isolated:
+        if Decoding.source is DataOrigin.OTHER_BUILD and RUNNING_ENTRY.rules.upcasters_isolated:
             with decimal.localcontext():  # Replicas convert in different orders and slices.
                 fields = self._lift_from(version, fields, between)
         else:

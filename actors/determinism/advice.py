@@ -7,7 +7,7 @@ changing its wording requires a new rule (protocol/rules.py).
 from typing import NamedTuple
 
 
-class Source(NamedTuple):
+class Hazard(NamedTuple):
     """Something that differs between replicas."""
 
     name: str
@@ -15,9 +15,9 @@ class Source(NamedTuple):
     may_be_cached: bool = False
 
 
-CLOCK = Source("the clock", "use context.time_ns")
-RANDOMNESS = Source("randomness", "use context.rng or context.uuid()")
-THREADS = Source("a thread", "for later work use context.set_timer")
-OUTSIDE = Source("I/O", "start an effect, or send the data in the command")
+CLOCK = Hazard("the clock", "use context.time_ns")
+RANDOMNESS = Hazard("randomness", "use context.rng or context.uuid()")
+THREADS = Hazard("a thread", "for later work use context.set_timer")
+OUTSIDE = Hazard("I/O", "start an effect, or send the data in the command")
 READING = OUTSIDE._replace(may_be_cached=True)
-ENVIRONMENT = Source("the environment", "use a setting, or send the value in the command", True)
+ENVIRONMENT = Hazard("the environment", "use a setting, or send the value in the command", True)

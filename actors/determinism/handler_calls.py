@@ -36,12 +36,12 @@ from ..app_warnings import Place, warn
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import RefusedCall
 from ..protocol.file_paths import is_installed
-from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, READING, THREADS, Source
+from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, READING, THREADS, Hazard
 from .caching import fills_cache
 from .handler_code import STORE_GLOBAL
 from .python_versions import RUNNING, sum_of
 
-FUNCTIONS: tuple[tuple[object, str, Source], ...] = (
+FUNCTIONS: tuple[tuple[object, str, Hazard], ...] = (
     (time, "time monotonic perf_counter process_time thread_time clock_gettime", CLOCK),
     (time, "time_ns monotonic_ns perf_counter_ns process_time_ns thread_time_ns", CLOCK),
     (time, "clock_gettime_ns localtime gmtime ctime asctime strftime", CLOCK),
@@ -177,7 +177,7 @@ def _portable_call() -> Callable[[Callable[..., float], tuple[Any, ...]], float]
 
 
 def _checked(
-    source: Source, original: Callable[..., Any], /, *arguments: Any, **keywords: Any
+    source: Hazard, original: Callable[..., Any], /, *arguments: Any, **keywords: Any
 ) -> Any:
     name = original.__name__
     if len(arguments) != PURE_WITH.get(name) or arguments[-1] is None:
@@ -185,7 +185,7 @@ def _checked(
     return original(*arguments, **keywords)
 
 
-def _audited(source: Source, event: str, details: tuple[Any, ...]) -> None:
+def _audited(source: Hazard, event: str, details: tuple[Any, ...]) -> None:
     if event == "sqlite3.connect" and details[0] == ":memory:":
         return
     zones = getattr(sys.modules.get("zoneinfo"), "TZPATH", ())
@@ -195,7 +195,7 @@ def _audited(source: Source, event: str, details: tuple[Any, ...]) -> None:
     _check(OUTSIDE if is_writing else source, event)
 
 
-def _check(source: Source, call: str) -> None:
+def _check(source: Hazard, call: str) -> None:
     """Fail the running handler, unless the caller is exempt."""
     frames: list[FrameType] = []
     for frame in _frames():

@@ -27,7 +27,7 @@ from .default_values import can_change
 UNSET: Any = object()
 
 
-class Source(Enum):
+class DataOrigin(Enum):
     """What is being decoded."""
 
     SNAPSHOT = auto()  # of the same build
@@ -39,7 +39,7 @@ class Source(Enum):
 class Decoding:
     """Class variables are safe: one thread runs all handlers of a process."""
 
-    source: ClassVar[Source] = Source.OTHER
+    source: ClassVar[DataOrigin] = DataOrigin.OTHER
     stored: ClassVar[Mapping[str, Collection[str]]] = {}
     """By name of class, the fields that another build has written. Any others are new."""
 
@@ -48,7 +48,7 @@ class Decoding:
 def decoding_other_build(schema: Mapping[str, Any]) -> Generator[None]:
     """The state that is decoded in this block was written by a build with this schema."""
     before, classes = (Decoding.source, Decoding.stored), schema.get("classes", {})
-    Decoding.source = Source.OTHER_BUILD
+    Decoding.source = DataOrigin.OTHER_BUILD
     Decoding.stored = {
         name: {field["name"] for field in body["fields"]} for name, body in classes.items()
     }
@@ -58,9 +58,9 @@ def decoding_other_build(schema: Mapping[str, Any]) -> Generator[None]:
         Decoding.source, Decoding.stored = before
 
 
-def decoding_from(source: Source, decode: Callable[[Any], Any], body: Any) -> Any:
+def decoding_from(source: DataOrigin, decode: Callable[[Any], Any], body: Any) -> Any:
     """`decode(body)`, for objects from this source."""
-    if Decoding.source is Source.OTHER_BUILD:
+    if Decoding.source is DataOrigin.OTHER_BUILD:
         return decode(body)
     before, Decoding.source = Decoding.source, source
     try:
@@ -71,7 +71,7 @@ def decoding_from(source: Source, decode: Callable[[Any], Any], body: Any) -> An
 
 def state_decoder(hint: Any) -> Callable[[Any], Any]:
     """Reads values of this type as they were stored."""
-    return partial(decoding_from, Source.SNAPSHOT, decoder(hint))
+    return partial(decoding_from, DataOrigin.SNAPSHOT, decoder(hint))
 
 
 class _Unreadable:
@@ -150,11 +150,11 @@ class Hook:
     def on_decoding(self, instance: object) -> None:
         """What msgspec calls in its place."""
         source, rules = Decoding.source, RUNNING_ENTRY.rules
-        if rules.hooks_keep_writes and source is Source.SNAPSHOT and not self.is_needed:
+        if rules.hooks_keep_writes and source is DataOrigin.SNAPSHOT and not self.is_needed:
             return
         if not rules.hooks_keep_writes or not self.computed:
             self.function(instance)
-        elif source is Source.CLIENT:
+        elif source is DataOrigin.CLIENT:
             for name, sent in self.run(instance, lambda _: False).items():
                 if sent is not UNSET and self.computed.get(name, sent) != sent:
                     self.warn_of_overwriting(instance, name, sent, "a client sent")

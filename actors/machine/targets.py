@@ -18,7 +18,7 @@ from ..app import App
 from ..codec.message_codec import codec_for, state_codec, table_paths
 from ..errors import Rejected
 from ..fields.constraints import checker
-from ..fields.hooks import Source, decoding_from
+from ..fields.hooks import DataOrigin, decoding_from
 from ..machine_state.state import State
 from ..message import message_versions
 from ..protocol.rules import Rules
@@ -171,7 +171,7 @@ class Targets:
 def from_clients(route: Route, decode: Decode) -> Decode:
     """Wrap `decode` so that hooks compute their fields, whatever the sender has put there."""
     has_computed = vars(route.message).get("__has_computed__")
-    return partial(decoding_from, Source.CLIENT, decode) if has_computed else decode
+    return partial(decoding_from, DataOrigin.CLIENT, decode) if has_computed else decode
 
 
 def _rows(app: App, metrics: memoryview | None) -> dict[int, int]:

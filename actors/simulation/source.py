@@ -33,7 +33,7 @@ def fields_of(cls: Any) -> Sequence[Any]:
 
 
 @define
-class Source:
+class FunctionText:
     """The text of one test function."""
 
     lines: list[str] = field(factory=list[str], init=False)

@@ -24,7 +24,7 @@ from ..schema.routes import Route
 from ..testing import START_NS
 from .app_code import Lines
 from .scenario import Scenario
-from .source import Source
+from .source import FunctionText
 
 CALLERS = ("", "a", "b")
 """Unless the user lists others. With these, names from the state call too."""
@@ -236,9 +236,11 @@ def replay(
     return scenario, None
 
 
-def write_test(history: History, setup: Setup, name_of: Callable[[App, Source], str]) -> Source:
+def write_test(
+    history: History, setup: Setup, name_of: Callable[[App, FunctionText], str]
+) -> FunctionText:
     """The body of a test that takes the same steps. `name_of` gives the expression for an App."""
-    source = Source()
+    source = FunctionText()
     app = name_of(setup.app, source)
     invariants = _invariants_argument(setup.invariants, source)
     start = f"{app}{invariants}"
@@ -289,6 +291,6 @@ def _effect_at(step: Finish, scenario: Scenario) -> int | None:
     return effects[min(step.number, len(effects) - 1)] if effects else None
 
 
-def _invariants_argument(invariants: Iterable[Invariant], source: Source) -> str:
+def _invariants_argument(invariants: Iterable[Invariant], source: FunctionText) -> str:
     names = [source.name(invariant.__module__, invariant.__qualname__) for invariant in invariants]
     return f", invariants=[{', '.join(names)}]" if names else ""

@@ -155,7 +155,7 @@ def _root_of(name: str, file: Path) -> ImportRoot:
 
 
 @frozen
-class Source:
+class AppModule:
     """A module of the app."""
 
     name: str
@@ -168,10 +168,10 @@ class Source:
         parts = self.name.split(".")
         return parts if self.file.name == "__init__.py" else parts[:-1]
 
-    def sibling(self, name: str) -> "Source | None":
+    def sibling(self, name: str) -> "AppModule | None":
         """The module that this one imports by that name, if it belongs to the app."""
         file = None if name.partition(".")[0] in ("", OWN) else self.root.find(name)
-        return None if file is None else Source(name, file, self.root)
+        return None if file is None else AppModule(name, file, self.root)
 
 
 # Reading modules
@@ -181,7 +181,7 @@ class Source:
 class Code:
     """The modules of an app, each with its number."""
 
-    sources: list[Source] = field(factory=list[Source], init=False)
+    sources: list[AppModule] = field(factory=list[AppModule], init=False)
     has_schedules: bool = field(default=False, init=False)
     """Whether `words` has found `context.schedule`."""
     _numbers: dict[Path, int] = field(factory=dict[Path, int], init=False)
@@ -195,7 +195,7 @@ class Code:
                 'App(build="..."), and another one whenever its code changes.'
             )
         name = file.stem if module.__name__ == "__main__" else module.__name__
-        self._number(Source(name, file, _root_of(name, file)))
+        self._number(AppModule(name, file, _root_of(name, file)))
 
     def words(self) -> Iterator[str]:
         """The statements of all modules as words, one module after another; each is followed by
@@ -210,7 +210,7 @@ class Code:
             if done == len(self.sources):
                 self._add_computed()
 
-    def _number(self, source: Source) -> int:
+    def _number(self, source: AppModule) -> int:
         """The number of a module; a new module gets the next number."""
         number = self._numbers.setdefault(source.file, len(self.sources) + 1)
         if number > SOURCES_MAX:
@@ -222,7 +222,7 @@ class Code:
             self.sources.append(source)
         return number
 
-    def _add_packages(self, source: Source) -> None:
+    def _add_packages(self, source: AppModule) -> None:
         """Add the packages that Python runs before the module, except those without statements."""
         parts = source.name.split(".")
         for end in range(1, len(parts)):
@@ -242,15 +242,15 @@ class Code:
             for root in (root for root in roots if root.directory.name in path):
                 file = Path(path)
                 if file not in self._numbers and root.find(name) == file and _statements(file):
-                    self._number(Source(name, file, root))
+                    self._number(AppModule(name, file, root))
 
-    def _words(self, source: Source, statements: list[ast.stmt]) -> Iterator[str]:
+    def _words(self, source: AppModule, statements: list[ast.stmt]) -> Iterator[str]:
         return words(statements, imported=partial(self._imported, source), visit=self._visit)
 
     def _visit(self, node: ast.AST) -> None:
         self.has_schedules |= _is_schedule(node)
 
-    def _imported(self, source: Source, run: Iterator[Any]) -> Iterator[str]:
+    def _imported(self, source: AppModule, run: Iterator[Any]) -> Iterator[str]:
         """The names that adjacent imports bind, in alphabetical order, each with what it refers
         to."""
         bound: list[tuple[str, str, str]] = []
@@ -266,7 +266,7 @@ class Code:
         for name, *target in sorted(bound, key=itemgetter(0)):
             yield f"{name} = {self._target(source, *target)}"
 
-    def _target(self, source: Source, origin: str, name: str) -> str:
+    def _target(self, source: AppModule, origin: str, name: str) -> str:
         """What an import refers to: `name` in the module `origin`, or the whole module."""
         module = source.sibling(f"{origin}.{name}") if name else None
         if module is not None:

@@ -25,7 +25,7 @@ from typing import Any
 from attrs import field, frozen
 
 from ..replica.identity import IDENTITY_NAME
-from .code_hash import INSTALLED, Source
+from .code_hash import INSTALLED, AppModule
 
 SUFFIXES = frozenset(
     [
@@ -96,7 +96,7 @@ def files_read(substitute: Callable[[Path], Path | None] = lambda _: None) -> Ge
         is_active = False  # A module may have kept the function.
 
 
-def find_data_files(sources: list[Source], directory: Path, read: Iterable[Path]) -> DataFiles:
+def find_data_files(sources: list[AppModule], directory: Path, read: Iterable[Path]) -> DataFiles:
     """The files of an app with these modules, which was started in `directory` and has `read` these
     files."""
     folders = {"/".join(source.package): source.file.parent for source in sources}

@@ -14,7 +14,7 @@ from attrs import define, field
 from ...actors.machine_state.timers import Timer
 from ...actors.protocol.slot_layout import EVENT, REPLY, SlotType, Status
 from ..protocol import slots
-from ..protocol.digests import Source
+from ..protocol.digests import OutputOrigin
 
 OUTPUTS_BYTES_MAX = 8 * 1024 * 1024
 RUN_OVERHEAD_BYTES = 192
@@ -60,7 +60,7 @@ class RecentOutputs:
 
     def digests(self, index: int, *, with_sources: bool = False) -> "array[int] | None":
         """Digests of an applied entry's outputs up to the end of each ordinal, chained from 0;
-        None: not kept any more. `with_sources`: the last byte of each is a `Source`."""
+        None: not kept any more. `with_sources`: the last byte of each is an `OutputOrigin`."""
         if index < self.first:
             return None
         outputs = next((run for at, run in self.runs if at == index), bytearray())
@@ -79,7 +79,7 @@ class RecentOutputs:
         sources = bytearray(len(digests))
         for ordinal, timer in enumerate(timers):
             name = timer.actor_type.to_bytes(2, "little") + timer.key
-            sources[ordinal] = Source.TIMER + crc32(name) % (256 - Source.TIMER)
+            sources[ordinal] = OutputOrigin.TIMER + crc32(name) % (256 - OutputOrigin.TIMER)
         ordinal = -1
         for kind, _, slot in slots.slots_of(memoryview(run)):
             if kind == SlotType.REPLY:
@@ -87,7 +87,7 @@ class RecentOutputs:
                 is_new = at == index and first >= ordinal  # As in by_ordinal.
                 ordinal = first if is_new else ordinal + 1
                 if status in FROM_ACTORS:
-                    sources[ordinal] = Source.COMMAND if is_new else Source.SENT_AGAIN
+                    sources[ordinal] = OutputOrigin.COMMAND if is_new else OutputOrigin.SENT_AGAIN
         return array(
             "I", (value & ~0xFF | source for value, source in zip(digests, sources, strict=True))
         )

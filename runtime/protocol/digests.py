@@ -23,8 +23,8 @@ between two replicas:
     applied  SETTLED         logic → consensus   u64 index of an entry from which the digests
                                                  of all replicas are equal again
 
-The last byte of each command's digest says where the output came from: a `Source`. For a CHECK
-entry that asks for a table (actors/snapshot/comparison.py), the "digests" are the table's
+The last byte of each command's digest says where the output came from: an `OutputOrigin`. For a
+CHECK entry that asks for a table (actors/snapshot/comparison.py), the "digests" are the table's
 checksums. The comparison itself is in runtime/consensus/divergence/.
 """
 
@@ -161,7 +161,7 @@ class Difference(IntEnum):
     """Logic no longer knows, or only resent replies differ."""
 
 
-class Source(IntEnum):
+class OutputOrigin(IntEnum):
     """Where the output that a digest covers came from."""
 
     NO_ACTOR = 0

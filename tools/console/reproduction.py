@@ -25,7 +25,7 @@ from ...actors.post import POST, decode_post
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, Status, parse_event
 from ...actors.schema.routes import NO_KEY
 from ...actors.simulation.scenario import pending_timers
-from ...actors.simulation.source import Source
+from ...actors.simulation.source import FunctionText
 from ...actors.system_messages.system_requests import REQUESTS, SYSTEM, FinishEffect
 from ...runtime.builds.source_archive import SourceArchive
 from ...runtime.errors import OperatorError
@@ -51,7 +51,7 @@ def timers_of(machine: Machine, actors: Sequence[Actor]) -> list[Timer]:
 
 
 @define
-class AssertingSource(Source):
+class AssertingText(FunctionText):
     """Also writes the values that a test compares with."""
 
     _is_expected: bool = field(default=False, init=False)
@@ -87,7 +87,7 @@ class Reproduction:
     actors: Sequence[Actor]
     archive: SourceArchive | None
     """The sources of the build that runs the step; None if the current directory's app does."""
-    _source: AssertingSource = field(factory=AssertingSource, init=False)
+    _source: AssertingText = field(factory=AssertingText, init=False)
     _given: list[str] = field(factory=list[str], init=False)
     _timer: Timer | None = field(default=None, init=False)
     """The timer or the effect that the step concerns, which is gone afterwards."""

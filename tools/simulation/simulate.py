@@ -22,7 +22,7 @@ from ...actors.simulation import steps
 from ...actors.simulation.app_code import Code
 from ...actors.simulation.fixtures import starting_from
 from ...actors.simulation.scenario import Scenario
-from ...actors.simulation.source import Source
+from ...actors.simulation.source import FunctionText
 from ...actors.simulation.steps import CALLERS, Ask, History, Setup
 from ...actors.testing import Folded
 from ..terminal.progress_bar import progress
@@ -303,7 +303,7 @@ def _test_for(finding: Finding, setup: Setup) -> str:
     return source.function(f"test_{name.replace('.', '_').lower()}")
 
 
-def _expression_for(app: App, source: Source) -> str:
+def _expression_for(app: App, source: FunctionText) -> str:
     try:
         name = name_of(app)
     except ValueError:

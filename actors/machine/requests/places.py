@@ -19,7 +19,7 @@ from ...codec.json_input import alternatives, type_info
 from ...codec.json_values import STATE, to_plain
 from ...codec.records import is_frozen, is_record
 from ...codec.unions import DATES
-from ...fields.hooks import Source, decoding_from
+from ...fields.hooks import DataOrigin, decoding_from
 from ...schema.schema import LIMITS
 from ...system_messages.operator_requests import Step
 from ...table import Table, table_hint
@@ -57,7 +57,7 @@ class Place(NamedTuple):
     def decode(self, encoded: bytes) -> Any:
         """A value for it, with the fields that hooks compute."""
         decode = decoder(list_hint_of(self.type))
-        (value,) = decoding_from(Source.CLIENT, decode, encoded)
+        (value,) = decoding_from(DataOrigin.CLIENT, decode, encoded)
         return value
 
 

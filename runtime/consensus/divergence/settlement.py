@@ -30,7 +30,7 @@ from ...protocol import slots
 from ...protocol.digests import (
     AskCulprit,
     Difference,
-    Source,
+    OutputOrigin,
     pack_ask_culprit,
     unpack_culprit,
     unpack_settled,
@@ -204,12 +204,12 @@ class Settlement:
             is_in_actor = first.ordinal != REST
             return AskCulprit(Difference.OF_STATE, index, first.ordinal) if is_in_actor else None
         source = first.actual & 0xFF
-        if source != first.expected & 0xFF or source == Source.NO_ACTOR:
+        if source != first.expected & 0xFF or source == OutputOrigin.NO_ACTOR:
             return None
-        if source == Source.SENT_AGAIN:
+        if source == OutputOrigin.SENT_AGAIN:
             return AskCulprit(Difference.UNKNOWN, index, 0)
-        command = b"" if source >= Source.TIMER else self._command_at(index, first.ordinal)
-        is_known = command or source >= Source.TIMER
+        command = b"" if source >= OutputOrigin.TIMER else self._command_at(index, first.ordinal)
+        is_known = command or source >= OutputOrigin.TIMER
         kind = Difference.OF_OUTPUT if is_known else Difference.UNKNOWN
         return AskCulprit(kind, index, first.ordinal, command)
 

@@ -137,7 +137,7 @@ def test_a_change_to_a_bundled_app_must_declare_whether_it_is_compatible(
     for words in sorted(
         " ".join(
             code_hash.Code()._words(
-                code_hash.Source(name, file, code_hash.ImportRoot(tmp_path)),
+                code_hash.AppModule(name, file, code_hash.ImportRoot(tmp_path)),
                 code_hash._statements(file),
             )
         )

@@ -10,7 +10,7 @@ from samples.app_sources import LOOSE, PACKAGE, write
 
 from leftfold.actors import App, ledger
 from leftfold.runtime.builds import code_hash
-from leftfold.runtime.builds.code_hash import Code, ImportRoot, Source
+from leftfold.runtime.builds.code_hash import AppModule, Code, ImportRoot
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
 
@@ -222,7 +222,7 @@ def test_a_source_gives_the_same_tokens_on_every_python_version(tmp_path: Path) 
     file.write_text(SYNTAX)
     code = Code()
     words = "\n".join(
-        code._words(Source("a.b.c", file, ImportRoot(tmp_path)), code_hash._statements(file))
+        code._words(AppModule("a.b.c", file, ImportRoot(tmp_path)), code_hash._statements(file))
     )
 
     assert code_hash.blake2b(words.encode(), digest_size=8).hexdigest() == "c2f9a6068377d80f"
@@ -232,6 +232,6 @@ def test_a_long_sum_does_not_overflow_the_stack(tmp_path: Path) -> None:
     file = tmp_path / "a.py"
     file.write_text(f"A = {' + '.join('a' * 900)}\n")
     statements = code_hash._statements(file)
-    words = Code()._words(Source("a", file, ImportRoot(tmp_path)), statements)
+    words = Code()._words(AppModule("a", file, ImportRoot(tmp_path)), statements)
 
     assert isinstance(statements[0], ast.Assign) and sum(word == "(Add" for word in words) == 899

@@ -43,7 +43,7 @@ from leftfold.runtime.protocol.digests import (
     Digests,
     Diverged,
     OrdinalDigests,
-    Source,
+    OutputOrigin,
     StateDigest,
     pack_culprit,
     pack_digests,
@@ -392,7 +392,7 @@ def differing(source: int) -> tuple[DivergenceMonitor, list[object], list[bytes]
 
 
 def test_a_difference_in_an_actor_becomes_an_entry_and_stops_no_replica() -> None:
-    divergence, sent, to_logic = differing(Source.COMMAND)
+    divergence, sent, to_logic = differing(OutputOrigin.COMMAND)
     [slot] = to_logic
     question = unpack_ask_culprit(memoryview(slot)[: int.from_bytes(slot[:4], "little")])
     assert (question.difference, question.index, question.ordinal) == (Difference.OF_OUTPUT, 2, 0)
@@ -413,7 +413,7 @@ def test_a_difference_in_an_actor_becomes_an_entry_and_stops_no_replica() -> Non
 
 
 def test_one_replica_stops_when_the_sessions_of_all_three_differ() -> None:
-    divergence, sent, to_logic = differing(Source.NO_ACTOR)
+    divergence, sent, to_logic = differing(OutputOrigin.NO_ACTOR)
 
     assert [message.target for message in sent if isinstance(message, Diverged)] == [3]
     assert not to_logic and not divergence.suspect and not divergence.settlement.entries

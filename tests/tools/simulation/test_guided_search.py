@@ -11,7 +11,7 @@ from leftfold.actors import ledger
 from leftfold.actors.simulation import guidance
 from leftfold.actors.simulation.app_code import Code
 from leftfold.actors.simulation.generation import Generator
-from leftfold.actors.simulation.source import Source
+from leftfold.actors.simulation.source import FunctionText
 from leftfold.actors.simulation.steps import Ask, Setup
 from leftfold.actors.simulation.survey import Surveyor
 from leftfold.testing import CommandFailed, SimulationFailed, simulate
@@ -241,5 +241,5 @@ def test_new_code_runs_with_the_checks_of_strict_mode():
     ],
 )
 def test_durations_are_written_in_their_units(duration, text):
-    assert Source().of(duration) == text
+    assert FunctionText().of(duration) == text
     assert eval(text) == duration

@@ -25,7 +25,7 @@ from leftfold.runtime.protocol.digests import (
     PART,
     UNKNOWN_ORDINAL,
     OrdinalDigests,
-    Source,
+    OutputOrigin,
     pack_ordinals,
     unpack_ordinals,
 )
@@ -101,12 +101,12 @@ def test_each_digest_identifies_the_source_of_its_output() -> None:
 
     assert plain is not None and digests is not None
     assert [value >> 8 for value in digests] == [value >> 8 for value in plain]
-    again, actors = Source.SENT_AGAIN, Source.COMMAND
+    again, actors = OutputOrigin.SENT_AGAIN, OutputOrigin.COMMAND
     assert [value & 255 for value in digests] == [
         actors,
         actors,
         again,
-        Source.NO_ACTOR,
+        OutputOrigin.NO_ACTOR,
         actors,
         again,
     ]
@@ -119,7 +119,7 @@ def test_fired_timers_are_distinguished_by_their_actors() -> None:
     digests = recent.digests(INDEX, with_sources=True)
 
     assert digests is not None and len(digests) == 3
-    assert digests[0] == digests[2] != digests[1] and min(digests) >= Source.TIMER
+    assert digests[0] == digests[2] != digests[1] and min(digests) >= OutputOrigin.TIMER
 
 
 def test_a_limited_number_of_digests_is_kept_and_only_these_are_sent() -> None:
