@@ -1,7 +1,8 @@
 /* The three steps of an effect that goes well: a handler starts it, a worker leases it, and its result arrives.
  *
- * Only the effects of simple_effects.py are done here. Each step first checks that nothing is unusual, and otherwise leaves
- * everything to context.py and requests/effects.py, which define the behavior and every error. A test compares the two.
+ * Only the effects of simple_effects.py are done here. Each step first checks that nothing is unusual, and otherwise
+ * leaves everything to context.py and requests/effects.py, which define the behavior and every error. A test compares
+ * the two.
  */
 #include "command_loop.h"
 #include "timer_table.h"
@@ -13,9 +14,9 @@ enum { BODY_BYTES = 4096, ENVELOPE_BYTES = 256, PENDING_BYTES = BODY_BYTES + ENV
 /* The fields of a `PendingEffect`, and then the other names that this file uses. */
 enum { KEY, MESSAGE_ID, VERSION, BODY, STARTED_NS, GIVE_UP_NS, PHASE, ATTEMPTS, LAST_ERROR, OUTCOME, PENDING_FIELDS,
        IS_ALONE = PENDING_FIELDS, VALUE, KEY_OF_EFFECT, NOTE_ACTOR, END_RESULT, ADD, REMOVE, NAMES };
-static const char *strings[NAMES] = {"key", "message_id", "version", "body", "started_ns", "give_up_ns", "phase", "attempts",
-                                     "last_error", "outcome", "is_alone", "value", "_key_of_effect", "note_actor",
-                                     "end_result", "add", "remove"};
+static const char *strings[NAMES] = {"key", "message_id", "version", "body", "started_ns", "give_up_ns", "phase",
+                                     "attempts", "last_error", "outcome", "is_alone", "value", "_key_of_effect",
+                                     "note_actor", "end_result", "add", "remove"};
 static PyObject *names[NAMES];
 
 /* One class of effects, as one actor type starts it. */
@@ -85,18 +86,21 @@ static int add_effect_output(struct transaction *self, PyObject *pending)
     if (!write_counter(&self->log, self->timers.all, self->timers.next_id_at, id + 1))
         return 0;
     PyObject *no_schedule = Py_None, *no_cause = ((struct timer_table *)self->timers.by_id)->no_cause;
-    PyObject *new_values[] = {PyLong_FromLongLong(id), Py_NewRef(field_of(pending, GIVE_UP_NS)), Py_NewRef(self->current->id),
-                              Py_NewRef(*context_slot(self, self->key_at)), PyLong_FromLong(EFFECT), bytes_from(body, length),
-                              Py_NewRef(no_schedule), Py_NewRef(pending), Py_NewRef(no_cause)};
+    PyObject *new_values[] = {PyLong_FromLongLong(id), Py_NewRef(field_of(pending, GIVE_UP_NS)),
+                              Py_NewRef(self->current->id), Py_NewRef(*context_slot(self, self->key_at)),
+                              PyLong_FromLong(EFFECT), bytes_from(body, length), Py_NewRef(no_schedule),
+                              Py_NewRef(pending), Py_NewRef(no_cause)};
     return add_output(self, &self->timers.setting, new_values);
 }
 
 /* Returns the effect's key. NULL, without an exception: it is left to Python. */
-static PyObject *start_simple(struct transaction *self, const struct simple_effect *simple, PyObject *effect, PyObject *name)
+static PyObject *start_simple(struct transaction *self, const struct simple_effect *simple, PyObject *effect,
+                              PyObject *name)
 {
     int64_t now_ns = read_counter(self->context, self->timers.time_at);
     int64_t give_up_ns = simple->patience_ns < 0 ? INT64_MAX : later_by(now_ns, simple->patience_ns);
-    if (now_ns < 0 || give_up_ns < 0 || next_timer_id(self) < 0 || count_timers(self->timers.by_id) >= self->timers.timers_max)
+    if (now_ns < 0 || give_up_ns < 0 || next_timer_id(self) < 0 ||
+        count_timers(self->timers.by_id) >= self->timers.timers_max)
         return NULL;
     uint8_t body[BODY_BYTES];
     size_t length = codec_encode_within(simple->route->codec, effect, body, sizeof body);
@@ -145,9 +149,15 @@ struct step {
     PyObject *new_request, *new_timer, *new_pending, *new_message;
 };
 
-static struct timer_table *timers_of(const struct step *step) { return (struct timer_table *)step->transaction->timers.by_id; }
+static struct timer_table *timers_of(const struct step *step)
+{
+    return (struct timer_table *)step->transaction->timers.by_id;
+}
 
-static PyObject *of_timer(const struct step *step, int field) { return timer_field(timers_of(step), step->new_timer, field); }
+static PyObject *of_timer(const struct step *step, int field)
+{
+    return timer_field(timers_of(step), step->new_timer, field);
+}
 
 /* NULL if the effect's class is not simple, or has had a new version since it was started. */
 static const struct simple_effect *class_of_pending(const struct step *step)
@@ -156,7 +166,8 @@ static const struct simple_effect *class_of_pending(const struct step *step)
     int64_t actor_type = natural_number(of_timer(step, TIMER_ACTOR_TYPE));
     int64_t id = natural_number(field_of(step->new_pending, MESSAGE_ID));
     int64_t version = natural_number(field_of(step->new_pending, VERSION));
-    for (const struct simple_effect *simple = effects->simple; simple < effects->simple + effects->simple_count; simple++)
+    for (const struct simple_effect *simple = effects->simple; simple < effects->simple + effects->simple_count;
+         simple++)
         if (simple->id == id && simple->actor_type == actor_type && simple->version == version)
             return simple;
     return NULL;
@@ -172,7 +183,8 @@ static int read_step(struct step *step, const struct message_codec *request_code
     if (new_id && !PyDict_Contains(transaction->timers.parked, new_id))
         step->new_timer = PyObject_GetItem(transaction->timers.by_id, new_id);
     Py_XDECREF(new_id);
-    return step->new_timer && (step->new_pending = decode_bytes(transaction->effects.pending, of_timer(step, TIMER_BODY))) &&
+    return step->new_timer &&
+           (step->new_pending = decode_bytes(transaction->effects.pending, of_timer(step, TIMER_BODY))) &&
            (step->simple = class_of_pending(step)) &&
            (step->new_message = decode_bytes(step->simple->route->codec, field_of(step->new_pending, BODY)));
 }
@@ -186,7 +198,8 @@ static int begin_step(const struct step *step, uint16_t message_id)
     step->loop->ran_system_request = 1;
     step->loop->context_target = NULL;
     PyObject *key = of_timer(step, TIMER_KEY);
-    return has_succeeded(PyObject_CallMethodObjArgs(step->loop->executor, names[NOTE_ACTOR], step->simple->declared, key, NULL));
+    return has_succeeded(PyObject_CallMethodObjArgs(step->loop->executor, names[NOTE_ACTOR], step->simple->declared,
+                                                    key, NULL));
 }
 
 /* Answer with a message of one field. */
@@ -217,9 +230,9 @@ static int is_up_to_date(const struct step *step)
 static int keep_effect(const struct step *step, int64_t deadline_ns, const uint8_t *body, size_t length)
 {
     PyObject *id = of_timer(step, TIMER_ID), *index = step->transaction->effects.index;
-    PyObject *new_values[] = {Py_NewRef(id), PyLong_FromLongLong(deadline_ns), Py_NewRef(of_timer(step, TIMER_ACTOR_TYPE)),
-                              Py_NewRef(of_timer(step, TIMER_KEY)), PyLong_FromLong(EFFECT), bytes_from(body, length),
-                              Py_NewRef(timers_of(step)->no_cause)};
+    PyObject *new_values[] = {Py_NewRef(id), PyLong_FromLongLong(deadline_ns),
+                              Py_NewRef(of_timer(step, TIMER_ACTOR_TYPE)), Py_NewRef(of_timer(step, TIMER_KEY)),
+                              PyLong_FromLong(EFFECT), bytes_from(body, length), Py_NewRef(timers_of(step)->no_cause)};
     PyObject *new_timer = make_output(&step->transaction->timers.timer, new_values);
     int done = new_timer && put_timer(timers_of(step), new_timer) &&
                has_succeeded(PyObject_CallMethodObjArgs(index, names[ADD], id, step->new_pending, NULL));
@@ -246,7 +259,8 @@ static int lease(const struct step *step)
     size_t length = codec_encode_within(effects->pending, pending, body, sizeof body);
     if (!length)
         return LEFT_TO_PYTHON; /* only a copy has changed */
-    return begin_step(step, 0) && keep_effect(step, deadline_ns, body, length) && answer_step(step, effects->lease, pending);
+    return begin_step(step, 0) && keep_effect(step, deadline_ns, body, length) &&
+           answer_step(step, effects->lease, pending);
 }
 
 /* NULL: it is unusual, or an exception is set. */
@@ -258,7 +272,8 @@ static PyObject *decode_result(const struct simple_effect *simple, PyObject *out
     PyObject *new_name = PyTuple_Pack(2, id, field_of(outcome, VERSION));
     PyObject *codec = new_name ? PyDict_GetItemWithError(simple->result_codecs, new_name) : NULL;
     Py_XDECREF(new_name);
-    PyObject *new_result = codec && Py_SIZE(body) <= BODY_BYTES ? decode_bytes((struct message_codec *)codec, body) : NULL;
+    PyObject *new_result =
+        codec && Py_SIZE(body) <= BODY_BYTES ? decode_bytes((struct message_codec *)codec, body) : NULL;
     if (!new_result || !simple->is_boxed)
         return new_result;
     PyObject *new_value = Py_NewRef(field_of(new_result, VALUE));
@@ -270,13 +285,15 @@ static PyObject *decode_result(const struct simple_effect *simple, PyObject *out
 static int transact(const struct step *step, PyObject *message_and_result)
 {
     struct transaction *transaction = step->transaction;
-    PyObject *new_error = prepare_without_reply(transaction, step->simple->route, of_timer(step, TIMER_KEY), message_and_result);
+    PyObject *new_error = prepare_without_reply(transaction, step->simple->route, of_timer(step, TIMER_KEY),
+                                                message_and_result);
     int done = 0;
     if (new_error == Py_None)
         done = commit_transaction(transaction) && apply_outputs(step->loop, step->execution);
     else if (new_error)
-        done = has_succeeded(PyObject_CallMethodObjArgs(step->loop->executor, names[END_RESULT], new_error, step->new_timer,
-                                                        step->new_pending, field_of(step->new_request, OUTCOME), NULL));
+        done = has_succeeded(PyObject_CallMethodObjArgs(step->loop->executor, names[END_RESULT], new_error,
+                                                        step->new_timer, step->new_pending,
+                                                        field_of(step->new_request, OUTCOME), NULL));
     Py_XDECREF(new_error);
     return done;
 }
@@ -362,13 +379,15 @@ int read_effect_calls(struct transaction *self, PyObject *described)
     PyTypeObject *codec = message_codec_type;
     PyObject *all;
     if (!parse_named(described, "O!OO!OOOO!O!O!O!O!", parameters, &PyTuple_Type, &all, &effects->index, table_type,
-                     &effects->by_key, &effects->id_of, &effects->ready, &effects->running, codec, &effects->pending, codec,
-                     &effects->lease_request, codec, &effects->lease, codec, &effects->finish_request, codec, &effects->done))
+                     &effects->by_key, &effects->id_of, &effects->ready, &effects->running,
+                     codec, &effects->pending, codec, &effects->lease_request, codec, &effects->lease,
+                     codec, &effects->finish_request, codec, &effects->done))
         return 0;
     if (!(effects->simple = calloc((size_t)Py_SIZE(all) + 1, sizeof *effects->simple)))
         return PyErr_NoMemory() != NULL;
     for (; effects->simple_count < Py_SIZE(all); effects->simple_count++)
-        if (!read_simple_effect(self, PyTuple_GetItem(all, effects->simple_count), &effects->simple[effects->simple_count]))
+        if (!read_simple_effect(self, PyTuple_GetItem(all, effects->simple_count),
+                                &effects->simple[effects->simple_count]))
             return 0;
     const char *fields[PENDING_FIELDS + 1] = {NULL};
     memcpy(fields, strings, PENDING_FIELDS * sizeof *fields);

@@ -126,7 +126,8 @@ static int inspect_received(struct leader_loop *l, struct iteration_input *f)
 
 static int64_t smaller(int64_t a, int64_t b) { return a < b ? a : b; }
 
-/* The longest body that the next entry may have, as runtime/consensus/ingress.py computes it; -1: no entry now. */
+/* The longest body that the next entry may have, as runtime/consensus/admission/ingress.py computes it;
+ * -1: no entry now. */
 static int64_t entry_room(struct leader_loop *l, const struct iteration_input *f)
 {
     int64_t persist_free = (int64_t)(l->persist_bytes - l->calls->used(l->persist));
@@ -417,7 +418,7 @@ static int feed_queries(struct leader_loop *l)
 }
 
 /* How many bytes `ingress` must hold before anything is taken from it: see `wanted_bytes` of
- * runtime/consensus/ingress.py, and group_commit.h. */
+ * runtime/consensus/admission/ingress.py, and group_commit.h. */
 static uint64_t wanted(struct leader_loop *l, const struct iteration_input *f)
 {
     if (f->offer) { /* clients go before a batch of jobs */

@@ -69,7 +69,7 @@ struct leader_loop {
     uint64_t frame_bytes_max;              /* the room that must be free for an entry, and for queries */
     uint64_t entry_bytes_max, entry_count_max;
     uint64_t spin_bytes_max;                 /* after an entry larger than this there is no spinning */
-    uint64_t gathered_bytes;               /* GATHERED_BYTES of runtime/consensus/ingress_split.py */
+    uint64_t gathered_bytes;               /* GATHERED_BYTES of runtime/consensus/admission/ingress_split.py */
     uint64_t behind_max, behind_bytes_max; /* BEHIND_ENTRIES_MAX and BEHIND_BYTES_MAX of the same file */
     uint64_t in_flight_max, unapplied_max, unapplied_bytes_max;
     uint64_t waiting_bytes_max;            /* the limit for the queries that wait, in C or in Python */
