@@ -94,9 +94,7 @@ campaign: build
 	$(BIN)/pytest -m "campaign and not long" -n $(WORKERS) --dist worksteal -q
 
 # LEFTFOLD_CAMPAIGN=full runs every case, and LEFTFOLD_SEED repeats a run: see tests/support/long_run.py.
-# Most of these tests compute, but the worker that runs the real clusters often waits.
 .PHONY: long
-long: WORKERS = $(shell expr 1 + $$(nproc))
 long: export LEFTFOLD_CAMPAIGN ?= short
 long: bytecode
 	@$(PIP) --no-compile --group frameworks
