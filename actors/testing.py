@@ -209,7 +209,9 @@ class Folded:
         """The App, with the ids that this log has assigned."""
         self.apps = [app]
         """The first App, and those that `upgrade` has activated."""
-        self._offered, self._strict = [app], strict
+        self.offered = [app]
+        """Those, and the Apps that were refused. The log names each by its position here."""
+        self._strict = strict
         with _issuing_warnings():
             self.machine = Machine(app, limits, seed, strict=strict)
             HiddenState.of(app).report_definitions()
@@ -323,8 +325,8 @@ class Folded:
     def upgrade(self, app: App) -> None:
         """Continue with another version of the App, as in a rolling upgrade: its upcasters and its
         new migrations run. If that fails, UpgradeRefused is raised, and the old App stays active."""
-        self._offered.append(app)
-        self._activate(BuildRecord(str(len(self._offered) - 1), NEWEST).encode(), "upgrade")
+        self.offered.append(app)
+        self._activate(BuildRecord(str(len(self.offered) - 1), NEWEST).encode(), "upgrade")
         _warn_of_release([*warnings_in(self.machine.release), *advice_for(app)])
 
     def roll_back(self, *, drop_values: bool = False, drop_actors: Iterable[type] = ()) -> None:
@@ -355,7 +357,7 @@ class Folded:
 
     def app_of(self, record: BuildRecord) -> App:
         """The App that a build record of this log names."""
-        return self._offered[int(record.names or 0)]
+        return self.offered[int(record.names or 0)]
 
     def _warn_of_unanswered(self, next_ns: int) -> None:
         with _issuing_warnings():
@@ -577,7 +579,7 @@ class Folded:
 
     def _builds(self) -> tuple[App, LoadBuild | None]:
         """The App with which a replay begins, and how it finds those of later builds."""
-        return (self.apps[0], self.app_of) if len(self._offered) > 1 else (self.app, None)
+        return (self.apps[0], self.app_of) if len(self.offered) > 1 else (self.app, None)
 
     def _reply(self, slot: bytes, message_id: int = 0) -> Any:
         length, _, tag, _, _, index, ordinal, status, version = REPLY.unpack_from(slot)

@@ -235,6 +235,12 @@ class Rules:
     upcasts_followed = Rule(10)
     """A build is refused if a migration asks `former` for a value that an upcaster has changed.
     Before, it got the unconverted value."""
+    texts_are_no_decimals = Rule(10)
+    """To the frozen verdicts, a text that is no number differs from the default of a Decimal field.
+    Before, comparing the two raised InvalidOperation."""
+    former_keys_expire = Rule(10)
+    """Every activation forgets the former key types whose events are gone. Before, one of the same
+    code did so only on a replica that had imported that code anew."""
 
 
 def __getattr__(name: str) -> int:

@@ -10,7 +10,7 @@ from ...actors.app import App
 from ...actors.errors import DefinitionError
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.converting.build_change import ids_with
-from ...actors.machine.upgrade.stored_classes import changed_classes
+from ...actors.machine.upgrade.judges import judge_for
 from ...actors.machine.warnings.declaration_warnings import analyze_declarations
 from ...actors.machine.warnings.hidden_state import HiddenState
 from ...actors.protocol.build_record import BuildRecord
@@ -27,7 +27,7 @@ def analyze_app(app: App) -> None:
 
 
 def analyze_release(machine: Machine, offered: BuildRecord) -> None:
-    """Compare the offered build with the active one, for the release and for its rollback."""
+    """Import the judges of the release and of its rollback, and let them compare the two builds."""
     active = machine.build
     if machine.load is None or active is None or offered.is_called(active.name):
         return
@@ -37,7 +37,7 @@ def analyze_release(machine: Machine, offered: BuildRecord) -> None:
         with suppress(DefinitionError):  # The entry refuses the build for it.
             new = machine.load(offered)
             new = new.numbered(ids_with(new, old, machine.state))
-            changed_classes(old, new)
-            changed_classes(new, old)
+            _ = judge_for(old, new, machine.state).changed
+            _ = judge_for(new, old, machine.state).changed
     finally:
         machine.load(active)

@@ -66,9 +66,11 @@ GROUPED = {
 RENAMED_IN_MACHINE = {
     "transactions": "transaction_executor",
     "upgrade_checks": "legacy.releases.upcaster_trials",
-    "upgrade.dropped_values": "upgrade.converting.lost_fields",
+    "upgrade.dropped_values": "legacy.releases.lost_values",
     "upgrade.frozen_schema": "upgrade.predicting.schema_check",
     "upgrade.handover": "legacy.releases.version_9",
+    "upgrade.inventory": "legacy.releases.inventory",
+    "upgrade.stored_classes": "legacy.releases.stored_classes",
     "upgrade.upgrade_checks": "legacy.releases.upcaster_trials",
     "upgrade.way_back": "upgrade.predicting.rollback_conditions",
 }

@@ -48,12 +48,14 @@ class AppName:
 
 @frozen
 class Log:
-    """The log of a scenario. Its build records name its `apps` by number."""
+    """The log of a scenario. Its build records name its `apps` by number, even the refused ones."""
 
     apps: tuple[AppName, ...]
     limits: Limits
     seed: int
     entries: list[tuple[int, int, bytes]]
+    active: int
+    """The number of the App that is active at its end."""
 
 
 def digests(log: Log) -> list[int]:
@@ -82,7 +84,7 @@ def save(log: Log, directory: Path) -> None:
         return time_ns, kind, records[int(record.names or 0)].encode() if record else body
 
     entries = [with_sources(*entry) for entry in log.entries]
-    write_directory(directory, str(log.apps[-1]), log.limits, log.seed, entries)
+    write_directory(directory, str(log.apps[log.active]), log.limits, log.seed, entries)
 
 
 def main() -> None:

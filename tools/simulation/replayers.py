@@ -70,7 +70,7 @@ class Replayers:
     def submit(self, scenarios: Sequence[Scenario]) -> None:
         """Start replaying. Call `collect` before making another request."""
         self._own = [_digests_of(scenario) for scenario in scenarios]
-        logs = [_log_of(scenario) for scenario in scenarios]
+        logs = [log_of(scenario) for scenario in scenarios]
         # One worker replays an extra log, so that a counter in a global variable gets out of step.
         _send(self._workers[0], (logs, None))
         _send(self._workers[1], (logs[:1] + logs, None))
@@ -98,7 +98,7 @@ class Replayers:
 
     def save(self, scenario: Scenario, directory: Path) -> None:
         """Write a scenario's log as a data directory: in a worker, since it reimports the App."""
-        _send(self._workers[0], ([_log_of(scenario)], directory))
+        _send(self._workers[0], ([log_of(scenario)], directory))
         _receive(self._workers[0])
 
 
@@ -116,10 +116,13 @@ def check_determinism(scenario: Scenario) -> None:
             raise difference[1]
 
 
-def _log_of(scenario: Scenario) -> Log:
+def log_of(scenario: Scenario) -> Log:
+    """A scenario's log, in the form in which another process can replay or save it."""
     entries = [(entry.time_ns, int(entry.kind), entry.body) for entry in scenario.log]
     machine = scenario.machine
-    return Log(tuple(map(name_of, scenario.apps)), machine.limits, machine.seed, entries)
+    apps = tuple(map(name_of, scenario.offered))
+    active = int(machine.build.names or 0) if machine.build else 0
+    return Log(apps, machine.limits, machine.seed, entries, active)
 
 
 def _digests_of(scenario: Scenario) -> list[int]:

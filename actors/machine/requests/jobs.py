@@ -19,7 +19,7 @@ from ..execution import Executor
 from ..jobs.pacing import awaited_hold
 from ..jobs.starting import check_debts
 from ..jobs.waits import Waits
-from ..upgrade.inventory import UNREADABLE_VERSION
+from ..upgrade.converting.stored_messages import UNREADABLE_VERSION
 from .operator_commands import FORBIDDEN_BY_THE_APP, check_action
 
 ROWS_MAX = 16

@@ -10,8 +10,6 @@ cluster_versions.py  adapts the state to the new build's cluster version
 judges.py            chooses between the strict rules and the frozen ones in legacy/releases/
 judge_protocol.py    what the other steps need of either
 report.py            what an activation has done to the stored values
-inventory.py         every part of the state that holds an app's values
-stored_classes.py    the schemas and the defaults of a build's classes
 
 judging/             the strict rules: whether a build may take over
 converting/          converts the state, and shows migrations the previous one

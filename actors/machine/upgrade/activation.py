@@ -9,7 +9,7 @@
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Protocol
 
@@ -17,6 +17,7 @@ from attrs import Factory, define, evolve, frozen
 
 from ...app import App
 from ...clock.schedules import changes_zones, check_zones
+from ...context import Output
 from ...errors import ActorsError
 from ...limits import MIGRATION_OUTPUTS_MAX, Limits
 from ...machine_state.state import State
@@ -34,7 +35,6 @@ from ...snapshot.jobs import check_jobs_can_continue
 from ...snapshot.reader import LoadBuild
 from .. import adoption
 from ..execution import Executor
-from ..legacy.releases import upcaster_trials
 from ..transaction_executor import TransactionExecutor
 from . import cluster_versions
 from .cluster_versions import Stage, Switch
@@ -43,8 +43,8 @@ from .converting.build_change import Indexes, Takeover
 from .converting.former_state import FormerState, serving_former_state
 from .converting.preparation import Preparation, Prepared, is_worthwhile
 from .converting.timer_successors import TimerSuccessors
-from .judge_protocol import Judge
-from .judges import drops_found_by, judge_for, judge_migrations
+from .judge_protocol import Judge, MigrationRun
+from .judges import judge_for, try_upcasters
 from .report import ReleaseReport, counted
 
 ABORTED = "an operator has aborted its activation"
@@ -253,8 +253,7 @@ class Activation:
             return
 
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
-        if not app.is_strict_under(request.rules):
-            upcaster_trials.try_upcasters(self.old_app, numbered, request.rules)
+        try_upcasters(self.old_app, numbered, request.rules)
         judge = self.judge = _judge(machine, numbered, request, self.old_state)
         prepared = self._finish_preparation(app)
         state = self.old_state
@@ -262,7 +261,7 @@ class Activation:
             try:
                 prepared.actors.update(judge.judge(prepared.findings))
             finally:
-                machine.release.drops = drops_found_by(judge)
+                judge.report_drops(machine.release)
             judge.set_timers_aside()
             state = judge.state_to_convert()
         self.takeover = build_change.take_over(
@@ -393,7 +392,7 @@ def _run_migrations(
     review = None
     if judge is not None:
         former = FormerState(judge, successors)
-        review = partial(judge_migrations, judge, machine.state, former, successors)
+        review = partial(_review, judge, machine.state, former, successors)
     with serving_former_state(former):
         failure = executor.migrate(routes, review, on_timer_set)
     if failure and former is not None and former.lacked_a_field:
@@ -404,6 +403,19 @@ def _run_migrations(
         successors.pass_on_causes()
     machine.migration_error = executor.last_error
     return failure
+
+
+def _review(
+    judge: Judge,
+    state: State,
+    former: FormerState,
+    successors: TimerSuccessors,
+    outputs: Iterable[Output],
+) -> None:
+    """Raises BuildRefused if the migrations that have led to this state must be rolled back."""
+    former.check_reads()
+    replaced = successors.replaced_schedules()
+    judge.judge_migrations(MigrationRun(state, list(outputs), former.seen, replaced))
 
 
 def _ended_schedules(machine: Upgradable, successors: TimerSuccessors) -> list[str]:

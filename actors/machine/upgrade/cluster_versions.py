@@ -19,8 +19,7 @@ from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import Rules
 from .. import adoption, lifetimes, quarantines
-from ..legacy.releases.migration_code import applied_by
-from .inventory import UNREADABLE_VERSION
+from .converting.stored_messages import UNREADABLE_VERSION
 
 
 @frozen
@@ -112,6 +111,8 @@ def _remember_migrations(switch: Switch) -> None:
     # This runs for the same App too, because another replica may have imported it anew.
     # Only the frozen rules ask what a migration's code reads.
     if switch.old_build and not switch.app.is_strict_under(switch.rules):
+        from ..legacy.releases.migration_code import applied_by  # See judges.py.
+
         switch.state.migrations = applied_by(switch.old_app, switch.old_state)
 
 
@@ -176,6 +177,14 @@ def _forget_notes_on_builds(switch: Switch) -> None:
     switch.state.build_refusal = ""
 
 
+def _forget_unused_key_types(switch: Switch) -> None:
+    # A judge has done this already, but the same code gets one only where it was imported anew.
+    state = switch.state
+    floor_index, _, _ = state.events.floor
+    in_use = (former for former in state.former_keys if former.until_index > floor_index)
+    state.former_keys = tuple(in_use) if state.events else ()
+
+
 def _forget_timer_causes(switch: Switch) -> None:
     switch.state.timers.forget_causes()
 
@@ -218,6 +227,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("stored_values_checked", When.IS_OFF, _forget_notes_on_builds),
         ("timer_causes_kept", When.ENDS, _forget_timer_causes),
         ("posts_returned_once", When.ENDS, _forget_returned_posts),
+        ("former_keys_expire", When.IS_ON, _forget_unused_key_types),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

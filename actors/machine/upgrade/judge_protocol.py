@@ -3,19 +3,21 @@
 judging/strict_judge.py and legacy/releases/version_9.py implement it, and share no rule.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import AbstractContextManager
 from functools import cached_property
-from typing import Protocol
+from typing import Any, Protocol
 
 from attrs import frozen
 
 from ...app import App
+from ...context import Output
 from ...machine_state.state import State
 from ...machine_state.timers import Parked, Schedule, Timer
+from ...versions import Fields
 from .converting.build_change import Actors
-from .converting.findings import Check, Findings
-from .converting.lost_fields import Losses
+from .converting.findings import Check, Instances
+from .report import Drop, ReleaseReport
 
 
 @frozen
@@ -32,11 +34,36 @@ class PendingTimer:
         return (self.parked or self.timer).deadline_ns
 
 
+@frozen
+class MigrationRun:
+    """What the migrations of one release have done, before their transaction commits."""
+
+    state: State
+    """The state of the new build, with their changes."""
+    outputs: list[Output]
+    seen: Mapping[int, Collection[bytes]]
+    """The keys of the actors that `former` was called for, by actor type."""
+    replaced_schedules: set[int]
+    """The ids of the new timers that were set with one of the times of a taken schedule."""
+
+
+class Auditor(Protocol):
+    """Counts what a release drops while the frozen rules judge it (judging/audit.py)."""
+
+    def losses_of(self, actor_type: int, stored: Fields, results: list[Fields]) -> Iterable[object]:
+        """What an actor loses, given its stored fields and the result of each upcaster."""
+        ...
+
+    def drops(self, losses: Mapping[int, Mapping[Any, Instances]]) -> Iterable[Drop]:
+        """All that the release drops, given the keys of the actors with each loss, by type."""
+        ...
+
+
 class Judge(Protocol):
     """Decides whether the App `new` may take over from `old`. Both have the ids of the log.
 
-    An activation calls `judge`, `set_timers_aside`, `state_to_convert`, and after the migrations
-    `finish`. After a refusal at any point, it calls `restore_timers`.
+    An activation calls `judge`, `report_drops`, `set_timers_aside`, `state_to_convert`, then
+    `judge_migrations` if any have run, and `finish`. After a refusal, it calls `restore_timers`.
     """
 
     old: App
@@ -60,19 +87,24 @@ class Judge(Protocol):
         """Whether the new build must read all that the old types allow, and not only what is stored."""
         ...
 
+    @property
+    def changed(self) -> Mapping[str, frozenset[int]]:
+        """The ids of the classes that differ, under "actor" and "message". It is cached across judges."""
+        ...
+
     @cached_property
-    def checks(self) -> dict[int, Check]:
+    def checks(self) -> Mapping[int, Check]:
         """The checks of the actor types whose values could be harmed, by id."""
         ...
 
-    @cached_property
-    def losses(self) -> dict[int, Losses]:
-        """By actor type, the fields that are lost although no upcaster runs."""
+    def loses_within(self, actor_type: int, field: str) -> bool:
+        """Whether a field of a class that keeps its version is gone, or something within it is."""
         ...
 
-    def judge(self, prepared: Mapping[int, Findings]) -> dict[int, Actors]:
+    def judge(self, prepared: Mapping[int, Any]) -> dict[int, Actors]:
         """Raise an ActorsError if the build must not take over. Otherwise return the actors that the
-        checks have converted, by type. The types in `prepared` are not examined again."""
+        checks have converted, by type. `prepared` has the findings of the checks that a preparation has
+        run; those types are not examined again."""
         ...
 
     def judge_code(self) -> None:
@@ -80,6 +112,12 @@ class Judge(Protocol):
 
     def judge_actors(self) -> None:
         """The part of `judge` that follows from the findings of `checks`, once they are complete."""
+
+    def judge_migrations(self, run: MigrationRun) -> None:
+        """Raise BuildRefused if the migrations must be rolled back."""
+
+    def report_drops(self, report: ReleaseReport) -> None:
+        """Fill in what the release drops, as far as `judge` has come."""
 
     def converting(self) -> AbstractContextManager[None]:
         """The setting in which the new build's upcasters and decoders run."""

@@ -8,8 +8,9 @@ import attrs
 from leftfold import Actor, App, Folded, command
 from leftfold.actors.codec.message_codec import codec_for
 from leftfold.actors.machine.legacy.releases import message_check, version_9
+from leftfold.actors.machine.legacy.releases import stored_classes as frozen_classes
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade import stored_classes
+from leftfold.actors.machine.upgrade.judging import stored_classes
 from leftfold.actors.machine.warnings import declaration_warnings
 from leftfold.actors.message import ID_MAX
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -71,7 +72,8 @@ def test_a_release_and_its_rollback_compare_only_the_changed_classes(monkeypatch
     machine.state.ids = {"Till.ring": 40_000}  # So both builds have to be renumbered.
     machine.apply_entry(1, 0, EntryKind.TERM_START, BuildRecord("old", NEWEST).encode())
     analyze_release(machine, offered)
-    comparisons = stored_classes._changes_between.cache_info().misses
+    caches = stored_classes._changes_between, frozen_classes._changes_between
+    comparisons = [cache.cache_info().misses for cache in caches]
     monkeypatch.delattr(App, "schema")
     meanings = Mock(wraps=version_9.Meanings)
     monkeypatch.setattr(version_9, "Meanings", meanings)
@@ -84,4 +86,4 @@ def test_a_release_and_its_rollback_compare_only_the_changed_classes(monkeypatch
         assert machine.app.written is apps[name]
 
     assert {call.args[0].name for call in meanings.call_args_list} == {"Shelf", "Shelf.stock"}
-    assert stored_classes._changes_between.cache_info().misses == comparisons
+    assert [cache.cache_info().misses for cache in caches] == comparisons

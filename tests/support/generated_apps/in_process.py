@@ -11,7 +11,8 @@ from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.upgrade.converting import preparation
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.testing import BrokenInvariant, Scenario, carry
-from leftfold.tools.simulation.replay_worker import AppName, Log, save
+from leftfold.tools.simulation.replay_worker import save
+from leftfold.tools.simulation.replayers import log_of
 
 from .cases import CONFIDANT
 from .findings import expect
@@ -159,10 +160,11 @@ class InProcess(World):
 
     @cached_property
     def directory(self):
-        """The log, saved as `simulate` does for a failure. There is no public function for it."""
-        scenario, directory = self.scenario, Path("data")
-        apps = tuple(AppName(module.__name__, "app", module.__file__) for module in self.modules)
-        entries = [(entry.time_ns, entry.kind, entry.body) for entry in scenario.log]
-        directory.mkdir()
-        save(Log(apps, scenario.machine.limits, scenario.machine.seed, entries), directory)
-        return directory
+        return save_log(self.scenario, Path("data"))
+
+
+def save_log(scenario, directory):
+    """Write a data directory, as `simulate` does for a failure. There is no public function for it."""
+    directory.mkdir()
+    save(log_of(scenario), directory)
+    return directory

@@ -4,7 +4,7 @@ from unittest import mock
 
 from leftfold.actors.context import Context, JobSteps
 from leftfold.actors.machine.jobs import pacing
-from leftfold.actors.machine.upgrade import inventory
+from leftfold.actors.machine.upgrade.converting import stored_messages
 from leftfold.actors.machine_state.jobs import BATCH_STEPS_MAX
 from leftfold.actors.protocol.rules import Rules
 from leftfold.actors.snapshot import writer
@@ -94,9 +94,11 @@ def batch_sized_by_the_last_one():
 
 def ended_jobs_not_checked():
     """A release may change what the command of a job means before that is retried."""
-    job_items = inventory._job_items
+    job_items = stored_messages._job_items
     return mock.patch.object(
-        inventory, "_job_items", lambda jobs: job_items(job for job in jobs if not job.ended_ns)
+        stored_messages,
+        "_job_items",
+        lambda jobs: job_items(job for job in jobs if not job.ended_ns),
     )
 
 

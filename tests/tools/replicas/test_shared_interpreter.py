@@ -57,7 +57,7 @@ def load(spec, original=sys.modules["_frozen_importlib"]._load_unlocked):
 
 sys.modules["_frozen_importlib"]._load_unlocked = load
 """
-OWN_MODULES_MAX = 520
+OWN_MODULES_MAX = 480
 """A little more than a restart needs. Each costs it about half a millisecond."""
 SCRIPT = Path(sys.executable).with_name("leftfold")
 
@@ -222,3 +222,4 @@ def test_a_restart_imports_little_and_nothing_costly_twice(tmp_path):
     assert [counts[name] for name in ("shop", "attr", "msgspec", "cyclopts")] == [1] * 4
     unneeded = ("ssl", "asyncio", "rich", "tomllib", "cyclopts.completion")
     assert counts.keys().isdisjoint((*unneeded, "leftfold.runtime.client"))
+    assert not [name for name in own if name.endswith((".judging", ".legacy.releases"))]

@@ -3,13 +3,22 @@ still give for an app without `strict_releases`.
 
 They infer the author's consent from source, bytecode and samples. A log does not record that a build
 was accepted, so each replay computes the verdict again: change nothing here that could alter one.
-That is why this package has its own copy of the checks that upgrade/judging/ also makes.
+
+So this package owns all that decides a verdict, even where upgrade/judging/ has the same code today.
+The two share only what carries a verdict out: upgrade/converting/, which has to follow the layout of
+the state, the description of the decoder in actors/schema/, and the plain data that a judge is given
+and reports. An import contract lists the modules of upgrade/ that it may use.
 
 version_9.py          refuses a build that would misread data, or lose it without consent
 version_8.py          the weaker verdicts of cluster version 8
+lost_values.py        finds the values that those count as lost
+stored_classes.py     the schemas and the defaults of a build's classes
+inventory.py          the parts of the state that hold messages
 meanings.py           whether one stored value means the same to another build
 item_origins.py       pairs the items of a collection with an upcaster's results
 actor_check.py        applies that check to actors
+findings.py           what it has found in them
+auditing.py           lets today's rules count their losses, without a say
 key_check.py          applies it to their keys
 event_keys.py         applies it to the keys of retained events
 message_check.py      applies it to the rest of the inventory

@@ -15,8 +15,11 @@ from ....schema.routes import ActorType
 from ....snapshot.writer import named
 from ....versions import Fields
 from ... import adoption
-from ...upgrade.converting.findings import Findings, Instances, Observer
-from ...upgrade.inventory import Harm
+from ...upgrade.converting.findings import Instances
+from ...upgrade.converting.rewritten_fields import RewrittenFields
+from .auditing import Observer
+from .findings import Findings
+from .inventory import Harm
 from .key_check import KeyCheck
 from .meanings import Meanings
 
@@ -30,7 +33,9 @@ class ActorCheck:
     new_app: App
     meanings: Meanings
     keys: KeyCheck | None
-    observe: Observer | None = None
+    rewritten: RewrittenFields | None
+    """None unless a migration follows, and before cluster version 10."""
+    observe: Observer | None
     findings: Findings = Factory(Findings)
 
     @property
@@ -78,17 +83,20 @@ class ActorCheck:
         body = encode(instance)
         stored = decode_any(body)
         between: list[Fields] = []
+        is_followed = self.rewritten or self.observe
         upcast = self.new.versions.lift(
-            self.old.version, decode_any(body), between=between if self.observe else None
+            self.old.version, decode_any(body), between=between if is_followed else None
         )  # It may change its copy.
         converted = self.new.decode(encode(upcast))
         # The decoder has just read it all, and so has the last word on what is unreadable.
         problems = self.meanings.problems(stored, upcast)
         self.findings.add(key, (each for each in problems if each.harm is not Harm.UNREADABLE))
-        if self.observe:
-            self.observe(self.findings, key, stored, [*between, upcast])
         if upcast == stored:
             unchanged.append(key)
+        if self.rewritten:
+            self.findings.rewritten.add(key, self.rewritten.of(stored, [*between, upcast]))
+        if self.observe:
+            self.findings.audited.add(key, self.observe(stored, [*between, upcast]))
         return converted
 
     def _read(self, key: bytes, instance: object) -> object | None:
@@ -96,7 +104,7 @@ class ActorCheck:
         stored = decode_any(encode(fields))
         problems = self.meanings.problems(stored, stored)
         if problems and self.observe:
-            self.observe(self.findings, key, stored, [])
+            self.findings.audited.add(key, self.observe(stored, []))
         self.findings.add(key, problems)
         if self.new.version < self.old.version:
             self.findings.add_hash(key, instance)

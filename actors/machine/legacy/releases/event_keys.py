@@ -19,7 +19,7 @@ from ....machine_state.state import FormerKeyType, State
 from ....protocol.slot_layout import EVENT
 from ....schema.field_compatibility import Schema
 from ....schema.routes import ActorType
-from ...upgrade.inventory import Harm, Part
+from .inventory import Harm, Part
 from .key_check import KEY, KeyCheck, key_meanings, key_schema
 from .meanings import Problem
 from .message_check import REMEMBERED_MAX, Harmed

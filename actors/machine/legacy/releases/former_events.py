@@ -22,11 +22,12 @@ from ....machine_state.retained_events import position_of
 from ....machine_state.state import FormerEventClass, State
 from ....message import message_versions
 from ....versions import Versions
-from ...upgrade.inventory import EVENTS, Harm, Message, Part
-from ...upgrade.stored_classes import StoredClass, StoredClasses
+from ...upgrade.converting.stored_messages import Message
+from .inventory import EVENTS, Harm, Part
 from .meanings import Intent, Meanings, Problem
 from .message_check import REMEMBERED_MAX, Harmed
 from .migration_code import intent_of
+from .stored_classes import StoredClass, StoredClasses
 
 
 @frozen(eq=False)

@@ -16,8 +16,7 @@ from ....message import message_versions
 from ....schema.compatibility import Incompatibility, compare
 from ....schema.field_compatibility import Schema
 from ....versions import Versions
-from ...upgrade.inventory import TIMERS, Harm, effect_classes
-from ...upgrade.stored_classes import StoredClass, StoredClasses
+from .inventory import TIMERS, Harm, effect_classes
 from .meanings import Meanings, Problem
 from .migration_code import (
     dependencies,
@@ -28,6 +27,7 @@ from .migration_code import (
     unmet_dependency,
 )
 from .obstacles import remedy_for
+from .stored_classes import StoredClass, StoredClasses
 from .upcaster_trials import impure_upcasters, invented_fields, upcast_samples
 
 

@@ -12,9 +12,9 @@ from ....fields.text_keys import text_key_of
 from ....schema.field_compatibility import Schema
 from ....schema.routes import ActorType
 from ....schema.schema import Description
-from ...upgrade.inventory import Harm
-from ...upgrade.stored_classes import StoredClass, StoredClasses
+from .inventory import Harm
 from .meanings import Intent, Meanings, Problem
+from .stored_classes import StoredClass, StoredClasses
 
 KEY = "key"
 KEY_REMEDY = (

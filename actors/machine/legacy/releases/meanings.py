@@ -29,9 +29,9 @@ from ....schema.field_compatibility import (
     within,
 )
 from ....schema.schema import Type, split_type, text_of
-from ...upgrade.inventory import Harm
-from ...upgrade.stored_classes import StoredClass
+from .inventory import Harm
 from .item_origins import as_plain, matches
+from .stored_classes import StoredClass
 
 GONE = "is gone"
 SETS = ("set", "frozenset")

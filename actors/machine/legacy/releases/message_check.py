@@ -12,11 +12,12 @@ from ....app import App
 from ....codec.integers import decode_any, encode
 from ....machine_state.state import State
 from ....message import message_versions
-from ...upgrade.inventory import UNREADABLE_VERSION, Harm, Message, Part
-from ...upgrade.stored_classes import StoredClasses, changed_classes
+from ...upgrade.converting.stored_messages import UNREADABLE_VERSION, Message
+from .inventory import Harm, Part
 from .meanings import Meanings, Problem
 from .migration_code import intent_of
 from .obstacles import remedy_for
+from .stored_classes import StoredClasses, changed_classes
 
 Harmed = tuple[Any, set[Problem]]
 """A thing in a part of the state, and what the new build would do to it."""

@@ -24,7 +24,6 @@ from ....app import App
 from ....machine_state.state import AppliedMigration, State
 from ....message import message_names, message_versions
 from ....versions import Versions
-from ...upgrade.stored_classes import StoredClasses
 from .copied_fields import is_only_copied, targets_of
 from .migration_code import (
     applied_by,
@@ -41,6 +40,7 @@ from .migration_code import (
     with_commands,
 )
 from .obstacles import Obstacle
+from .stored_classes import StoredClasses
 
 NAMED_ACTORS_MAX = 20
 """Code without a loop is taken to have read at most this many actors. Nobody spells out more."""

@@ -11,18 +11,17 @@ The last two may be intended. They are accepted where the code shows that its au
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
+from typing import TYPE_CHECKING
 
 from attrs import frozen
 
 from ....context import Output, SetTimer
 from ....errors import BuildRefused
 from ....machine_state.jobs import StoredJob
-from ....machine_state.state import State
 from ....schema.routes import Route
 from ....schema.schema import split_type
 from ...upgrade.converting.findings import Instances
-from ...upgrade.converting.former_state import FormerState
-from ...upgrade.converting.timer_successors import TimerSuccessors
+from ...upgrade.judge_protocol import MigrationRun
 from .meanings import Problem
 from .migration_code import (
     has_loop,
@@ -35,7 +34,9 @@ from .migration_code import (
     types_used_by,
 )
 from .obstacles import Obstacle, counted, holding, some_keys
-from .version_9 import Handover
+
+if TYPE_CHECKING:
+    from .version_9 import Handover
 
 NUMBERS = frozenset(("int", "float", "Decimal"))
 TIMER_CALLS = frozenset(("set_timer", "schedule"))
@@ -47,16 +48,13 @@ RECURRENCE = frozenset(("cron", "every", "schedule"))
 class MigrationReview:
     """The judge of the pending migrations of one handover."""
 
-    handover: Handover
-    state: State
-    """The state of the new build, with the migrations' changes."""
-    former: FormerState
-    successors: TimerSuccessors
+    handover: "Handover"
+    run: MigrationRun
 
-    def judge(self, outputs: Iterable[Output]) -> None:
-        """Raises BuildRefused if the migrations with these outputs must be rolled back."""
+    def judge(self) -> None:
+        """Raises BuildRefused if the migrations must be rolled back."""
         handover = self.handover
-        outputs = list(outputs)
+        outputs = self.run.outputs
         if handover.rules.migrations_reviewed:
             self._check_order(outputs)
             handover.judge_losses([*self._unread_values(), *self._ended_schedules(outputs)])
@@ -72,7 +70,7 @@ class MigrationReview:
         # A backfill may have thousands of nested jobs with the same command.
         calls = {
             (job.migration_id, call.message_id)
-            for job in (*self.state.jobs.unfinished_backfills(), *started)
+            for job in (*self.run.state.jobs.unfinished_backfills(), *started)
             for call in filter(None, (*job.commands, job.then))
         }
         for name in self.handover.pending:
@@ -169,15 +167,15 @@ class MigrationReview:
         ]
 
     def _unread(self, id: int, holders: Collection[bytes]) -> Instances:
-        seen = self.former.seen[id]
-        remaining = self.state.actors[id]
+        seen = self.run.seen.get(id, ())
+        remaining = self.run.state.actors[id]
         return Instances((key, None) for key in holders if key not in seen and key in remaining)
 
     # Schedules
 
     def _ended_schedules(self, outputs: list[Output]) -> Iterator[Obstacle]:
         new = self.handover.new
-        replaced = self.successors.replaced_schedules()
+        replaced = self.run.replaced_schedules
         migrations = (new.migrations[name] for name in self.handover.pending)
         if not replaced or any(RECURRENCE & names_used_by(new, each) for each in migrations):
             return

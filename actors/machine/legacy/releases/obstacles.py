@@ -8,7 +8,7 @@ from ....errors import BuildRefused
 from ....protocol.error_texts import DROPS
 from ....schema.routes import ActorType
 from ...upgrade.converting.findings import Instances
-from ...upgrade.inventory import Harm
+from .inventory import Harm
 from .meanings import Problem
 
 KEYS_SHOWN_MAX = 5
@@ -54,9 +54,16 @@ def holding(problem: Problem, count: int, noun: str) -> str:
 
 def some_keys(actor: ActorType, keys: Instances) -> str:
     """Name a few actors. The choice does not depend on the order in which they were examined."""
-    shown = [repr(actor.decode_key(key)) for key in nsmallest(KEYS_SHOWN_MAX, keys)]
+    shown = [_shown_key(actor, key) for key in nsmallest(KEYS_SHOWN_MAX, keys)]
     others = " and others" if len(keys) > len(shown) else ""
     return f"{actor.name} {', '.join(shown)}{others}"
+
+
+def _shown_key(actor: ActorType, key: bytes) -> str:
+    try:
+        return repr(actor.decode_key(key))
+    except ValueError:  # Cluster version 8 let a release change the type of a stored key.
+        return repr(key)
 
 
 def remedy_for(problem: Problem, name: str, old_version: int, new_version: int) -> str:

@@ -19,9 +19,10 @@ from ....machine_state.state import AppliedMigration, State
 from ....machine_state.timers import Timer
 from ....message import is_boxed
 from ....schema.routes import reply_types
-from ...upgrade.converting.findings import Check, Findings, Instances
-from ...upgrade.converting.lost_fields import Losses, Lost
-from ...upgrade.inventory import timers_with
+from ...upgrade.converting.findings import Instances
+from ...upgrade.converting.stored_messages import timers_with
+from .findings import Check, Findings
+from .lost_values import Losses, Lost
 from .meanings import Problem
 from .migration_history import MigrationHistory
 from .obstacles import Obstacle, counted, holding

@@ -13,7 +13,7 @@ all replicas agree. Values are looked at only if their class has changed in a wa
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from functools import cached_property
 from heapq import nsmallest
@@ -34,21 +34,27 @@ from ....schema.field_compatibility import FieldComparison, Schema
 from ....snapshot import reader, writer
 from ....versions import Fields
 from ...upgrade.converting.build_change import Actors, as_written, guesses_renames
-from ...upgrade.converting.findings import Check, Findings, Instances, Observer, converting
-from ...upgrade.converting.lost_fields import Losses
+from ...upgrade.converting.findings import Instances, converting
 from ...upgrade.converting.removed_fields import strip_removed_fields
-from ...upgrade.inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Harm, Part, Stake, timers_with
-from ...upgrade.judge_protocol import PendingTimer
-from ...upgrade.stored_classes import StoredClasses, changed_classes
+from ...upgrade.converting.rewritten_fields import RewrittenFields
+from ...upgrade.converting.stored_messages import timers_with
+from ...upgrade.judge_protocol import MigrationRun, PendingTimer
+from ...upgrade.report import ReleaseReport
 from .actor_check import ActorCheck
+from .auditing import GuardedAudit
 from .event_keys import events_with_harmed_keys, key_types_to_remember
+from .findings import Check, Findings
 from .former_events import FormerEvents
+from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Harm, Part, Stake
 from .key_check import KEY, KEY_REMEDY, KeyCheck
+from .lost_values import Losses
 from .meanings import Meanings, Problem
 from .message_check import Harmed, MessageCheck
 from .migration_code import intent_of, is_read
 from .migration_history import DroppedPart, MigrationHistory
+from .migration_review import MigrationReview
 from .obstacles import Obstacle, counted, holding, refusal_for, remedy_for, some_keys
+from .stored_classes import StoredClasses, changed_classes
 from .upcaster_trials import impure_upcasters, invented_fields
 
 SAMPLE_BYTES_MAX = 1 << 14
@@ -57,11 +63,7 @@ SAMPLE_BYTES_MAX = 1 << 14
 
 @define(eq=False, slots=False)
 class Handover:
-    """One change from the App `old` to `new`. Both have the ids of the log.
-
-    An activation calls `judge`, `set_timers_aside`, `judge_timers` if migrations have run, and then
-    `finish`. After a refusal at any point, it calls `restore_timers`.
-    """
+    """One change from the App `old` to `new`. It implements `Judge`."""
 
     old: App
     new: App
@@ -74,8 +76,8 @@ class Handover:
     """The names of the classes whose actors an operator wants a rollback to drop."""
     rules: Rules = Rules(NEWEST)  # noqa: RUF009 (it is frozen)
     """The rules of the new build."""
-    observer_for: Callable[[int], Observer | None] = lambda _: None
-    """Gives the observer of an actor type, which has no say in the verdict."""
+    audit: GuardedAudit | None = None
+    """Counts what the release drops, from cluster version 10 on."""
     dropped: list[str] = Factory(list[str])
     """What is lost by the operator's consent, or because a migration has passed over its actor."""
     given_up: list[str] = Factory(list[str])
@@ -122,6 +124,16 @@ class Handover:
     def judge_actors(self) -> None:
         """The part of `judge` that follows from the findings of `checks`, once they are complete."""
         self._overcome(list(self._actor_obstacles()))
+
+    def judge_migrations(self, run: MigrationRun) -> None:
+        """Raises BuildRefused if the migrations must be rolled back."""
+        MigrationReview(self, run).judge()
+
+    def report_drops(self, report: ReleaseReport) -> None:
+        """Fill in what the audit has counted, as far as `judge` has come."""
+        if self.audit is not None:
+            audited = {id: check.findings.audited for id, check in self.checks.items()}
+            self.audit.report(audited, report)
 
     def judge_timers(self, outputs: Iterable[Output]) -> None:
         """Raises BuildRefused for the timers that the migrations with these outputs have left."""
@@ -200,12 +212,21 @@ class Handover:
     @cached_property
     def old_classes(self) -> StoredClasses:
         """The classes of the old build."""
-        return StoredClasses(msgspec.json.decode(self.old.schema_json()), self.old)
+        return self._classes_of(self.old)
 
     @cached_property
     def new_classes(self) -> StoredClasses:
         """The classes of the new build."""
-        return StoredClasses(msgspec.json.decode(self.new.schema_json()), self.new)
+        return self._classes_of(self.new)
+
+    def _classes_of(self, app: App) -> StoredClasses:
+        schema = msgspec.json.decode(app.schema_json())
+        return StoredClasses(schema, app, takes_any_text=self.rules.texts_are_no_decimals)
+
+    @property
+    def changed(self) -> Mapping[str, frozenset[int]]:
+        """The ids of the classes that differ, under "actor" and "message"."""
+        return changed_classes(self.old, self.new)
 
     @cached_property
     def migrations(self) -> MigrationHistory:
@@ -221,7 +242,7 @@ class Handover:
     def checks(self) -> dict[int, Check]:
         """The checks of the actor types whose values could be harmed, by id."""
         checks: dict[int, Check] = {}
-        changed = changed_classes(self.old, self.new)["actor"]
+        changed = self.changed["actor"]
         for id in sorted(self.old.actor_types.keys() & self.new.actor_types.keys()):
             before = self.old.actor_types[id]
             after = self.new.actor_types[id]
@@ -235,7 +256,10 @@ class Handover:
             assert was is not None and now is not None
             intent = intent_of(after.versions, before.version)
             meanings = Meanings(was, now, intent, may_rename=after.version <= before.version)
-            check = ActorCheck(before, after, self.new, meanings, keys, self.observer_for(id))
+            is_followed = self.rules.upcasts_followed and self.pending
+            rewritten = RewrittenFields(now.body) if is_followed else None
+            observe = self.audit and self.audit.observer_for(id)
+            check = ActorCheck(before, after, self.new, meanings, keys, rewritten, observe)
             if meanings.risks or check.converts or check.keys:
                 checks[id] = check
         return checks
@@ -244,6 +268,10 @@ class Handover:
     def losses(self) -> dict[int, Losses]:
         """By actor type, the fields that are lost although no upcaster runs."""
         return self._losses("actors", self.old.actor_types)
+
+    def loses_within(self, actor_type: int, field: str) -> bool:
+        """Whether a field of a class that keeps its version is gone, or something within it is."""
+        return actor_type in self.losses and self.losses[actor_type].affects(field)
 
     @cached_property
     def unreadable(self) -> set[int]:

@@ -1,11 +1,16 @@
 """Converts the state for another build. Whether that build may take over is for a judge to say.
 
+Both judges use this package, and old logs replay through it: what it makes of a state changes only
+with a rule in protocol/rules.py.
+
 build_change.py      converts the state; build_change.c has the common case
 kept_types.py        which classes need not be encoded
 preparation.py       converts the actors in slices before the switch
-findings.py          what a judge has found in them meanwhile
+findings.py          what that needs of a judge's checks
+stored_messages.py   finds the messages in each part of the state
 removed_fields.py    takes the fields that are gone out of effects and wills
 former_state.py      what a migration sees of the previous build
+rewritten_fields.py  which of those fields an upcaster has changed
 lost_fields.py       which fields a class loses, at any depth
 timer_successors.py  which timers a migration has set in place of those that it took
 """

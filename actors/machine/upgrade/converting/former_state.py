@@ -31,7 +31,7 @@ from ....schema.schema import Description
 from ....snapshot.writer import named
 from ....table import Table
 from ..judge_protocol import Judge, PendingTimer
-from .lost_fields import Losses
+from .lost_fields import losing_fields
 from .timer_successors import TimerSuccessors
 
 MAPPINGS: tuple[Any, ...] = (Counter, OrderedDict, Table, dict)
@@ -105,7 +105,6 @@ class FormerState:
             raise ContextMisuse(f"{named(new, key)} did not exist in the previous build")
         self.seen[new.id].add(key)
         old = judge.old.actor_types[new.id]
-        losses = judge.losses.get(new.id)
         check = judge.checks.get(new.id)
 
         def read(name: str) -> object:
@@ -120,7 +119,7 @@ class FormerState:
                 )
                 self.check_reads()
             is_kept = old.version == new.version and name in new.versions.fields
-            is_converted = not is_kept or (losses and losses.affects(name))
+            is_converted = not is_kept or judge.loses_within(new.id, name)
             return self._copy(getattr(stored if is_converted else actor, name))
 
         return FormerFields(read)
@@ -215,7 +214,7 @@ class FormerState:
         old, was = _schema_of(cls)
         new, now = _schema_of(heir)
         faults = FieldComparison(old, new).fields(was, now, "")
-        return not any(fault.breaks for fault in faults) and not Losses(old, new, was, now)
+        return not any(fault.breaks for fault in faults) and not losing_fields(old, new, was, now)
 
     @cached_property
     def _classes(self) -> dict[str, type]:

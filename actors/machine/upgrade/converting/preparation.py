@@ -31,8 +31,8 @@ from ....schema.routes import ActorType
 from ....snapshot import reader, writer
 from ....table import Table
 from ... import adoption
-from ...legacy.releases import upcaster_trials
 from ..judge_protocol import Judge
+from ..judges import try_upcasters
 from . import build_change
 from .build_change import Actors, Indexes
 from .findings import Check, Findings, Instances, converting
@@ -352,8 +352,7 @@ class Preparation:
     def _check_code(self) -> None:
         """Raise what the switch would raise before it looks at any actor."""
         judge = self.judge
-        if not self.new.is_strict_under(self._rules):
-            upcaster_trials.try_upcasters(self.old, self.new, self._rules)
+        try_upcasters(self.old, self.new, self._rules)
         state = self.state
         if judge is not None and (judge.pending or judge.may_drop):
             # A migration may take over the timers that the new build cannot read, and an operator

@@ -13,7 +13,6 @@ from ....machine_state.pending_effects import PendingEffect, decode_effect
 from ....machine_state.state import State
 from ....post import EncodedCommand
 from ....schema.field_compatibility import Schema, names_of
-from ..inventory import effect_classes
 
 M = TypeVar("M", PendingEffect, EncodedCommand)
 Removed = dict[tuple[int, int], set[str]]
@@ -26,7 +25,8 @@ def strip_removed_fields(state: State, old: Schema, new: Schema) -> None:
     if not removed:
         return
     timers = state.timers
-    if not effect_classes(new).isdisjoint(id for id, _ in removed):
+    effects = {id for actor in new["actors"].values() for id in actor.get("results", ())}
+    if not effects.isdisjoint(id for id, _ in removed):
         for id in list(timers.effects.by_key.values()):
             timer = timers.by_id[id]
             if effect := _stripped(decode_effect(timer.body), removed):

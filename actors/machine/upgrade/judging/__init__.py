@@ -8,10 +8,13 @@ strict_judge.py     gives the verdict
 migration_rules.py  which migrations run, and which must have run
 refusals.py         the wording of a refusal
 build_pair.py       the two builds that are compared
+stored_classes.py   the schemas and the defaults of a build's classes
+inventory.py        every part of the state that holds an app's values
 declarations.py     the fields that a build names, and the problems that a field can have
 type_changes.py     what could go wrong with a class, judged by two schemas
 class_change.py     what does go wrong with one stored object
 actor_check.py      applies that to actors
+findings.py         what it has found in them
 key_check.py        applies it to their keys
 event_keys.py       applies it to the keys of retained events
 message_check.py    applies it to the rest of the inventory

@@ -15,8 +15,10 @@ from ....schema.routes import ActorType
 from ....snapshot.writer import named
 from ....versions import Fields
 from ... import adoption
-from ..converting.findings import Findings, Instances
+from ..converting.findings import Instances
+from ..converting.rewritten_fields import RewrittenFields
 from .class_change import ClassChange
+from .findings import Findings
 from .key_check import KeyCheck
 
 
@@ -29,7 +31,8 @@ class ActorCheck:
     new_app: App
     change: ClassChange
     keys: KeyCheck | None
-    precedes_migrations: bool
+    rewritten: RewrittenFields | None
+    """None unless a migration follows."""
     findings: Findings = Factory(Findings)
 
     @property
@@ -83,8 +86,8 @@ class ActorCheck:
         converted = self.new.decode(encode(upcast))
         results = [*between, upcast]
         self.findings.add(key, self.change.problems_after(stored, results))
-        if self.precedes_migrations:
-            self.findings.rewritten.add(key, self.change.rewritten(stored, results))
+        if self.rewritten is not None:
+            self.findings.rewritten.add(key, self.rewritten.of(stored, results))
         if upcast == stored:
             unchanged.append(key)
         return converted

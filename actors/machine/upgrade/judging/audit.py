@@ -6,18 +6,20 @@ those judge it, so that no loss is silent, and no actor is upcast a second time.
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from functools import cache
+from typing import Any
 
-from attrs import frozen
-
+from ....machine_state.state import State
 from ....versions import Fields
-from ..converting.findings import Check, Findings, Holders, Observer
-from ..inventory import PARTS, TIMERS, Stake
+from ..converting.findings import Instances
 from ..report import Drop
+from .build_pair import BuildPair
 from .declarations import GONE, Problem
+from .inventory import PARTS, TIMERS, Stake
 from .message_check import MessageCheck
 
 
-def drops_of_actors(class_name: str, holders: Holders[Problem]) -> Iterator[Drop]:
+def drops_of_actors(class_name: str, holders: Mapping[Problem, Instances]) -> Iterator[Drop]:
     """Yield the losses among the problems of one actor type."""
     for problem, keys in holders.items():
         if problem.is_loss:
@@ -39,28 +41,21 @@ def _drop(problem: Problem, count: int, holder: str) -> Drop:
     return Drop(problem.subject, count, holder, problem.is_named, problem.declaration)
 
 
-@frozen
 class Audit:
-    """Follows a release that the frozen rules judge."""
+    """Follows a release that the frozen rules judge. It implements `Auditor`."""
 
-    messages: MessageCheck
-    precedes_migrations: bool
+    def __init__(self, builds: BuildPair, state: State) -> None:
+        self._old = builds.old
+        self._messages = MessageCheck(builds, state)
+        self._change_of = cache(builds.actor_change)
 
-    def __call__(self, actor_type: int) -> Observer:
-        """The observer of one actor type."""
-        change = self.messages.builds.actor_change(actor_type)
+    def losses_of(self, actor_type: int, stored: Fields, results: list[Fields]) -> list[Problem]:
+        change = self._change_of(actor_type)
+        found = change.problems_after(stored, results) if results else change.problems(stored)
+        return [problem for problem in found if problem.is_loss]
 
-        def observe(findings: Findings, key: bytes, stored: Fields, results: list[Fields]) -> None:
-            found = change.problems_after(stored, results) if results else change.problems(stored)
-            findings.audited.add(key, (problem for problem in found if problem.is_loss))
-            if results and self.precedes_migrations:
-                findings.rewritten.add(key, change.rewritten(stored, results))
-
-        return observe
-
-    def drops(self, checks: Mapping[int, Check]) -> Iterator[Drop]:
-        """Yield what the release drops. The frozen rules let no whole timer go unnoticed."""
-        for id, check in checks.items():
-            name = self.messages.builds.old.actor_types[id].name
-            yield from drops_of_actors(name, check.findings.audited)
-        yield from drops_of_messages(self.messages, with_methods=False)
+    def drops(self, losses: Mapping[int, Mapping[Any, Instances]]) -> Iterator[Drop]:
+        for id, holders in losses.items():
+            yield from drops_of_actors(self._old.actor_types[id].name, holders)
+        # The frozen rules let no whole timer go unnoticed.
+        yield from drops_of_messages(self._messages, with_methods=False)

@@ -9,9 +9,9 @@ from ....message import message_versions
 from ....protocol.rules import Rules
 from ....versions import Versions
 from ..converting.findings import converting
-from ..stored_classes import StoredClass, StoredClasses, changed_classes
 from .class_change import ClassChange
 from .declarations import Declarations
+from .stored_classes import StoredClass, StoredClasses, changed_classes
 
 
 class BuildPair:

@@ -5,18 +5,15 @@ object, whatever an upcaster makes of it. Of an upcaster's result, only the top-
 """
 
 from collections.abc import Iterator
-from contextlib import suppress
-from decimal import InvalidOperation
 from functools import cached_property
 from typing import Any
 
-from .... import _native
-from ....codec.integers import decode_any, encode
 from ....codec.unions import TAG
 from ....schema.field_compatibility import names_of
 from ....versions import Fields
-from ..inventory import Harm
+from ..converting.rewritten_fields import as_stored, is_same
 from .declarations import GONE, Consent, Place, Problem
+from .inventory import Harm
 from .type_changes import Choice, Field, Record, TypeChanges
 
 LEFT_OUT = "is left out by an upcaster"
@@ -58,21 +55,10 @@ class ClassChange(TypeChanges):
         for returned in new_names:
             if returned in result:
                 # An upcaster that knows only a field's new name overwrites the stored value.
-                if returned == name or _is_same(value, result[returned]):
+                if returned == name or is_same(value, result[returned]):
                     return False
                 break
-        try:
-            return not self.root.new.is_default(new_names[0], _as_stored(value))
-        except InvalidOperation:  # The field has become a Decimal, and its old text is no number.
-            return True
-
-    def rewritten(self, stored: Fields, results: list[Fields]) -> Iterator[str]:
-        """Yield the stored fields that any upcaster has returned with another value."""
-        for name, value in stored.items():
-            names = self._new_names.get(name, [name])
-            returned = (result[each] for result in results for each in names if each in result)
-            if not all(_is_same(value, other) for other in returned):
-                yield name
+        return not self.root.new.is_default(new_names[0], as_stored(value))
 
     @cached_property
     def droppable(self) -> set[str]:
@@ -129,18 +115,3 @@ def _is_of(choice: Choice, value: Any) -> bool:
     if issubclass(value.__class__, dict):
         return dict in choice.plain_classes and choice.tag in (None, value.get(TAG))
     return value.__class__ in choice.plain_classes
-
-
-def _is_same(first: object, second: object) -> bool:
-    if first.__class__ is second.__class__ and first == second:
-        return True
-    first, second = _as_stored(first), _as_stored(second)
-    return first == second or encode(first) == encode(second)  # NaN does not equal itself.
-
-
-def _as_stored(value: object) -> object:
-    """The plain form of what an upcaster has returned; None if it has none."""
-    with suppress(TypeError, ValueError, OverflowError, RecursionError):
-        # In a list, a member of a union gets its tag.
-        return decode_any(_native.with_sorted_sets(encode, [value]))[0]
-    return None

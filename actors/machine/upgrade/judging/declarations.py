@@ -7,8 +7,8 @@ from attrs import frozen
 from ....protocol.assigned_ids import ACTOR
 from ....schema.field_compatibility import Schema, names_of
 from ....versions import Versions
-from ..inventory import Harm
-from ..stored_classes import StoredClass
+from .inventory import Harm
+from .stored_classes import StoredClass
 
 GONE = "is gone"
 LOSSES = (Harm.DROPPED, Harm.REPLACED)

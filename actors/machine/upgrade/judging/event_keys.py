@@ -19,8 +19,8 @@ from ....machine_state.state import FormerKeyType, State
 from ....protocol.slot_layout import EVENT
 from ....schema.field_compatibility import Schema
 from ....schema.routes import ActorType
-from ..inventory import Harm, Part
 from .declarations import Problem
+from .inventory import Harm, Part
 from .key_check import KEY, KeyCheck, key_change, key_schema
 from .message_check import REMEMBERED_MAX, Harmed
 

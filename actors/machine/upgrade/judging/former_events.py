@@ -19,11 +19,12 @@ from ....codec.integers import decode_any
 from ....machine_state.retained_events import position_of
 from ....machine_state.state import FormerEventClass, State
 from ....message import message_versions
-from ..inventory import EVENTS, Harm, Message, Part
-from ..stored_classes import StoredClass, StoredClasses
+from ..converting.stored_messages import Message
 from .class_change import ClassChange
 from .declarations import Declarations, Problem
+from .inventory import EVENTS, Harm, Part
 from .message_check import REMEMBERED_MAX, Harmed
+from .stored_classes import StoredClass, StoredClasses
 
 
 @frozen(eq=False)

@@ -12,10 +12,10 @@ from ....fields.text_keys import text_key_of
 from ....schema.field_compatibility import Schema
 from ....schema.routes import ActorType
 from ....schema.schema import Description
-from ..inventory import Harm
-from ..stored_classes import StoredClass, StoredClasses
 from .class_change import ClassChange
 from .declarations import Declarations, Problem
+from .inventory import Harm
+from .stored_classes import StoredClass, StoredClasses
 
 KEY = "key"
 KEY_REMEDY = (

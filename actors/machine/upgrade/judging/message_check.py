@@ -13,10 +13,11 @@ from ....machine_state.state import State
 from ....message import message_versions
 from ....schema.field_compatibility import Schema
 from ....versions import Fields
-from ..inventory import EVENTS, HELD_EVENTS, UNREADABLE_VERSION, Harm, Message, Part
+from ..converting.stored_messages import UNREADABLE_VERSION, Message
 from .build_pair import BuildPair
 from .class_change import ClassChange
 from .declarations import GONE, Problem, removal_of
+from .inventory import EVENTS, HELD_EVENTS, Harm, Part
 
 Harmed = tuple[Any, set[Problem]]
 """A thing in a part of the state, and what the new build would do to it."""

@@ -8,9 +8,9 @@ from ....errors import BuildRefused
 from ....protocol.error_texts import DROPS
 from ....schema.routes import ActorType
 from ..converting.findings import Instances
-from ..inventory import Harm
 from ..report import counted
 from .declarations import GONE, Problem
+from .inventory import Harm
 
 KEYS_SHOWN_MAX = 5
 ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade --back --drop-values`"

@@ -20,18 +20,21 @@ from ....machine_state.pending_effects import EFFECT, decode_effect
 from ....machine_state.state import UNKNOWN_FINGERPRINT, State
 from ....machine_state.timers import Timer
 from ..converting.build_change import Actors, as_written
-from ..converting.findings import Check, Findings, Instances
-from ..converting.lost_fields import Losses
+from ..converting.findings import Instances
+from ..converting.lost_fields import losing_fields
 from ..converting.removed_fields import strip_removed_fields
-from ..inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake, timers_with
-from ..judge_protocol import PendingTimer
-from ..report import Drop, counted
+from ..converting.rewritten_fields import RewrittenFields
+from ..converting.stored_messages import timers_with
+from ..judge_protocol import MigrationRun, PendingTimer
+from ..report import Drop, ReleaseReport, counted
 from .actor_check import ActorCheck
 from .audit import drops_of_actors, drops_of_messages
 from .build_pair import BuildPair
 from .declarations import GONE, Problem, removal_of
 from .event_keys import events_with_harmed_keys, key_types_to_remember
+from .findings import Findings
 from .former_events import FormerEvents
+from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake
 from .key_check import KEY, KEY_REMEDY, KeyCheck
 from .message_check import Harmed, MessageCheck
 from .migration_rules import MigrationRules
@@ -82,28 +85,35 @@ class StrictJudge:
     def compares_types(self) -> bool:
         return False
 
+    @property
+    def changed(self) -> Mapping[str, frozenset[int]]:
+        return self._builds.changed
+
     @cached_property
-    def checks(self) -> dict[int, Check]:
-        checks: dict[int, Check] = {}
+    def checks(self) -> dict[int, ActorCheck]:
+        checks: dict[int, ActorCheck] = {}
         for id in sorted(self.old.actor_types.keys() & self.new.actor_types.keys()):
             before = self.old.actor_types[id]
             after = self.new.actor_types[id]
             keys = KeyCheck.between(before, after)
-            if id in self._builds.changed["actor"] or keys:
+            if id in self.changed["actor"] or keys:
                 change = self._builds.actor_change(id)
-                check = ActorCheck(before, after, self.new, change, keys, bool(self.pending))
+                rewritten = RewrittenFields(change.root.new.body) if self.pending else None
+                check = ActorCheck(before, after, self.new, change, keys, rewritten)
                 if change.risks or check.converts or keys:
                     checks[id] = check
         return checks
 
+    def loses_within(self, actor_type: int, field: str) -> bool:
+        return field in self._losing_fields.get(actor_type, ())
+
     @cached_property
-    def losses(self) -> dict[int, Losses]:
+    def _losing_fields(self) -> dict[int, set[str]]:
         old = self._builds.old_classes.schema
         new = self._builds.new_classes.schema
         return {
-            id: Losses(old, new, old["actors"][str(id)], new["actors"][str(id)])
+            id: losing_fields(old, new, old["actors"][str(id)], new["actors"][str(id)])
             for id in self.checks
-            if self.old.actor_types[id].version == self.new.actor_types[id].version
         }
 
     def converting(self) -> AbstractContextManager[None]:
@@ -138,12 +148,10 @@ class StrictJudge:
     def judge_actors(self) -> None:
         self._overcome(list(self._actor_obstacles()))
 
-    def judge_migrations(self, outputs: Iterable[Output]) -> None:
-        """Raises BuildRefused if the migrations with these outputs must be rolled back."""
-        outputs = list(outputs)
-        started = [output for output in outputs if isinstance(output, StoredJob)]
+    def judge_migrations(self, run: MigrationRun) -> None:
+        started = [output for output in run.outputs if isinstance(output, StoredJob)]
         _refuse_for(list(self._migrations.faults_after(started)))
-        self.dropped += self._overcome(list(self._unconverted_timers(outputs)))
+        self.dropped += self._overcome(list(self._unconverted_timers(run.outputs)))
 
     def state_to_convert(self) -> State:
         state = self.state
@@ -171,8 +179,10 @@ class StrictJudge:
         state.former_keys = key_types_to_remember(self.old, self.new, self.state)
         self._migrations.record(state)
 
-    def drops(self) -> Iterator[Drop]:
-        """Yield what the release drops, as far as `judge` has come."""
+    def report_drops(self, report: ReleaseReport) -> None:
+        report.drops = sorted(self._drops())
+
+    def _drops(self) -> Iterator[Drop]:
         for id, actor in self._missing_types.items():
             if instances := self.state.actors.get(id):
                 name = actor.cls.__name__

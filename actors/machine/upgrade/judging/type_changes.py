@@ -24,9 +24,9 @@ from ....schema.field_compatibility import (
     within,
 )
 from ....schema.schema import Type, split_type, text_of
-from ..inventory import Harm
-from ..stored_classes import StoredClass
 from .declarations import GONE, Consent, Declarations, Place, Problem
+from .inventory import Harm
+from .stored_classes import StoredClass
 
 SETS = ("set", "frozenset")
 ARRAYS = ("list", "sequence", "tuple", *SETS)

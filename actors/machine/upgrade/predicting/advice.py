@@ -4,8 +4,8 @@ from ....app import App
 from ....app_warnings import warn
 from ....schema.compatibility import compare
 from ..judging.message_check import name_of_method
+from ..judging.stored_classes import changed_classes
 from ..report import ReleaseReport
-from ..stored_classes import changed_classes
 
 SWITCH = (
     "This app has upcasters, migrations or removals, and leftfold guesses from its code which stored "

@@ -13,11 +13,11 @@ from attrs import frozen
 from ....app import App
 from ....indexes.indexes import DeclaredIndex
 from ....schema.field_compatibility import Schema, heirs_of
-from ..inventory import EFFECTS, PARTS, Harm, Part, Stake, effect_classes
 from ..judging.declarations import GONE, Declarations, Problem
+from ..judging.inventory import EFFECTS, PARTS, Harm, Part, Stake, effect_classes
 from ..judging.key_check import key_risks, key_schema
+from ..judging.stored_classes import StoredClasses
 from ..judging.type_changes import TypeChanges
-from ..stored_classes import StoredClasses
 
 DROP_VALUES = "--drop-values"
 

@@ -20,14 +20,14 @@ from ...legacy.releases import frozen_schema
 from ...legacy.releases.frozen_schema import applied_migrations, classes_of
 from ...legacy.releases.migration_code import described, mark_of, names_used_by
 from ...legacy.releases.upcaster_trials import upcast_samples
-from ..inventory import EFFECTS, EVENTS, TIMERS, Harm
 from ..judging.class_change import ClassChange
 from ..judging.declarations import Declarations, Problem, removal_of
+from ..judging.inventory import EFFECTS, EVENTS, TIMERS, Harm
 from ..judging.key_check import KEY_REMEDY, key_risks
 from ..judging.message_check import name_of_method
 from ..judging.migration_rules import dependencies, returning_fault
 from ..judging.refusals import declaring, removing_class, upcasting
-from ..stored_classes import StoredClasses
+from ..judging.stored_classes import StoredClasses
 from .rollback_conditions import full_schema
 from .screening import faulty_upcasters, repeated_migrations
 

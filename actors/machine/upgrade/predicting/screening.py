@@ -5,7 +5,6 @@ an objection into the log as a plain refusal, which replays without any rule.
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from decimal import InvalidOperation
 from functools import partial
 from itertools import islice
 
@@ -22,12 +21,12 @@ from ...legacy.releases import upcaster_trials
 from ...legacy.releases.frozen_schema import classes_of
 from ...legacy.releases.meanings import Intent, Meanings
 from ...legacy.releases.migration_code import applied_by, described, repeated_migration
+from ...legacy.releases.stored_classes import StoredClasses
 from ...legacy.releases.version_9 import SAMPLE_BYTES_MAX
 from ..activation import Upgradable
 from ..converting.build_change import ids_with
 from ..converting.findings import converting
 from ..judging.declarations import Declarations
-from ..stored_classes import StoredClasses
 
 
 def objection_to(machine: Upgradable, record: BuildRecord) -> str:
@@ -87,10 +86,7 @@ def _nested_fields_left_out(old: Schema, new: App) -> Iterator[Incompatibility]:
         drops = _field_names(Declarations.of(new.removed, versions, was.body["version"]).drops)
         meanings = Meanings(was, now, Intent(drops, drops), may_rename=False)
         samples = upcaster_trials.upcast_samples(old, was.body, versions)
-        try:
-            problems = {each for sample in samples for each in meanings.problems(*sample)}
-        except InvalidOperation:  # The frozen rules cannot compare just any text with a Decimal.
-            continue
+        problems = {each for sample in samples for each in meanings.problems(*sample)}
         for problem in sorted(problems):
             if problem.is_loss and not problem.is_removal and problem.owner != was.name:
                 line = f'@upcast(..., drops=["{problem.owner}.{problem.name}"])'

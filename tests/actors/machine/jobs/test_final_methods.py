@@ -6,7 +6,7 @@ import pytest
 
 from leftfold import Actor, App, Folded, Rejected, command, timer
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade.inventory import _give_up_job
+from leftfold.actors.machine.upgrade.converting.stored_messages import give_up_job
 from leftfold.actors.system_messages.job_requests import CancelJob, ListJobs, ResumeJob, RetryJob
 from leftfold.testing import CommandFailed
 from leftfold.tools.commands.jobs import _details
@@ -182,7 +182,7 @@ def test_a_debt_whose_command_was_dropped_can_only_be_discarded():
     fold, id = paying(is_careful=True)
     fold.cancel_job(id)
 
-    _give_up_job(fold.machine.state, id)
+    give_up_job(fold.machine.state, id)
 
     assert advice(fold).endswith(f"has dropped its command: use --discard {id}")
 

@@ -8,10 +8,12 @@ import pytest
 from samples.accounts import account, act, errors, migration, started, try_again, upcaster
 from samples.releases import release  # noqa: F401 (a fixture)
 
-from leftfold import DefinitionError, former, upcast
+from leftfold import DefinitionError, Folded, former, upcast
 from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.machine.legacy.releases import actor_check
+from leftfold.actors.machine.legacy.releases.auditing import UNCOUNTED
 from leftfold.actors.machine.upgrade.judging.actor_check import ActorCheck
+from leftfold.actors.machine.upgrade.judging.audit import Audit
 from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
@@ -411,7 +413,7 @@ def test_a_skipped_activation_waits_for_an_operator(release, rules, is_retried):
     fold = started(old, rules=rules, a="self.cents = 1")
     with pytest.raises(UpgradeRefused):  # It gives the machine a way to load builds.
         fold.upgrade(release("class Lamp(Actor[str]): ...", "Lamp").app)
-    fold._offered.append(new.app)
+    fold.offered.append(new.app)
     body = BuildRecord("2", rules).encode()
     fold.machine.skip(fold.machine.state.index + 1, 0)
     fold.apply(EntryKind.UPGRADE, body)
@@ -495,3 +497,46 @@ def test_the_schema_check_of_a_split_speaks_of_the_migration(release):
     assert finding.sentence.endswith(
         ".savings is gone; only what a migration takes from it is kept."
     )
+
+
+# What today's rules must not change
+
+NOTE = "note: str = ''"
+NOTE_AS_DECIMAL = account("note: Decimal = Decimal(0)", upcaster("fields.clear()"), ", version=1")
+
+
+@pytest.mark.parametrize(
+    ("rules", "reason"), [(9, "does not fit the class"), (NEWEST, "Account.note is left out")]
+)
+def test_a_text_is_no_default_of_a_decimal(release, rules, reason):
+    fold = started(release(account(NOTE)), rules=9, a="self.note = 'none'")
+    fold.offered.append(release(NOTE_AS_DECIMAL).app)
+    with pytest.raises(UpgradeRefused, match=reason):
+        fold._activate(BuildRecord("1", rules).encode(), "upgrade")
+
+
+def noted(field, body="", options=""):
+    return f"@event{options}\nclass Noted:\n    id: int\n    {field}\n{body}" + account(
+        "", "    @command\n    def tell(self, note: str) -> None: self.context.emit(Noted(1, note))"
+    )
+
+
+@pytest.mark.parametrize("options", ["", "strict_releases=True, removed=['Noted.note']"])
+def test_an_event_may_hold_a_text_in_a_field_that_has_become_a_decimal(release, options):
+    first = release(noted(NOTE))
+    fold = Folded(first.app, strict=False)
+    fold.at(first.Account, "a").tell("none")
+    fold.upgrade(release(noted("note: Decimal = Decimal(0)", upcaster("pass"), "(version=1)")).app)
+    last = release(noted("", upcaster("pass"), "(version=1)"), options=options)
+    fold.upgrade(last.app)
+    assert fold.app.written is last.app
+    assert UNCOUNTED not in fold.machine.release.warnings
+
+
+@pytest.mark.parametrize("method", ["losses_of", "drops"])
+def test_an_audit_that_fails_has_no_say(release, method):
+    new = release(account("", upcaster("del fields['savings']"), ", version=1"))
+    fold = started(release(account(SAVINGS)), a="self.savings = 7")
+    with patch.object(Audit, method, side_effect=KeyError), pytest.warns(match="could not count"):
+        fold.upgrade(new.app)
+    assert fold.app.written is new.app

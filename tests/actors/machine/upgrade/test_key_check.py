@@ -5,6 +5,7 @@ from samples.accounts import errors, try_again, upcaster
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Folded
+from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.upgrade.predicting.rollback_conditions import (
     full_schema,
@@ -111,7 +112,7 @@ def test_version_8_strands_a_key_and_a_later_build_can_bring_it_back(release):
     new = release(keyed(WALLET, "USD=2"))
     fold = Folded(old.app, rules=8)
     fold.ask(EUROS, old.Account.visit())
-    fold._offered.append(new.app)
+    fold.offered.append(new.app)
     fold._activate(BuildRecord("1", 8).encode(), "upgrade")
     repair = release(keyed(WALLET, "EUR=1"))
     fold.upgrade(repair.app)
@@ -171,3 +172,39 @@ def test_the_key_of_an_event_keeps_its_meaning_after_a_rollback(
     remembered = {former.actor_type for former in fold.machine.state.former_keys}
     assert remembered.isdisjoint(fold.app.actor_types)
     fold.check_replay()
+
+
+@pytest.mark.parametrize("options", ["", "strict_releases=True"])
+def test_a_refusal_can_name_an_actor_whose_key_is_stranded(release, options):
+    def with_tier(units, tiers, version=0):
+        source = keyed(WALLET, units, version=version).replace(
+            "    visits:", "    tier: Tier = Tier(1)\n    visits:"
+        )
+        return f"Tier = Enum('Tier', '{tiers}'){source}"
+
+    old = release(with_tier("EUR=1, USD=2", "BASIC GOLD"))
+    fold = Folded(old.app, rules=8)
+    fold.ask(EUROS, old.Account.visit())
+    fold.offered.append(release(with_tier("USD=2", "BASIC GOLD")).app)
+    fold._activate(BuildRecord("1", 8).encode(), "upgrade")
+    with pytest.raises(UpgradeRefused, match="as GOLD") as refused:
+        fold.upgrade(release(with_tier("USD=2", "GOLD BASIC", version=1), options=options).app)
+    assert f"(Account {EUROS.encode()})" in str(refused.value)
+
+
+def test_replicas_forget_the_same_key_types_whether_or_not_they_import_the_code_again(release):
+    source = leaving(keyed(WALLET))
+    first, again = release(source), release(source)
+    wider = release(leaving(keyed(WALLET, "EUR=1, USD=2, GBP=3")))
+    states = []
+    for module in first, again:
+        fold = Folded(wider.app, rules=9, limits=Limits(events_kept_max=2))
+        fold.ask(EUROS, wider.Account.visit())
+        fold.offered.append(first.app)
+        fold._activate(BuildRecord("1", 9).encode(), "upgrade")
+        assert fold.machine.state.former_keys
+        for _ in range(4):
+            fold.ask(EUROS, first.Account.visit())
+        fold.upgrade(module.app)
+        states.append((fold.machine.state.former_keys, fold.machine.state_digest()))
+    assert states[0] == states[1]

@@ -9,8 +9,9 @@ from samples.accounts import account, act, errors, migration, started, try_again
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Rejected
-from leftfold.actors.machine.upgrade import inventory
 from leftfold.actors.machine.upgrade.converting import preparation
+from leftfold.actors.machine.upgrade.converting.stored_messages import UNREADABLE_VERSION
+from leftfold.actors.machine.upgrade.judging import inventory
 from leftfold.actors.machine.upgrade.predicting.rollback_conditions import rollback_conditions
 from leftfold.actors.machine_state.jobs import Jobs
 from leftfold.actors.machine_state.receipts import Receipt
@@ -50,8 +51,8 @@ def way_back(old, new):
 
 
 def upgrade_under_version_8(fold, new):
-    fold._offered.append(new.app)
-    fold._activate(BuildRecord(str(len(fold._offered) - 1), 8).encode(), "upgrade")
+    fold.offered.append(new.app)
+    fold._activate(BuildRecord(str(len(fold.offered) - 1), 8).encode(), "upgrade")
 
 
 def test_the_inventory_names_every_part_of_the_state():
@@ -231,7 +232,7 @@ def test_no_part_of_the_state_is_misread(release, part, is_rollback):
         return
     assert fold.app.written is reader.app
     for _, messages in part.items(fold.machine.state, reader.app.messages):
-        assert messages[0].version == inventory.UNREADABLE_VERSION
+        assert messages[0].version == UNREADABLE_VERSION
     fold.retry_dropped()
     fold.retry_dropped(timers=True)
     assert not fold.machine.drops.counts
@@ -543,7 +544,7 @@ def test_a_preparation_changes_no_verdict(
     def outcomes(prepares):
         fold = started(old, a="pass", b="self.x = Status.PAID", c="pass")
         fold.upgrade(old.app)  # It gives the machine a way to load builds.
-        fold._offered.append(new.app)
+        fold.offered.append(new.app)
         machine = fold.machine
         upgrade = BuildRecord("2", 9).encode(), old, ["self.cents = 3"]
         rollback = b"", new, [spoil, correct][: 1 + is_corrected]

@@ -11,21 +11,23 @@ from random import Random
 
 from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.testing import Scenario
-from leftfold.tools.simulation.replay_worker import AppName, Log, save
 
 from ..findings import expect
+from ..in_process import save_log
 from ..programs import leftfold
 from ..release_histories import KEYS, findings_of, load_source
 from ..review_histories import DAY_S, attempt
 from .model import Installation, Switch
 from .releases import ACCOUNT, NOTE, draw_releases
 from .sources import source_of
+from .twins import predicted, rolled_back
 
 STEPS = 40
 VALUES = (0, 7, 3)
 """Each of the first two is the default of some fields."""
 CHECKED_SHARE = 0.02
-"""The share of the builds that `upgrade --check` sees first. It takes longer than a whole history."""
+"""The share of the builds for which all of `upgrade --check` runs, which takes longer than a whole
+history. For the others, only the step that gives its verdict does (twins.py)."""
 
 
 def run_strict_releases(case):
@@ -49,7 +51,6 @@ class StrictHistory:
         self.number = 0
         self.model = Installation(self.releases[0])
         self.module = self.build(self.releases[0])
-        self.offered = [self.module]
         self.previous = None
         """The number, the release and the module to which a rollback would return."""
         self.scenario = None
@@ -160,7 +161,6 @@ class StrictHistory:
         switch = Switch(self.model, release)
         reasons = switch.faults + switch.losses
         self.check_predictions(module, switch)
-        self.offered.append(module)
         refusal = attempt(partial(self.upgrade, module), reasons)
         if not refusal:
             self.previous = self.number, self.model.release, self.module
@@ -190,10 +190,12 @@ class StrictHistory:
         return load_source(source)
 
     def upgrade(self, module):
-        self.scenario.upgrade(module.app)
+        with predicted(self.scenario, module.app):
+            self.scenario.upgrade(module.app)
 
     def roll_back(self, module, drop_values):
-        self.scenario.roll_back(drop_values=drop_values)
+        with rolled_back(self.scenario):
+            self.scenario.roll_back(drop_values=drop_values)
 
     def check_predictions(self, module, switch):
         # Only data shows that an upcaster leaves a field out.
@@ -202,21 +204,12 @@ class StrictHistory:
             findings = findings_for(frozen, module.app.numbered(frozen["ids"]))
             expect("verdict of `schema check`", any(each.breaks for each in findings), True)
         if self.rng.random() < CHECKED_SHARE:
-            options = "--check", f"{module.__name__}:app", "--dir", self.save(), "--json"
+            directory = save_log(self.scenario, Path(f"data-{module.__name__}"))
+            options = "--check", f"{module.__name__}:app", "--dir", directory, "--json"
             refusal = json.loads(leftfold("upgrade", *options, codes=(0, 1)).stdout)["refused"]
             reasons = switch.faults + switch.losses
             if bool(refusal) != bool(reasons):
                 expect("verdict of `upgrade --check`", refusal, reasons)
-
-    def save(self):
-        """Write the log so far as a data directory."""
-        directory = Path(f"data-{len(self.offered)}")
-        directory.mkdir()
-        machine = self.scenario.machine
-        apps = tuple(AppName(each.__name__, "app", each.__file__) for each in self.offered)
-        entries = [(entry.time_ns, entry.kind, entry.body) for entry in self.scenario.log]
-        save(Log(apps, machine.limits, machine.seed, entries), directory)
-        return directory
 
 
 def _values(instance, names):

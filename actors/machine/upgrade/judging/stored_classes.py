@@ -1,11 +1,11 @@
-"""The classes of one build as the judges compare them: their schemas, and their defaults.
+"""The classes of one build as the strict rules compare them: their schemas, and their defaults.
 
 A schema says only whether a field has a default. Its value comes from the App, if there is one. For
 a saved schema, no value counts as a default.
 """
 
 from contextlib import suppress
-from decimal import Decimal
+from decimal import Decimal, InvalidOperation
 from enum import Flag
 from functools import cached_property, lru_cache
 from typing import Any
@@ -13,11 +13,11 @@ from typing import Any
 import msgspec.inspect
 from attrs import Factory, define
 
-from ...app import App
-from ...codec.integers import decode_any, encode
-from ...schema.field_compatibility import Schema, alternatives, names_of
-from ...schema.schema import Description, split_type
-from .converting.lost_fields import ARRAYS, NO_DEFAULT, default_of
+from ....app import App
+from ....codec.integers import decode_any, encode
+from ....schema.field_compatibility import Schema, alternatives
+from ....schema.schema import Description, split_type
+from ..converting.lost_fields import ARRAYS, NO_DEFAULT, default_of
 
 
 @define(eq=False, slots=False)
@@ -30,22 +30,6 @@ class StoredClasses:
     def find(self, table: str, id: int | str) -> "StoredClass | None":
         """The class with this id in the schema's table "actors" or "messages"."""
         return StoredClass(self, table, str(id)) if str(id) in self.schema[table] else None
-
-    def count_parts(self, actor_type: int, name: str) -> int:
-        """How many fields, at any depth, and timer methods of an actor type have this name. The
-        empty name stands for the class itself."""
-        actor = self.find("actors", actor_type)
-        if actor is None:
-            return 0
-        names = [""]
-        for body in actor.body, *actor.excerpt()["classes"].values():
-            for field in body["fields"]:
-                names += names_of(field)
-        for message in self.schema["messages"].values():
-            taken = message.get("taken")
-            if taken and taken["kind"] == "on_timer" and taken["actor"] == actor_type:
-                names.append(taken["method"].rpartition(".")[2])
-        return names.count(name)
 
     def class_of(self, table: str, key: str) -> type | None:
         """The real class behind an entry of the schema; None without an App."""
@@ -138,9 +122,9 @@ class StoredClass:
             self._defaults[field] = self._plain_default(field)
         default = self._defaults[field]
         if isinstance(default, Decimal) and isinstance(value, str):  # 0.00 is 0.
-            return value == str(default) or (
-                Decimal(value).is_finite() and Decimal(value) == default
-            )
+            with suppress(InvalidOperation):  # It was stored before the field became a Decimal.
+                return value == str(default) or Decimal(value) == default
+            return False
         if default is NO_DEFAULT:
             return False
         if type(value) in (int, str):
