@@ -40,6 +40,10 @@ class Condition(NamedTuple):
         if self.operator == AMONG:
             return self.value.has(getattr(actor, self.field))
         value = comparable(getattr(actor, self.field))
+        if not self.operator and type(value) in ORDERED_AS_THEY_ARE:
+            wanted = comparable(self.value)
+            if type(wanted) is type(value):  # The most common case needs no further check.
+                return value == wanted
         sample = next(iter(self.value), None) if self.operator == IN else self.value
         if _is_container(value) and not _is_container(sample) and sample is not None:
             raise ContextMisuse(

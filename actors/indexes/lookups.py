@@ -66,7 +66,10 @@ class Search(NamedTuple):
 
     def matches(self, actor: object) -> bool:
         """Whether it meets all conditions."""
-        return all(test.holds_for(actor) for test in self.conditions)
+        for test in self.conditions:  # A generator would take longer than the tests.
+            if not test.holds_for(actor):
+                return False
+        return True
 
 
 @define

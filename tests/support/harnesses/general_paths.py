@@ -7,7 +7,7 @@ from unittest import mock
 from leftfold.actors import _native
 from leftfold.actors.fields.default_values import DefaultValue
 from leftfold.actors.fields.text_keys import TextKey
-from leftfold.actors.indexes import lookups
+from leftfold.actors.indexes import criteria, lookups
 from leftfold.actors.indexes.indexes import IndexedField
 from leftfold.actors.machine import execution, simple_effects, targets, transaction_executor
 from leftfold.actors.machine.machine import Machine
@@ -40,6 +40,7 @@ SWITCHES = {
     "effects": [(simple_effects, "_is_simple", _declined)],
     "pending effects": [(pending_effects, "EFFECT_CODEC", SimpleNamespace(decode=_declined))],
     "lookups": [(lookups, "shortcut_for", _declined)],
+    "plain comparisons": [(criteria, "ORDERED_AS_THEY_ARE", frozenset())],
     "enums and None in indexes": [(IndexedField, "constants", _always(dict))],
     "tuple keys": [(TextKey, "plain_parts", ())],
     "exists": [(_native, "actor_exists", _exists)],
