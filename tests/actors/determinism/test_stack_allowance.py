@@ -7,7 +7,20 @@ from datetime import timedelta
 
 import pytest
 
-from leftfold import Actor, App, Folded, command, query, timer
+from leftfold import (
+    Actor,
+    App,
+    Effect,
+    Folded,
+    GaveUp,
+    command,
+    effect,
+    event,
+    index,
+    on_result,
+    query,
+    timer,
+)
 from leftfold.actors import _native
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
@@ -130,3 +143,49 @@ def test_older_entries_get_the_room_that_a_live_replica_gave_them() -> None:
 
 def test_what_leftfold_loads_on_first_use_takes_none_of_the_room() -> None:
     assert Folded(app).at(Probe, "a").compute_at_the_bottom() == pytest.approx(1.693, abs=0.001)
+
+
+@event
+class Noted:
+    numbers: list[int]
+
+
+@effect
+class Count(Effect[None]):
+    numbers: dict[str, int]
+
+
+CALLS = {
+    "exists": (5, lambda _: Caller.exists(1)),
+    "find": (5, lambda _: Caller.find(rank=0)),
+    "find in order": (5, lambda _: Caller.find(order_by="-rank", limit=1)),
+    "find in a range": (14, lambda _: Caller.find(rank__gt=-1)),
+    "count": (13, lambda _: Caller.count(rank=0)),
+    "emit": (14, lambda context: context.emit(Noted([1]))),
+    "start": (7, lambda context: context.start(Count({}))),
+}
+"""The room that each took in release 0.4.0 on Python 3.11, once it had run a few times."""
+ROOM_AT_FIRST_USE = 25
+"""docs/reference/determinism-rules.md tells authors to leave twice as much."""
+
+
+class Caller(Actor[int], emits=[Noted]):
+    rank: int = index(0, ordered=True)
+
+    @command
+    def call(self, name: str, room: int) -> bool:
+        function = CALLS[name][1]
+        below(1000 - 4 - room, lambda: function(self.context))  # Four calls are this test's own.
+        return True
+
+    @on_result
+    def counted(self, count: Count, result: GaveUp | None) -> None:
+        pass
+
+
+@pytest.mark.parametrize("name", CALLS)
+def test_a_command_that_had_room_in_the_last_release_still_has_it(name) -> None:
+    caller = Folded(App(actors=[Caller]), strict=False, rules=9).at(Caller, 0)
+
+    assert all(caller.call(name, ROOM_AT_FIRST_USE) for _ in range(100))
+    assert caller.call(name, CALLS[name][0])
