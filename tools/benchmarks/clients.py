@@ -1,7 +1,7 @@
 """SETs per second by client count and pipeline depth, compared with a Redis that syncs.
 
     python -m leftfold.tools.benchmarks.clients [--seconds N] [--runs N] [--dir DIR]
-    [--slower-ms N] [--json]
+    [--slower-ms N] [--clients-max N] [--json]
 
 redis-benchmark loads the servers alternately, with 100,000 random keys. A calibration run finds how
 many requests each server needs to fill the time. The reported ratio is the median over paired runs.
@@ -55,12 +55,14 @@ def run(
     runs: int = 3,
     directory: Directory = None,
     slower_ms: Annotated[float, Flag("added to each sync of both")] = 0,
+    clients_max: Annotated[int, Flag("leave out the loads with more clients")] = 500,
     *,
     loads: Sequence[tuple[int, int]] = LOADS,
 ) -> dict[str, Any]:
     """Return the rates of every run, by load."""
     if reason := missing():
         raise OperatorError(f"{reason}.")
+    loads = [(clients, pipeline) for clients, pipeline in loads if clients <= clients_max]
     rows: list[dict[str, Any]] = []
     with (
         tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch,
