@@ -404,8 +404,8 @@ def check_plain_function(function: object, where: str) -> None:
     """Refuse coroutines, generators, and anything that is not a function."""
     if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
         raise DefinitionError(
-            f"{where} is async or a generator; handlers are plain functions: "
-            "for work in several steps keep state and set a timer"
+            f"{where} is async or a generator; handlers are plain functions. For work in several "
+            "steps, keep state and set a timer"
         )
     if inspect.isasyncgenfunction(function) or not inspect.isfunction(function):
         raise DefinitionError(f"{where} must be a plain function")
@@ -443,8 +443,8 @@ def checked_method(
         )
     if is_effect(message) != (mark.kind == "on_result"):
         raise DefinitionError(
-            f"{where} takes {message.__qualname__}: @on_result methods take @effect classes, and "
-            "only they do"
+            f"{where} takes {message.__qualname__}: an @on_result method must take an @effect "
+            "class, and no other method may"
         )
     if mark.kind != "query":
         check_method(cls, function, where)

@@ -700,6 +700,8 @@ class Context:
 
     def _check_handler(self, operation: str) -> None:
         if self._mode == "query":
+            if self._rules.errors_reworded:
+                raise ContextMisuse(f"a query may not use {operation}: do that in a command")
             raise ContextMisuse(f"a query may not use {operation}: it must leave no trace")
 
     def _check_key(self, encoded: bytes) -> bytes:

@@ -372,7 +372,8 @@ class Folded:
                 "W202",
                 f"{drop.handler} of {drop.actor} {drop.key!r} was rolled back and dropped, because "
                 f"of {drop.error}: {drop.message}",
-                "No client hears of that: catch the rejection, or return instead of raising it",
+                "No client is told of this rejection: catch the rejection, or return instead of "
+                "raising it",
                 at=functions[drop.handler],
             )
         drops.unreported.clear()

@@ -398,7 +398,9 @@ def _union(parts: tuple[Any, ...], where: str) -> type[TaggedUnion]:
             f"{where}: only None can be an alternative to a deque, a defaultdict or a Counter"
         )
     if any(dict_hint(m) or is_typed_dict(m) or (get_origin(m) or m) is dict for m in flat):
-        raise DefinitionError(f"{where}: a union cannot hold classes and a dict; wrap the dict")
+        raise DefinitionError(
+            f"{where}: a union cannot hold classes and a dict; put the dict in a class of its own"
+        )
     return _tagged_union(tuple(dict.fromkeys(flat)))
 
 

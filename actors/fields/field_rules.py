@@ -56,7 +56,9 @@ def check_body(cls: type, kind: str) -> None:
     if "__attrs_attrs__" in vars(cls):
         raise DefinitionError(f"{name}: @{kind} applies attrs itself; remove attrs' decorator")
     if "__del__" in vars(cls):
-        raise DefinitionError(f"{name}: __del__ runs at moments that differ; remove it")
+        raise DefinitionError(
+            f"{name}: __del__ runs at different moments on each replica; remove it"
+        )
     annotations = own_annotations(cls)
     for attribute, value in vars(cls).items():
         if attribute.startswith(("__", "_abc_")) or attribute in annotations:
@@ -85,11 +87,13 @@ def check_fields(cls: type, owner: str) -> None:
     if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
         refuse(f"{owner}: cache_hash breaks a decoded object; remove it")
     if "__del__" in vars(cls):
-        refuse(f"{owner}: __del__ runs at moments that differ; remove it")
+        refuse(f"{owner}: __del__ runs at different moments on each replica; remove it")
     for field in attrs.fields(cls):
         where = f"{owner}.{field.name}"
         if field.converter is not None:
-            refuse(f"{where}: converters do not run on decoding; convert outside")
+            refuse(
+                f"{where}: converters do not run on decoding; convert the value before you pass it"
+            )
         # attrs has the same type for a field that is annotated with `None`.
         if field.type is None and all(field.name not in own_annotations(c) for c in cls.__mro__):
             refuse(f"{where} has no annotation; write `{field.name}: <type>`")
@@ -134,7 +138,7 @@ def _check_dataclass(cls: Any) -> None:
     owner = cls.__qualname__
     check_nothing_cached(cls)
     if "__del__" in vars(cls):
-        refuse(f"{owner}: __del__ runs at moments that differ; remove it")
+        refuse(f"{owner}: __del__ runs at different moments on each replica; remove it")
 
 
 @going_on()

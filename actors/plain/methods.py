@@ -385,7 +385,7 @@ def _is_context(annotation: object) -> bool:
 def _check_parameter(parameter: inspect.Parameter, where: str, count: int) -> None:
     if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
         raise DefinitionError(
-            f"{where}: name each argument; for `{parameter}` take a list or a dict"
+            f"{where}: name each argument, and take a list or a dict instead of `{parameter}`"
         )
     if parameter.annotation is parameter.empty:
         raise DefinitionError(

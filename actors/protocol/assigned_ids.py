@@ -69,8 +69,9 @@ def _check_number(
         return  # The app chose this number, and is reverting a class that it had converted.
     if owner is not None and not any(table.get(name) == id for name in claim.names):
         raise DefinitionError(
-            f"{claim.shown}: this log has given the id {id} to {owner.removeprefix(ACTOR)}; take one "
-            f"below {FIRST_ASSIGNED} that was never used, or declare the rename with `was=`"
+            f"{claim.shown}: this log has given the id {id} to {owner.removeprefix(ACTOR)}; "
+            f"choose an id below {FIRST_ASSIGNED} that was never used, or declare the rename with "
+            "`was=`"
         )
 
 

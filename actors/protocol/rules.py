@@ -241,6 +241,9 @@ class Rules:
     former_keys_expire = Rule(10)
     """Every activation forgets the former key types whose events are gone. Before, one of the same
     code did so only on a replica that had imported that code anew."""
+    errors_reworded = Rule(10)
+    """Four errors of queries and of operators' requests name their subject or a remedy. Before,
+    they had other texts."""
 
 
 def __getattr__(name: str) -> int:

@@ -71,7 +71,7 @@ def compare(
             for fault in rules(comparison, was, now):
                 remedy = f"; {fault.remedy}" if fault.remedy else ""
                 problem = _of_reply(fault.problem, was["name"]) if "boxed" in was else fault.problem
-                message = f"{subject}: {problem}{remedy}."
+                message = f"{about(subject, problem)}{remedy}."
                 problems.append(
                     Incompatibility(
                         kind, int(id), fault.breaks, message, fault.lost_field, fault.lost_member
@@ -79,6 +79,15 @@ def compare(
                 )
         problems += _revived(old, new, kind, table)
     return problems
+
+
+def about(subject: str, problem: str) -> str:
+    """A problem of a class, as a clause that names the class once."""
+    if problem.startswith("it "):
+        return f"{subject} {problem.removeprefix('it ')}"
+    if problem.startswith((f"{subject}.", f"{subject} ")):
+        return problem
+    return f"{subject}: {problem}"
 
 
 def _of_reply(problem: str, box: str) -> str:
@@ -116,8 +125,8 @@ def _revived(old: Schema, new: Schema, kind: str, table: str) -> Iterator[Incomp
         now = new[table].get(id)
         if now is not None and now["name"] != name:
             message = (
-                f"{now['name']} ({kind} {id}): the id was {name}'s, which is gone, and what is "
-                "stored may still hold it; take an id that was never used."
+                f"{now['name']} ({kind} {id}): this id belonged to the removed class {name}, and "
+                "stored data may still use it; choose an id that was never used."
             )
             yield Incompatibility(kind, int(id), True, message)
 
@@ -150,9 +159,9 @@ def _message(comparison: FieldComparison, was: Schema, now: Schema | None) -> It
     if taken is None:
         if now["version"] > was["version"]:
             yield Fault(
-                f"its version rises to {now['version']}, and clients with the old code cannot read it",
+                f"it rises to version {now['version']}, which the old code cannot read",
                 False,
-                "give them the newer code first",
+                "first update the clients and workers that receive it",
             )
         return
     present = now.get("taken")
@@ -165,24 +174,27 @@ def _message(comparison: FieldComparison, was: Schema, now: Schema | None) -> It
         return
     if present["actor"] != taken["actor"]:
         yield Fault(
-            f"it went to {taken['method']} (actor {taken['actor']}) and goes to {present['method']} "
-            f"(actor {present['actor']}), whose keys and state are others",
-            remedy="give the new one a message of its own",
+            f"it went to {taken['method']} (actor {taken['actor']}) and now goes to "
+            f"{present['method']} (actor {present['actor']}), which has different keys and state",
+            remedy="give the new method a message class of its own",
         )
     if present["kind"] != taken["kind"]:
         yield Fault(
-            f"a {taken['kind']} took it and a {present['kind']} takes it",
-            remedy="give the new one a message of its own",
+            f"it went to a @{taken['kind']} method and now goes to a @{present['kind']} method",
+            remedy="give the new method a message class of its own",
         )
     if present["internal"] and not taken["internal"]:
         yield Fault(
-            "clients may not send it any more, and logs hold it from clients",
-            remedy="keep it as it was, and send a message of its own internally",
+            "it is now internal, but the log may have it from clients",
+            remedy="keep it public, and add a separate message for internal use",
         )
     for id in was["replies"]:
         if id not in now["replies"]:
             name = _reply(comparison.old, id)
-            yield Fault(f"it promises no {name} any more, and kept replies may hold one", False)
+            yield Fault(
+                f"it no longer declares the reply {name}, but stored replies may be of that type",
+                False,
+            )
     for id in now["replies"]:
         if id not in was["replies"]:
             name = _reply(comparison.new, id)
@@ -193,18 +205,18 @@ def _message_gone(was: Schema, taken: Schema | None) -> Fault:
     match taken and taken["kind"]:
         case "handler":
             return Fault(
-                "it is gone, and logs may hold it and clients send it",
+                "it is gone, but it may be in the log, and clients may still send it",
                 remedy=_keep(was, "keep the class and its handler, which may raise Rejected"),
             )
         case "on_timer":
             return Fault(
-                "it is gone, and timers in snapshots may hold it",
+                "it is gone, but timers may still be set for it",
                 remedy=_keep(was, "keep the class and its method, which may do nothing"),
             )
         case "query":
-            return Fault("it is gone, and old clients that ask it are refused", False)
+            return Fault("it is gone, so old clients that send this query are refused", False)
         case _:
-            return Fault("it is gone, and kept replies and events may hold it", False)
+            return Fault("it is gone, but stored replies and events may still contain it", False)
 
 
 def _keep(was: Schema, remedy: str) -> str:
@@ -212,7 +224,9 @@ def _keep(was: Schema, remedy: str) -> str:
     name: str = was["name"]
     if name != was["taken"]["method"]:
         return remedy
-    return f'keep the method, or mark its new name with was="{name.rpartition(".")[2]}"'
+    return (
+        f'keep the method, or if it was renamed, give the new one was="{name.rpartition(".")[2]}"'
+    )
 
 
 def _reply(schema: Schema, id: int) -> str:
@@ -222,23 +236,24 @@ def _reply(schema: Schema, id: int) -> str:
 def _actor(comparison: FieldComparison, was: Schema, now: Schema | None) -> Iterator[Fault]:
     if now is None:
         yield Fault(
-            "it is gone, and snapshots may hold actors of it",
-            remedy=f'keep the class, with its fields and one handler; a renamed Actor takes was="{was["name"]}"'
+            "it is gone, but its actors may still be stored",
+            remedy="keep the class and its fields, or if it was renamed, give the new class "
+            f'was="{was["name"]}"'
             if "@" + was["name"] in comparison.old.get("ids", ())
-            else "keep the class, with its fields and one handler",
+            else "keep the class, its fields and at least one handler",
         )
         return
     for id in was.get("results", ()):
         if id not in now.get("results", ()):
             yield Fault(
-                f"no method learns any more how a {_reply(comparison.old, id)} has ended",
+                f"it no longer has a method for the result of {_reply(comparison.old, id)}",
                 False,
-                "keep it until none is pending or on its way",
+                "keep that method until no such effect or post is pending",
             )
     if now["key"] != was["key"]:
         yield Fault(
-            f"its keys were {was['key']} and are {now['key']}",
-            remedy="give the type with the new keys an id of its own",
+            f"its keys were {was['key']} and are now {now['key']}",
+            remedy="keep this class, and add another one for the new keys",
         )
     yield from _versions_and_fields(comparison, was, now)
 
@@ -252,38 +267,36 @@ def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) 
         is_declared = was["name"] in ids or ACTOR + was["name"] in ids
         if is_renamed and faults and not is_declared:
             yield Fault(
-                f"its id is {name}'s now",
+                f"its id now belongs to {name}",
                 remedy=f"give {name} an id that was never used, and keep {was['name']}",
             )
             return
-        advice = (
-            f"raise the version to {version + 1} and upcast version {version} with "
-            f"@upcast(from_version={version})"
-        )
+        advice = f"raise the version to {version + 1} and add an @upcast(from_version={version})"
         if name.endswith(":reply") or name == now.get("taken", {}).get("method"):
-            advice = "keep the method as it was, and add one with a new name"
+            advice = "leave this method unchanged and add one with a new name"
         for fault in faults:
             remedy = f"{fault.remedy} {advice}" if fault.remedy else advice
             hooked = not fault.breaks and not fault.remedy
             yield evolve(fault, remedy="" if hooked else remedy)
     elif now["version"] < version:
         yield Fault(
-            f"its version was {version} and is {now['version']}",
-            remedy="a version only rises: run the newer code",
+            f"its version was {version} and is now {now['version']}",
+            remedy="a version cannot go down, so run the newer code",
         )
     elif now["oldest"] > version:
         yield Fault(
-            f"it was written in version {version} and is read from version {now['oldest']} on",
+            f"it is stored in version {version}, but the oldest that the new code reads is "
+            f"{now['oldest']}",
             remedy=f"keep the upcasters from version {version} on",
         )
     if now["version"] == version and now["oldest"] > was["oldest"]:
         yield Fault(
-            f"version {was['oldest']} is not read any more: logs, snapshots and clients must be "
-            "past it",
+            f"version {was['oldest']} can no longer be read, so no log, snapshot or client may "
+            "still use it",
             False,
         )
     if is_renamed:
-        yield Fault(f"its class is called {name} now, which is only a name", False)
+        yield Fault(f"it is now called {name}, which affects no stored data", False)
 
 
 def decode_schema(text: bytes, *, only: Selection | None = None) -> Schema:
@@ -297,7 +310,10 @@ def decode_schema(text: bytes, *, only: Selection | None = None) -> Schema:
         is_valid = False
     form = schema.get("format")
     if isinstance(form, int) and form > FORMAT:
-        raise ValueError(f"it has format {form}, of a later leftfold; this one reads {FORMAT}")
+        raise ValueError(
+            f"a later release of leftfold wrote it in format {form}, and this one reads format "
+            f"{FORMAT}"
+        )
     if form != FORMAT or not is_valid:
         raise ValueError("it is not a schema, or was changed by hand")
     return schema

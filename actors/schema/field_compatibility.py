@@ -24,7 +24,7 @@ from .schema import Type, split_type, text_of
 Schema = dict[str, Any]
 Limits = dict[str, Any]
 
-DROPPED = "is gone, and what was written in it is dropped"
+DROPPED = "is gone, and its values are dropped"
 
 # A float represents every integer up to this one exactly.
 FLOAT_EXACT_MAX = 1 << 53
@@ -78,9 +78,10 @@ class FieldComparison:
                     )
                 else:
                     yield Fault(
-                        f"{where} is gone and {heir} is new and of its type, as if it was renamed: what was written "
-                        "in it would be dropped",
-                        remedy=f'to keep it, annotate {heir} with Was("{field}"); to drop it,',
+                        f"{where} is gone, and the new field {heir} has the same type, which "
+                        "looks like a rename",
+                        remedy=f'to keep the values, annotate {heir} with Was("{field}"); to drop '
+                        "them,",
                         lost_field=where,
                     )
                 continue
@@ -88,8 +89,9 @@ class FieldComparison:
         for field in added:
             if not field["default"]:
                 yield Fault(
-                    f"{path}{name}.{field['name']} is new and has no default, and old bytes lack it",
-                    remedy="give it one, or",
+                    f"{path}{name}.{field['name']} is new and has no default, so older data "
+                    "cannot be read",
+                    remedy="give it a default, or",
                 )
         for hook in now.get("hooks", ()):
             if hook not in was.get("hooks", ()):
@@ -104,9 +106,8 @@ class FieldComparison:
         yield from self.types(before["type"], after["type"], where)
         if before["default"] and not after["default"]:
             yield Fault(
-                f"{where} has lost its default, and what was written before there was such a field "
-                "lacks it",
-                remedy="give it one, or",
+                f"{where} has lost its default, so data from before it was added cannot be read",
+                remedy="give it a default, or",
             )
         if after.get("validator") and not before.get("validator"):
             yield Fault(f"{where} has a validator now, which may refuse old values", False)
@@ -122,8 +123,8 @@ class FieldComparison:
         old_classes, new_classes = _classes(olds), _classes(news)
         if len(old_classes) == 1 and len(new_classes) > 1:
             yield Fault(
-                f"{where} was {text_of(old)} and is {text_of(new)}, whose values carry the name of "
-                f"their class in `{TAG}`, and old bytes lack it"
+                f"{where} was {text_of(old)} and is now {text_of(new)}, whose values carry the "
+                f"name of their class in `{TAG}`, which older data lacks"
             )
             return
         pairs = list(self.pairs(old, new))
@@ -229,8 +230,8 @@ class FieldComparison:
                 )
             elif member in after and after[member] != value:
                 yield Fault(
-                    f"{where}: {old}.{member} was {value!r} and is {after[member]!r}, and {value!r} "
-                    "is another one",
+                    f"{where}: {old}.{member} was {value!r} and is now {after[member]!r}, so a "
+                    f"stored {value!r} would be read as another member",
                     remedy="keep it, or",
                 )
 
@@ -254,7 +255,7 @@ def heirs_of(was: Schema, now: Schema) -> dict[str, Schema]:
 
 
 def _changed(where: str, old: Type, new: Type) -> Fault:
-    return Fault(f"{where} was {text_of(old)} and is {text_of(new)}")
+    return Fault(f"{where} was {text_of(old)} and is now {text_of(new)}")
 
 
 def _tag(cls: Type) -> str:

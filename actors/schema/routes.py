@@ -242,7 +242,10 @@ def reply_types(message: type) -> tuple[type, ...]:
         raise DefinitionError(
             f"{message.__qualname__}: a reply is a @message class or None, not {wrong[0]!r}"
         )
-    raise DefinitionError(f"{message.__qualname__}: give its replies ids; only one may be without")
+    raise DefinitionError(
+        f"{message.__qualname__}: give its reply classes ids, as in @message(id=...); at most one "
+        "may lack an id"
+    )
 
 
 def _alternatives(hint: Any, *, through_aliases: bool) -> tuple[Any, ...]:

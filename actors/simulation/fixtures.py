@@ -59,9 +59,9 @@ def starting_from(fixture: object, setup: Setup) -> Setup:
     history = list(_Reader(fixture, copy, setup).read())
     if _actors_of(copy) != _actors_of(fixture):
         raise ValueError(
-            "repeating the steps of `start` leaves other actors than it has. If it assigns to an "
-            "actor's fields, send a command instead. Otherwise, look for nondeterminism with "
-            "`check_replay()`"
+            "repeating the steps of `start` does not lead to the same state. If the fixture "
+            "assigns to an actor's fields, send a command instead. Otherwise, look for "
+            "nondeterminism with `check_replay()`"
         )
     if upgrades and Upgrade() not in history:
         history.append(Upgrade())

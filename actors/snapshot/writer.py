@@ -393,7 +393,7 @@ class Writer:
                 problem, culprit = self._shared()
         return StateNotEncodable(
             f"no snapshot can hold the state: {problem}; correct the handler that put it there, "
-            "and replace the value with a command or replay the log with the corrected code",
+            "and replace the value with a command",
             culprit,
             problem,
         )

@@ -167,8 +167,9 @@ class BuildLoader:
         build = Build.read(record.names)
         if record.rules > NEWEST:
             raise OperatorError(
-                f"The log follows rules {record.rules} of leftfold, and this version knows rules 1 to {NEWEST}: "
-                "start the version that the other replicas run, or a later one."
+                f"The log has cluster version {record.rules}, and this release of leftfold knows "
+                f"only versions 1 to {NEWEST}: start the release that the other replicas run, or "
+                "a later one."
             )
         tracebacks = SourceArchive.unpack(record.sources).tracebacks if record.sources else {}
         if self._loaded is not None and self._loaded.can_run(build, tracebacks):
@@ -189,8 +190,9 @@ class BuildLoader:
         except ImportError as error:
             self._unload()
             raise BuildUnavailable(
-                f"The modules of build {build} of the app cannot be imported from the sources that the log "
-                f"keeps: {error}. Install what they need, in the release that they need. {self.changes(record)}".rstrip()
+                f"The modules of build {build} of the app cannot be imported from the sources "
+                f"that the log keeps: {error}. Install the libraries that they need, in the "
+                f"versions that they ran with. {self.changes(record)}".rstrip()
             ) from error
         assert self._finder is not None
         self._loaded = ImportedBuild(build, app, self._finder)

@@ -191,8 +191,8 @@ class Code:
         file = Path(module.__file__ or "")
         if file.suffix != ".py" or not file.is_file():
             raise OperatorError(
-                f"Module {module.__name__} has no source to compute its build from: give the app a build, "
-                'App(build="..."), and another one whenever its code changes.'
+                f"Module {module.__name__} has no source to compute its build from: name the "
+                'build with App(build="..."), and change that name whenever the code changes.'
             )
         name = file.stem if module.__name__ == "__main__" else module.__name__
         self._number(AppModule(name, file, _root_of(name, file)))

@@ -139,8 +139,8 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
                 f"Module {name} needs {error.name}, which is not installed: pip install it."
             ) from None
         raise OperatorError(
-            f"There is no module {error.name} in {where} nor among the installed packages: "
-            "go to the directory that holds it, or correct its name."
+            f"There is no module {error.name} in {where} or among the installed packages: go to "
+            "the directory that holds it, or correct its name."
         ) from None
     except Refused as error:
         for known, module in list(sys.modules.items()):  # As if their imports had failed.

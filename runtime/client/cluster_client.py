@@ -172,7 +172,7 @@ class ClusterClient:
         """Whether to leave the replica, whether to ping it, and the time until the next check."""
         lookout, session = self._lookout, self.session
         if lookout.is_scouting and lookout.is_leaderless:
-            self._note_outage(now_s, lambda: "its replica is in touch with no leader")
+            self._note_outage(now_s, lambda: "the replica cannot reach a leader")
         listening = len(session.subscriptions) > 0
         return lookout.check(now_s, waiting=session.is_waiting, listening=listening)
 
@@ -369,7 +369,9 @@ class ClusterClient:
     def _resolved(self, number: int, key: Key | None, command: Command[Any] | None) -> Any:
         """How a request of an earlier process ended. Raises NotApplied if it was not applied."""
         if self.session.resumption is None:
-            raise ValueError(f"request {number} is not one that this client left unknown")
+            raise ValueError(
+                f"request {number} is not among this client's requests with an unknown outcome"
+            )
         reply = self.session.resumption.outcome(number)
         if key is None or command is None:
             raise ValueError(

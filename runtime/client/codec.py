@@ -144,7 +144,8 @@ class Call:
             if reply.message_id == 0:
                 return None
             raise Unreadable(
-                f"here, {self.message.__qualname__} promises no reply with id {reply.message_id}"
+                f"in this client's code, {self.message.__qualname__} declares no reply with id "
+                f"{reply.message_id}"
             )
         except Unreadable as error:
             if isinstance(reply, frames.Reply):
@@ -370,7 +371,9 @@ def _decoder(cls: type) -> Callable[[int, bytes], Any]:
         except (UnreadableVersion, UpcastFailed) as error:
             raise Unreadable(str(error)) from error
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise Unreadable(f"{cls.__qualname__} has other fields here: {error}") from error
+            raise Unreadable(
+                f"{cls.__qualname__} has different fields in this client's code: {error}"
+            ) from error
 
     return decoded
 
@@ -379,7 +382,9 @@ def _event_key(kind: type | TextKey, encoded: bytes) -> Key:
     try:
         return decode_key(kind, encoded)
     except ValueError as error:
-        raise Unreadable(f"the event's actor has another type of key here: {error}") from error
+        raise Unreadable(
+            f"the event's actor has a different key type in this client's code: {error}"
+        ) from error
 
 
 @frozen(eq=False)

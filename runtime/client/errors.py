@@ -420,7 +420,9 @@ class ReplyTooLarge(RequestRefused):
     def __str__(self) -> str:
         # A replica's reason may give only the size, or also the limit and a remedy.
         has_limit = "are allowed" in self.reason
-        reason = self.reason if has_limit else f"{self.reason}, which is too many to send"
+        reason = (
+            self.reason if has_limit else f"{self.reason}, which is more than the cluster can send"
+        )
         if self.applied:
             return f"{reason}; the command was applied nevertheless"
         return reason if has_limit else f"{reason}: ask for it in pages"

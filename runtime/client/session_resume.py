@@ -114,7 +114,7 @@ class Resumption:
         if number in self._barred:
             raise NotApplied(f"request {number} was not applied, and will not be")
         if not 0 < number <= self.last:
-            raise ValueError(f"request {number} is not one of an earlier process")
+            raise ValueError(f"request {number} was not sent by an earlier process of this session")
         forgotten = AnswerForgotten(f"the answer to request {number} is no longer kept", 0, 0)
         forgotten.applied = None  # It may have been the fence of a process that was killed too.
         raise forgotten

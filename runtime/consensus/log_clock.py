@@ -76,9 +76,9 @@ class LogClock:
         if ahead_ns <= LEAP_NS:
             return ""
         return (
-            f"Log time is {duration(ahead_ns)} ahead of the clock, which used to be ahead. It "
-            f"runs at half speed until the clock has caught up, in {duration(2 * ahead_ns)}; "
-            "timers for a time of day fire early until then."
+            f"Log time is {duration(ahead_ns)} ahead of the clock, because a leader's clock was "
+            "once too fast. Log time runs at half speed until the clock has caught up, in "
+            f"{duration(2 * ahead_ns)}; timers for a time of day fire early until then."
         )
 
     def status(self) -> dict[str, Any]:

@@ -102,8 +102,7 @@ class MemberAddresses:
 
 def _advice(id: int, listed: str, own: str) -> str:
     return (
-        f"Replica {id} was at {listed} and is now at {own}, and has found no leader yet. The "
-        "others take it back as soon as it reaches one of them. If their addresses have changed "
-        "too, start each with --member ID=HOST:PORT for every member, as at the cluster's first "
-        "start."
+        f"Replica {id} was at {listed} and is now at {own}, and has found no leader yet. It "
+        "rejoins as soon as it reaches one of the others. If their addresses have changed too, "
+        "start each with --member ID=HOST:PORT for every member, as at the cluster's first start."
     )

@@ -38,7 +38,7 @@ MESSAGES = {
     Stage.FAILED: (
         "warning",
         (
-            "The new build of the app is not used: {why}. After a correction of the data, run "
+            "The new build of the app is not activated: {why}. Correct the data, and then run "
             "`leftfold upgrade --now`."
         ),
     ),

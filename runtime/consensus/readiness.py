@@ -31,8 +31,8 @@ CATCH_UP_SILENT_NS = 1_000_000_000
 long, since nearly every start has a few to fetch."""
 BOOTSTRAP_NOTICE_NS = 3_000_000_000
 BOOTSTRAP_NOTICE = (
-    "This cluster is new, as far as this replica knows: it starts once all of its initial "
-    "members ({}) are up. If it is not new, start those that have its log; if too few have it, "
+    "This replica has no log, and starts a new cluster once all initial members ({}) are up. If "
+    "the cluster already exists, start the members that have its log. If too few are left, "
     "`leftfold restore` creates a new cluster from one of them."
 )
 

@@ -91,7 +91,8 @@ class Standstill:
         if raft.waits_to_count:
             return (
                 "This replica started with an empty disk, and does not count toward the quorum "
-                f"until its leader, replica {raft.leader_id}, can commit without it."
+                f"until the leader, replica {raft.leader_id}, has reached a majority of the other "
+                "voters."
             )
         leaderless = not raft.leader_id and raft.membership.electors and not raft.is_founding
         return "No leader is known here." if leaderless else ""

@@ -178,11 +178,11 @@ class StateRepair:
         return (
             f"{verdict.message} The replica has stopped rather than serve a different "
             f"state{', and no peer could repair it' * has_peers}. Its log still has every "
-            f"command. {verdict.advice} To continue with the "
-            f"new results, start {'one replica' if has_peers else 'it'} with "
-            f"--accept-difference {verdict.index}{', and the others as usual' * has_peers}. All "
-            "commands are then kept, but those from here on have the results of this replay, and "
-            "one that now fails has no effect; `leftfold upgrade --check APP` lists them."
+            f"command. {verdict.advice} To continue with the new results, start "
+            f"{'one replica' if has_peers else 'it'} with --accept-difference "
+            f"{verdict.index}{', and the others as usual' * has_peers}. No command is lost, but "
+            "from this entry on each gets the result of this replay. One that now fails has no "
+            "effect. `leftfold upgrade --check APP` lists the differences."
         )
 
     # The replica that provides its snapshot

@@ -114,8 +114,9 @@ class Upgrades:
             return "Another build may be taking effect just now: try again in a moment."
         if back and not self.active.has_previous and self.active.withdrawn:
             return (
-                f"Build {self.active.withdrawn} is already withdrawn, and --back goes no further: "
-                "for an even earlier build, start all replicas with its code."
+                f"Build {self.active.withdrawn} has already been rolled back, or was never "
+                "activated, and --back goes no further: for an even earlier build, start all "
+                "replicas with its code."
             )
         if back and not self.active.has_previous:
             return (

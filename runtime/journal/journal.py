@@ -504,9 +504,10 @@ class Journal:
             if covered is not None:
                 raise LostJournal(
                     f"{self.directory} holds no journal, but there is a snapshot of entry "
-                    f"{covered.index}: the replica's term and vote are lost, and with them whatever "
-                    "was acknowledged after the snapshot. Put the journal back, make a new cluster "
-                    "of it with `leftfold restore`, or let a new member take its place."
+                    f"{covered.index}: the replica's term and vote are lost, and with them "
+                    "whatever was acknowledged after the snapshot. Put the journal back, make a "
+                    "new cluster from the snapshot with `leftfold restore`, or let a new member "
+                    "take its place."
                 )
             if founding:
                 self.note = NOTHING_KNOWN

@@ -25,8 +25,8 @@ def start_journal(
     config, identity, report = wiring.config, wiring.identity, wiring.report
     if read_kept(config.directory):
         raise OperatorError(
-            f"{config.directory} is a kept state, whose files may be part of another replica's log. "
-            "Read it with `leftfold sql`, `state` or `console`."
+            f"{config.directory} is a kept state, and no replica can run in it: its files may be "
+            "part of another replica's log. Read it with `leftfold sql`, `state` or `console`."
         )
     store = SnapshotStore.open(config.directory / "snapshots", identity, disk=disk)
     for warning in store.warnings:

@@ -41,10 +41,11 @@ class BuildCheck:
         """
         if not self.accept:
             raise OperatorError(
-                f"Entry {index} and those after it are in no snapshot and were written under build {self.build} of the "
-                f"app, and this is build {self.own}, which might answer them differently: start the old code and stop "
-                "it cleanly, which takes a snapshot; or start with --accept-build, and with --old-sources DIRECTORY, "
-                "which lists first what it answers differently (as `leftfold diff` does at any time)."
+                f"Entry {index} and those after it are in no snapshot and were written under "
+                f"build {self.build} of the app. This replica has build {self.own}, which might "
+                "answer them differently. To be safe, start the old code and stop it cleanly, "
+                "which takes a snapshot. To go ahead, start with --accept-build; add "
+                "--old-sources DIRECTORY to list the differences first, as `leftfold diff` does."
             )
         if self.warning:
             return ""

@@ -155,7 +155,7 @@ def job_lines(report: Fields | None) -> Iterator[str]:
         yield f"{_jobs_have(with_failures)} failures: see `leftfold jobs`"
     # Release 0.3.0 reports no debts.
     if others := report.get("debts", with_failures) - with_failures:
-        yield f"{_jobs_have(others)} missed actors: finish or discard each debt in `leftfold jobs`"
+        yield f"{_jobs_have(others)} missed actors: finish or discard each with `leftfold jobs`"
 
 
 def _jobs_have(count: int) -> str:

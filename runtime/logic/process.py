@@ -90,7 +90,7 @@ from .replay_diagnosis import diagnosed
 from .replay_digests import ReplayDigests
 from .reusable_memory import reusable_bytes
 from .snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
-from .upgrade_reports import report_upgrade
+from .upgrade_reports import describe_withdrawn_build, report_upgrade
 from .web_servers import WebServers
 
 APPLY_RUN_BYTES = 512 * 1024
@@ -436,7 +436,10 @@ class Logic:
                 proposed and proposed.name == machine.refused_name
             ):
                 reason = f"{refused.removesuffix('.')}."
-                message = f"Build {machine.refused_name} of the app is not used: {reason} Build {build.name} stays active."
+                message = (
+                    f"Build {machine.refused_name} of the app is not activated: {reason} Build "
+                    f"{build.name} stays active."
+                )
                 self.report({"warning": message})
             return  # Otherwise a new term began, and an earlier entry has reported it.
         gc.freeze()  # All actors may be new objects, and live long.
@@ -631,13 +634,10 @@ class Logic:
             self._write(self.applied, pack_active_build(self._active_build()))
         self._check_rollback()
         analyze_release(self.machine, self.offered)
-        withdrawn, build = self.machine.state.withdrawn_build, self.machine.build
-        if build is not None and self.offered.is_called(withdrawn):
-            message = (
-                f"Build {withdrawn} of the app, with which this replica was started, was refused, rolled back or aborted: build {build.name} "
-                "stays active until `leftfold upgrade --now`."
-            )
-            self.report({"notice": message})
+        if self.machine.build is not None and self.offered.is_called(
+            self.machine.state.withdrawn_build
+        ):
+            self.report({"notice": describe_withdrawn_build(self.machine)})
         self.machine.collect_garbage()
         gc.freeze()
 

@@ -38,7 +38,10 @@ def check_readable(
         if route is None:
             known = app.messages.get(message_id)
             what = f"message {message_id}" + (f" ({known.__name__})" if known else "")
-            reason = f"which no handler of App {app.name!r} takes: put the class and its handler back, which may raise "
+            reason = (
+                f"which no handler of App {app.name!r} takes. Put back the class, with a handler "
+                "that may just raise "
+            )
             _refuse(index, ordinal, f"{what}, {reason}Rejected", build)
         try:
             app.decode_key(route.actor.id, bytes(slot[key_at:body_at]))
@@ -52,6 +55,8 @@ def check_readable(
 
 def _refuse(index: int, ordinal: int, what: str, build: Build) -> NoReturn:
     raise OperatorError(
-        f"Command {index}.{ordinal} was written under build {build} and is {what}; or start the old code and stop it "
-        f"cleanly, which takes a snapshot; or skip it permanently with --skip {index}.{ordinal}. Nothing was changed."
+        f"Command {index}.{ordinal} was written under build {build} and is {what}. To get past it "
+        "without changing the code, start the old code and stop it cleanly, which takes a "
+        f"snapshot, or skip the command permanently with --skip {index}.{ordinal}. Nothing was "
+        "changed."
     )

@@ -19,7 +19,10 @@ from ..protocol.replay_verdict import ReplayVerdict
 from .replay_digests import NAMED_MAX, ReplayDigests
 
 CAUSES_MAX = 3
-RESTART = "and start it again; a clean stop then takes a snapshot, after which they may change."
+RESTART = (
+    "and start it again; a clean stop then takes a snapshot, after which you can make the change "
+    "again."
+)
 
 
 def diagnosed(digests: ReplayDigests, machine: Machine, changes: str) -> ReplayVerdict:

@@ -8,6 +8,7 @@ from typing import Any
 
 from ...actors.app import App
 from ...actors.machine.machine import Machine
+from ...actors.machine.upgrade.activation import ABORTED
 from ..replica.reporting import reporting
 
 
@@ -31,7 +32,7 @@ def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]]
             )
         for drop in machine.release.drops:
             if drop.is_declared:
-                report({"notice": f"The release drops {drop}, as it declares."})
+                report({"notice": f"The release drops {drop}, as declared."})
         is_rollback = bool(machine.state.withdrawn_build)
         if is_rollback:
             warnings = list(_of_rollback(old, machine))
@@ -39,6 +40,28 @@ def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]]
             warnings = advice.warnings_in(machine.release) + advice.advice_for(machine.app)
         for warning in warnings:
             report({"warning": warning})
+
+
+def describe_withdrawn_build(machine: Machine) -> str:
+    """Say why the build with which this replica was started is not the active one."""
+    assert machine.build is not None
+    state = machine.state
+    is_refused = machine.refused_name == state.withdrawn_build
+    refusal = state.build_refusal or (machine.refused_build if is_refused else "")
+    remedy = "To activate the new one, run `leftfold upgrade --now`"
+    if refusal == ABORTED:
+        fate = "was aborted by an operator"
+    elif refusal:
+        fate = "was refused"
+        remedy = "Release corrected code, or correct the data and run `leftfold upgrade --now`"
+    elif machine.active_rules.refusals_remembered:
+        fate = "was rolled back"
+    else:  # An older snapshot does not say which.
+        fate = "was rolled back or aborted"
+    return (
+        f"Build {state.withdrawn_build} of the app, with which this replica was started, {fate}, so "
+        f"build {machine.build.name} stays active. {remedy}."
+    )
 
 
 def _of_rollback(old: App, machine: Machine) -> Iterator[str]:

@@ -26,6 +26,7 @@ def reporting(what: str, warn: Callable[[str], None] = _print) -> Generator[None
         with suppress(Exception):
             frame = extract_tb(error.__traceback__)[-1]
             warn(
-                f"{what} is lost, and nothing else is affected: {one_line(describe_error(error))} "
-                f"({frame.filename}:{frame.lineno}). Please report this as a bug."
+                f"{what} was skipped after an error, and nothing else is affected: "
+                f"{one_line(describe_error(error))} ({frame.filename}:{frame.lineno}). Please "
+                "report this as a bug."
             )

@@ -63,8 +63,10 @@ class SharedMemory:
         if not missing:
             return ""
         return (
-            f"/dev/shm has no room for {missing / MIB:.1f} of the rings' {sum(segment.size for segment in segments) / MIB:.1f} MiB, "
-            "which take other memory. That is as fast; if other programs need /dev/shm, enlarge it (Docker: --shm-size)."
+            f"/dev/shm has no room for {missing / MIB:.1f} of the rings' "
+            f"{sum(segment.size for segment in segments) / MIB:.1f} MiB, so that part uses "
+            "ordinary memory. That is just as fast; if other programs need /dev/shm, enlarge it "
+            "(Docker: --shm-size)."
         )
 
     def descriptors(self, process: str) -> dict[str, int]:

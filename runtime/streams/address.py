@@ -90,7 +90,7 @@ def with_environment(address: str) -> str:
                 "The environment lacks a variable that the address names with $: set it, or write "
                 "$ as %24."
                 if "://" in before and not name.isupper()  # It may be a part of a password.
-                else f"The environment has no {name}: set it, or write $ as %24."
+                else f"The environment variable {name} is not set: set it, or write $ as %24."
             )
         is_login = "://" in before and "@" in address[match.end() :].partition("?")[0]
         is_parameter = re.search(r"[?&]\w+=[^&]*$", before) is not None

@@ -160,7 +160,9 @@ class Retrier:
     async def _store(self, retried: Mapping[int, Letter]) -> SourceState:
         outage = self.cluster.outage_of(f"the importer of {self.name!r}")
         while unstored(state := await store(self.cluster, self.file, self.name, {}, retried)):
-            await outage.wait(ConnectionError("it must store its last dead letters: start it"))
+            await outage.wait(
+                ConnectionError("it has not stored its last dead letters yet: start that importer")
+            )
         return state
 
     def _missing(self, first: int, last: int) -> OperatorError:

@@ -236,8 +236,8 @@ class Exporter:
         """What else it takes to move to a new stream."""
         if is_hold_of_posts(self.hold_name):
             return (
-                " That one gets the posts that are waiting. Let the other cluster import all of the "
-                "old stream first."
+                " The new stream gets the posts that are waiting. Let the other cluster import "
+                "all of the old stream first."
             )
         if hold is None:
             return ""
@@ -261,7 +261,10 @@ class Exporter:
                 position, record = event.position, self.record_of(event)
                 left -= record is not None
                 if record is not None and not left:
-                    prefix = f"The last message of {self.sink.location} is gone. By its count of messages"
+                    prefix = (
+                        f"The last message of {self.sink.location} is gone. Judging by its "
+                        "message count,"
+                    )
                     self.cluster.report(
                         "info", f"{prefix} it has all events up to {position_text(position)}."
                     )
@@ -286,9 +289,10 @@ class Exporter:
         has_all_unsent = hold is not None and hold.position >= overview.floor
         if has_all_unsent and self._end is None and is_hold_of_posts(self.hold_name):
             return OperatorError(
-                f"{self.sink.location} is empty, and the posts up to {floor} are no longer kept. They "
-                "were all exported before, so none is lost if the other cluster has imported all of "
-                "the earlier stream. Then add --accept-gap, for this start only."
+                f"{self.sink.location} is empty, and the posts up to {floor} are no longer kept. "
+                "They were all exported before, so none is lost if the other cluster has "
+                "imported all of the earlier stream. In that case, add --accept-gap, for this "
+                "start only."
             )
         cause = f": its hold was dropped, since {hold.dropped}" if hold and hold.dropped else ""
         return OperatorError(

@@ -95,7 +95,9 @@ class Importer:
                 messages, requests = await self._read(position)
             elif gap:
                 problem = self._describe_gap(position, gap[0].position)
-                raise OperatorError(f"{problem}, and were not imported. --accept-gap continues.")
+                raise OperatorError(
+                    f"{problem}, and were not imported. To continue without them, add --accept-gap."
+                )
 
     async def _read(self, previous: str) -> tuple[list[Message], list[ImportMessage]]:
         messages = await self.source.read(to_end=self.once)
@@ -186,7 +188,9 @@ class Importer:
 
     def _pass_gap(self, problem: str) -> None:
         if not self.accept_gap:
-            raise OperatorError(f"{problem}, and were not imported. --accept-gap continues.")
+            raise OperatorError(
+                f"{problem}, and were not imported. To continue without them, add --accept-gap."
+            )
         self.cluster.report("warning", f"{problem}: continuing without them.")
 
     def _describe_gap(self, after: str, before: str) -> str:

@@ -200,8 +200,8 @@ class JetStream:
                 ) from None
         if not info.config.allow_atomic or subjects not in (info.config.subjects or ()):
             raise OperatorError(
-                f"{self.location} has to allow atomic batches and to have the subjects {subjects}: "
-                "change it, or name another --stream."
+                f"{self.location} must allow atomic batches and have the subjects {subjects}: "
+                "change its settings, or name another --stream."
             )
         limits = (self._client.max_payload, info.config.max_msg_size or 0)
         self._message_bytes_max = min(limit for limit in limits if limit > 0)
@@ -229,8 +229,8 @@ class JetStream:
         # The server would close the connection, or drop the batch without an answer.
         if size + HEADER_BYTES_MAX > self._message_bytes_max:
             raise Unacceptable(
-                f"it has {size} bytes and headers, and max_payload or max_msg_size is "
-                f"{self._message_bytes_max}"
+                f"its {size} bytes and its headers exceed the limit of {self._message_bytes_max} "
+                "bytes (max_payload or max_msg_size)"
             )
         await self._while_open(self._publish(records, sequence))
         return records[-1].as_end(sequence + len(records))

@@ -130,7 +130,8 @@ class RedisStream:
                 return f"{self.location} may be evicted as a whole: set maxmemory-policy to noeviction."
             if await self._redis.ttl(self._key) >= 0:
                 return (
-                    f"{self.location} expires as a whole, with any messages that are not imported."
+                    f"{self.location} has an expiry, which will also delete the messages that are "
+                    "not imported by then."
                 )
         return ""
 

@@ -49,7 +49,7 @@ class SinkMoved(Exception):
     """The sink does not end where the exporter thought, and nothing was written."""
 
     def __str__(self) -> str:
-        return "it has lost its end, or another exporter writes to it"
+        return "its last messages are gone, or another exporter writes to it"
 
 
 class Unacceptable(Exception):
@@ -144,8 +144,8 @@ def stream_at(address: str, name: str, *, readable: bool = False) -> Any:
     kind = KINDS.get(scheme)
     if kind is None:
         raise OperatorError(
-            f"There are no streams at {scheme if scheme.isalnum() else '...'}://: write nats://, redis://, postgresql://, or the "
-            "path of a file."
+            f"{scheme if scheme.isalnum() else '...'}:// is not a known kind of stream: write "
+            "nats://, redis://, postgresql://, or the path of a file."
         )
     if readable and kind is POSTGRESQL:
         raise OperatorError("Nothing is imported from PostgreSQL: use NATS, Redis or a file.")

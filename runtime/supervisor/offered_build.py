@@ -115,7 +115,9 @@ def _checked_app(config: ReplicaConfig, started: StartedBuild | None, report: Re
     unused = config.app_settings.keys() - settings_of(app).defaults.keys()
     if unused and config.requires_settings:
         raise OperatorError(
-            f'{config.app} does not ask for setting("{min(unused)}", ...) while it is imported.'
+            f"The configuration has a setting that the app does not use: {config.app} does not "
+            f'ask for setting("{min(unused)}", ...) while it is imported. Correct its name, or '
+            "remove it."
         )
     return app
 

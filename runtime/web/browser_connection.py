@@ -269,7 +269,7 @@ class BrowserConnection:
 
     def _name_page(self, id: bytes) -> None:
         if self._page is not None:
-            raise Violation("A connection belongs to one page.")
+            raise Violation("This connection has already named its page.")
         # Without a caller, only the session connects a page with the one before the reload.
         self._page = page_owners(self.caller, id if self.caller else self.session)
         self.server.presence.connect(self._page[0])

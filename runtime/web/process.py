@@ -135,7 +135,7 @@ class WebServer:
         """A browser has named its session. Any earlier connection of that session is closed."""
         earlier = self.browsers.get(connection.address)
         if earlier is not None:
-            earlier.refuse("This session continues in another connection.")
+            earlier.refuse("A newer connection has taken over this session.")
         self.browsers[connection.address] = connection
         self.presence.connect(connection.owner)
         if not self._has_leader:

@@ -15,9 +15,11 @@ def marked_functions(app: App, modules: tuple[str, ...]) -> dict[int, Function]:
             for cls in effects_run_by(value):
                 if (id := app.id_of(cls)) is None:
                     raise OperatorError(
-                        f"{module}.{name} runs {cls.__name__}, for which no actor of the app has "
-                        "an @on_result method, and which no plain actor starts."
+                        f"{module}.{name} runs {cls.__name__}, which is not an effect of this "
+                        "app: no actor starts it or has an @on_result method for it."
                     )
                 if functions.setdefault(id, value) is not value:
-                    raise OperatorError(f"{module}.{name} is a second function for {cls.__name__}.")
+                    raise OperatorError(
+                        f"{module}.{name} is a second function for {cls.__name__}: keep only one."
+                    )
     return functions

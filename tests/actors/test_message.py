@@ -71,14 +71,17 @@ def test_an_id_is_an_integer_from_1_to_65535(id: object) -> None:
 
 
 REFUSED = {
-    "converter": ("class M:\n    x: int = attrs.field(converter=int)", "convert outside"),
+    "converter": ("class M:\n    x: int = attrs.field(converter=int)", "convert the value before"),
     "unannotated": ("class M:\n    x = attrs.field()", "no annotation"),
     "constant": ("class M:\n    x = 3", "or ClassVar"),
     "set of floats": ("class M:\n    x: set[float]", "M.x: sets are kept sorted, and a Float"),
     "set of sets": ("class M:\n    x: dict[int, set[frozenset[str]]]", "no reliable order"),
     "set of mutables": ("class M:\n    x: set[Plain]", r"make Plain a @dataclass\(frozen=True\)"),
     "union of arrays": ("class M:\n    x: list[int] | set[int]", "M.x: .*of which one is None"),
-    "union with a dict": ("class M:\n    x: One | Two | dict[str, int]", "M.x: .*wrap the dict"),
+    "union with a dict": (
+        "class M:\n    x: One | Two | dict[str, int]",
+        "M.x: .*put the dict in a class",
+    ),
     "union as a key": ("class M:\n    x: dict[One | Two, int]", "M.x: a key cannot be a union"),
     "dataclass as a key": ("class M:\n    x: dict[Plain, int]", "M.x: .*use a tuple"),
     "generic": ("class M:\n    x: list[typing.AnyStr] | typing.TypeVar('T')", "M.x: generic"),

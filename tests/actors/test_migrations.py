@@ -244,7 +244,7 @@ def test_one_that_compares_that_text_gets_a_warning(build, types):
 def test_a_build_that_breaks_the_arguments_of_a_method_gets_a_warning(build):
     scenario = Scenario(build(USER).app)
     scenario.upgrade(build(USER.replace("city: str)", "city: str, street: str = '')")).app)
-    with pytest.warns(AppWarning, match="W206 .* User.move: User.move.city was str and is int"):
+    with pytest.warns(AppWarning, match="W206 .* User.move.city was str and is now int"):
         scenario.upgrade(build(USER.replace("city: str)", "city: int, street: str = '')")).app)
 
 
@@ -257,4 +257,4 @@ def test_a_changed_reply_is_described_without_its_box():
         return App(actors=[Jar])
 
     (change,) = compare(app_with(int).schema(), app_with(str).schema())
-    assert change.sentence.startswith("The reply of Jar.tip: it was int and is str;")
+    assert change.sentence.startswith("The reply of Jar.tip was int and is now str;")

@@ -427,8 +427,8 @@ def test_what_the_old_code_would_misread_is_refused() -> None:
 def test_the_new_schema_reads_the_old_one() -> None:
     changes = compare(savings_old.app.schema(), savings.app.schema())
     assert [change.sentence for change in changes] == [
-        f"{name}: its version rises to 1, and clients with the old code cannot read it; give them "
-        "the newer code first."
+        f"{name} rises to version 1, which the old code cannot read; first update the "
+        "clients and workers that receive it."
         for name in ("Balance (message 2)", "Moved (message 6)")
     ]
     assert not any(change.breaks for change in changes)

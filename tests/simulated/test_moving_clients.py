@@ -226,7 +226,7 @@ def test_a_subscriber_is_told_that_the_cluster_has_no_leader(caplog):
         cluster.run(0.1)
         cluster.stop(*followers)
         cluster.run(4)
-        assert "in touch with no leader" in caplog.messages[0]
+        assert "cannot reach a leader" in caplog.messages[0]
         followers[0].start()
         cluster.ask(0, add())
         cluster.complete(reading)

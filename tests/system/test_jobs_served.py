@@ -58,7 +58,10 @@ def test_an_operator_follows_retries_cancels_and_discards_jobs(tmp_path):
         assert jobs("--cancel", other).returncode == 0
         cancelled = jobs("--wait", other)
         assert cancelled.returncode == 1
-        assert f"incomplete\n    it is a debt: finish it with --resume {other}" in cancelled.stdout
+        assert (
+            f"incomplete\n    it is a debt (it has left work undone): finish it with --resume {other}"
+            in cancelled.stdout
+        )
         missed = jobs("--missed", other).stdout.splitlines()
         assert missed == [f"Bet {key}: not visited" for key in range(3_000)]
         wait_until(lambda: "1 job has missed actors" in status(), "the debt is reported")

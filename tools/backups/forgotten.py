@@ -159,9 +159,12 @@ def _counts(summary: Summary) -> Iterator[str]:
     if summary.posts_received:
         yield f"{counted(summary.posts_received, 'post')} received, to be imported again"
     if summary.posts_returned:
-        yield f"{summary.posts_returned:,} of them returned: if accepted now, both refunded and credited"
+        yield (
+            f"{summary.posts_returned:,} of them returned to the sender, and would be both "
+            "refunded and credited if accepted now"
+        )
     if summary.returns_received:
-        yield f"{counted(summary.returns_received, 'post')} of its own that came back"
+        yield f"{counted(summary.returns_received, 'post')} that this cluster had sent and got back"
     for stream in summary.streams:
         start = stream["from"] or "its start"
         yield f"{stream['kind']} {stream['name']!r}: from {start} to {stream['to']}"

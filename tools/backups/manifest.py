@@ -131,7 +131,9 @@ def verify(directory: Path, label: str | None = None) -> Manifest:
     manifest = read_manifest(directory, name)
     for member in manifest.members:
         if MEMBER.fullmatch(member.path) is None:
-            raise damaged(f"{name}/{NAME}", 0, f"no backup has a file {member.path}")
+            raise damaged(
+                f"{name}/{NAME}", 0, f"it lists {member.path}, which does not belong in a backup"
+            )
         verify_member(directory / member.path, f"{name}/{member.path}", member)
     return manifest
 
@@ -169,7 +171,9 @@ def verify_bytes(file: BinaryIO, name: str, member: Member) -> None:
         wanted = min(BLOCK_BYTES, member.size - offset)
         block = file.read(wanted)
         if len(block) < wanted:
-            raise damaged(name, offset + len(block), f"it ends here, of {member.size} bytes")
+            raise damaged(
+                name, offset + len(block), f"it ends here, but should have {member.size} bytes"
+            )
         if zlib.crc32(block) != crc:
             reason = f"the next {len(block)} bytes are not what was written"
             raise damaged(name, offset, reason)

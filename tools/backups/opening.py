@@ -156,7 +156,11 @@ def _unpack(file: BinaryIO, name: str, directory: Path) -> None:
                         f"backup, unpack it with tar, and restore the directory that holds {NAME}."
                     )
                 if not info.isfile() or MEMBER.fullmatch(info.name) is None:
-                    raise damaged(name, offset, f"no backup has a member {info.name!r}")
+                    raise damaged(
+                        name,
+                        offset,
+                        f"it contains {info.name!r}, which does not belong in a backup",
+                    )
                 target = directory / info.name
                 target.parent.mkdir(exist_ok=True)
                 if target.exists():

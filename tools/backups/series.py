@@ -107,7 +107,8 @@ class Retention:
             return ""
         return (
             f"Backups expire after {period_text(self.max_age_s)}, but one is taken only every "
-            f"{period_text(every_s)}, so only the last is kept. For months, write mo instead of m."
+            f"{period_text(every_s)}, so only the last is kept. Note that m means minutes; for "
+            "months, write mo."
         )
 
     def expired(self, backups: Sequence[StoredBackup]) -> list[StoredBackup]:

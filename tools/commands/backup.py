@@ -172,7 +172,7 @@ def _write_encrypted(
     """Write a single backup. In a directory, it is one file."""
     path, is_file = Path(target), target.endswith((".tar", SUFFIX))
     if target != STDOUT and path.exists() and (is_file or path.is_file() or contents_of(path)):
-        raise OperatorError(f"{path} exists: name a target that does not.")
+        raise OperatorError(f"{path} exists already: choose a new name for the backup.")
     with _scratch_directory() as scratch:
         with open_target(str(scratch / "backup.tar")) as destination:
             manifest = write_backup(history, destination, first)
@@ -293,10 +293,10 @@ def add_backup(
         )
     if difference:
         raise UnverifiedBackup(
-            f"The backup {new.name} is stored, but is not verified, and displaces no verified one. "
-            f"{difference} To restore it, use the libraries and version of Python that the app ran "
-            "with. If the replica is still running, `leftfold snapshot` makes later backups "
-            "independent of them."
+            f"The backup {new.name} is stored, but is not verified, and displaces no verified "
+            f"one. {difference} To restore it, use the libraries and version of Python that the "
+            "app ran with. If the replica is still running, `leftfold snapshot` lets later "
+            "backups be restored without those versions."
         )
     return {
         "name": new.name,

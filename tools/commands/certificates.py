@@ -91,8 +91,8 @@ def certificates(
     for host, options in issued.items():
         print(f"{host}: {' '.join(f'--{name} {file}' for name, file in options.items())}")
     print(
-        f"Clients and commands need {directory / 'ca.pem'}. Keep ca.key secret, and off these "
-        "machines."
+        f"Clients and leftfold's own commands need {directory / 'ca.pem'}. Keep ca.key secret, "
+        "and do not copy it to the replicas' machines."
     )
 
 

@@ -145,10 +145,10 @@ def _run_scenario(console: Console, members: Members, flow: OrderSource) -> int:
     console.print(f"Replica {leader} was restarted and has caught up, at index {index}.\n")
     p50, p99 = (sent.percentile_ns(percent) / 1e6 for percent in (50, 99))
     console.print(
-        f"{sent.orders} orders answered, {sent.rejected} of them rejected, each after two of three "
-        "disks had it: "
-        f"{sent.orders / sent.seconds:.0f} per second from one Python client process, "
-        f"{SESSIONS} sessions with {PIPELINE} in flight each; p50 {p50:.2f} ms, p99 {p99:.2f} ms."
+        f"{sent.orders} orders answered, {sent.rejected} of them rejected. Each was first written "
+        f"to two of three disks. That is {sent.orders / sent.seconds:.0f} per second from one "
+        f"Python client process, {SESSIONS} sessions with {PIPELINE} in flight each; p50 "
+        f"{p50:.2f} ms, p99 {p99:.2f} ms."
     )
     same = _compare(console, members, flow)
     if not same:

@@ -45,7 +45,8 @@ NEXT_STEPS = {
     "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the "
     "application goes to /opt/{name}, with {requirement} in /opt/{name}/venv; then install and start "
     "{name}.service and {name}-metrics.service.",
-    "compose": "With leftfold's wheels in dist, start it and release new code with: {to}/release.sh",
+    "compose": "Put leftfold's wheels in dist. Then start the cluster, and later release new code, "
+    "with: {to}/release.sh",
     "kubernetes": "With leftfold's wheels in dist, build and push the image of {to}/Containerfile; "
     "then: kubectl apply -k {to}",
 }

@@ -404,7 +404,9 @@ def _print_log(console: Console, report: dict[str, Any]) -> None:
             line = log[name]
             console.print(f"  {name.upper()}  {command_text(line) if line else 'nothing'}")
     elif log:
-        console.print(f"The logs first differ at {log['index']}, in the log's time.")
+        console.print(
+            f"The logs first differ at {log['index']}, where the entries have different times."
+        )
     if compared["last_a"] != compared["last_b"]:
         console.print(
             f"A's log ends with {compared['last_a']}, B's with {compared['last_b']}; "

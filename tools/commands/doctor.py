@@ -216,10 +216,10 @@ def _shared_memory() -> Finding:
     try:
         stat = os.statvfs("/dev/shm")
     except OSError as error:
-        return Finding("/dev/shm", True, f"{error.strerror}: the rings use other memory")
+        return Finding("/dev/shm", True, f"{error.strerror}: the rings use ordinary memory instead")
     free = stat.f_bavail * stat.f_frsize
     detail = f"{free // MIB} MiB free; the rings of one replica take {needed // MIB + 1} MiB"
-    small = "" if free >= needed else ", and other memory for what does not fit"
+    small = "" if free >= needed else ", and what does not fit uses ordinary memory"
     return Finding("/dev/shm", True, detail + small)
 
 

@@ -26,7 +26,7 @@ WAITS_FOR = {
     "ready": "a worker",
     "running": "its result",
     "paused": "its next attempt",
-    "finished": "its actor, which is quarantined or has failed on it (`leftfold parked`)",
+    "finished": "its actor, which is quarantined or has failed to take the result (`leftfold parked`)",
 }
 
 

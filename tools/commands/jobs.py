@@ -267,7 +267,13 @@ def _details(row: JobRow, listed: JobRows) -> Iterator[str]:
     if row.ended_ns is None or not _is_debt(row, listed):
         return
     if job.id in listed.given_up:
-        yield f"it is a debt, but a change of build has dropped its command: use --discard {job.id}"
+        yield (
+            "it is a debt (it has left work undone), but a change of build has dropped its "
+            f"command: use --discard {job.id}"
+        )
     else:
         option = "--retry" if job.failed or row.then_failure or not job.left else "--resume"
-        yield f"it is a debt: finish it with {option} {job.id}, or give it up with --discard"
+        yield (
+            f"it is a debt (it has left work undone): finish it with {option} {job.id}, or give "
+            "it up with --discard"
+        )

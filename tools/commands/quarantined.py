@@ -116,8 +116,8 @@ def _check(rows: list[QuarantinedRow], *, may_differ: bool) -> None:
     if differing is not None and not may_differ:
         raise OperatorError(
             f"Each replica has its own state of {differing.actor} {one_line(differing.key_text)}. "
-            "To give all the same one, take a snapshot of one replica and restore its backup as a "
-            "new cluster; then add --force. Or use --delete."
+            "To keep one of these states, take a snapshot of that replica, restore its backup as "
+            "a new cluster, and then add --force. To keep none, use --delete."
         )
 
 

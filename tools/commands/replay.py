@@ -158,8 +158,8 @@ def _last_command(
         )
     elif from_ is not None:
         raise OperatorError(
-            "--from only applies to --until: it is the first command to check. Use --to for a "
-            "position."
+            "--from only applies to --until, where it names the first command to check. To stop "
+            "at a position, use --to."
         )
     return index, ordinal
 

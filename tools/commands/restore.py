@@ -115,8 +115,9 @@ def restore(
     if directory is None and not later and forgotten is None:
         if to or not is_series(backup):
             raise OperatorError(
-                f"Name the new replica's directory: leftfold restore {backup} DIRECTORY. Without "
-                "it and --to, only a folder or bucket with a series of backups is listed."
+                f"Name the new replica's directory: leftfold restore {backup} DIRECTORY. To list "
+                "the backups instead, name a folder or bucket with a series of them, and omit "
+                "--to."
             )
         _list(backup, cluster, json)
         return

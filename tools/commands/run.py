@@ -374,8 +374,8 @@ def run(
 
         if not backup_encrypt_to and (backup_encrypt_to := remembered_keys(directory)):
             warnings.append(
-                "This start has no backup-encrypt-to, so backups are encrypted to the keys of an "
-                f"earlier one. For plain backups, remove {directory / KEYS_NAME}."
+                "backup-encrypt-to is not set, so backups are encrypted to the keys that were "
+                f"last used. For unencrypted backups, remove the file {directory / KEYS_NAME}."
             )
         backups = backup_arguments(
             directory, backup, backup_every, backup_keep, backup_max_age, backup_encrypt_to
@@ -484,6 +484,6 @@ def _without_backups(directory: Path, max_age: str | None, keys: tuple[str, ...]
 
         parse_recipients(keys)
     if (directory / RECORD_NAME).exists():
-        yield "The last start took backups, and this one takes none: `backup` is not set."
+        yield "This replica took backups when it last ran, and takes none now: `backup` is not set."
     elif max_age is not None:
         yield "backup-max-age has no effect, since `backup` is not set."

@@ -130,7 +130,7 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     if not json and not breaks:
         if not is_frozen:
             _print_way_back(conditions)
-        rest = "" if is_frozen else f"; {file} is out of date: `leftfold schema freeze {app}`"
+        rest = "" if is_frozen else f"; {file} is out of date: run `leftfold schema freeze {app}`"
         print(f"App {loaded.name!r} can read all stored data{rest}.")
     return 1 if breaks else 0
 

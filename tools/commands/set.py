@@ -33,7 +33,7 @@ from ..terminal.spellings import Directory
 OUTCOMES = {
     CellOutcome.SET: "to set",
     CellOutcome.ALREADY_SET: "set already",
-    CellOutcome.LEFT_ALONE: "left alone, since the place does not hold its default or the expected value",
+    CellOutcome.LEFT_ALONE: "left alone, since the field holds neither its default nor the expected value",
     CellOutcome.NO_ACTOR: "left out, since there is no such actor",
 }
 
@@ -181,7 +181,7 @@ def _plan_lines(bulk: BulkCorrection) -> Iterator[str]:
             elif outcome is CellOutcome.NO_ACTOR:
                 yield f"  {each['key']}"
     if bulk.planned[CellOutcome.LEFT_ALONE] and not bulk.planned[CellOutcome.SET]:
-        yield "To replace other values than defaults, add a column `if PLACE`, or pass --overwrite."
+        yield "To replace values other than defaults, add a column `if PLACE`, or pass --overwrite."
 
 
 def _report_replaced(client: OperatorClient, request: PrepareCorrection) -> None:

@@ -355,7 +355,7 @@ def _headline(report: dict[str, Any]) -> Text:
     if report["log"]:
         lines.append(_retention_line(report["log"]))
         if refused := report["log"]["refused"]:
-            reason = "this replica was not the leader, not ready, or full"
+            reason = "this replica was full, not ready or not the leader"
             lines.append(f"refused: {counted(refused, 'request')}, because {reason}")
     if memory := memory_line(report["counters"].get("consensus", {})):
         lines.append(memory)

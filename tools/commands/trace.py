@@ -138,7 +138,10 @@ def _show_recent(directory: Path, trails: list[Trails], *, as_json: bool) -> Non
         hops = hops_of(trails, index)
         report[name] = {"index": index, "took_ns": took, "hops": [*map(asdict, hops)]}
         if not as_json:
-            title = f"The {name} of {len(durations):,}: entry {index}, {format_ns(took)} from the gateway and back"
+            title = (
+                f"The {name} of {len(durations):,}: entry {index}, {format_ns(took)} from request "
+                "to reply"
+            )
             stdout_console().print(title, waterfall(hops), "")
     if as_json:
         _print_json(report)

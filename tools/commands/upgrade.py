@@ -122,9 +122,9 @@ def upgrade(
     if back or (now and not is_offered):
         operation = "back" if back else "now"
         leader, members = _switch(addresses, leader, members, operation, drop_values, drop_actors)
-    report = _report(members, is_rolled_back=back)
-    report["need_earlier_build"] = _need_earlier_build(leader, members)
     status = ask(leader, CONTROL_STATUS)
+    report = _report(members, is_rolled_back=back, is_refused=bool(status.get("build_refusal")))
+    report["need_earlier_build"] = _need_earlier_build(leader, members)
     report["refusal"] = status.get("build_refusal") or None
     report["dropped"] = status.get("build_dropped") or None
     if json:
@@ -168,9 +168,10 @@ def _switch(
         if error_texts.would_drop_values(reason):
             given = "".join(f" --drop-actors {name}" for name in drop_actors or ())
             raise OperatorError(
-                f"Build {before['build']} stays active, since the other one would lose data: "
-                f"{error_texts.values_dropped(reason)}. To lose it, run "
-                f"`leftfold upgrade --{operation}{given} --drop-values`; `leftfold backup` saves it first."
+                f"Build {before['build']} stays active, since the other one would drop stored "
+                f"values: {error_texts.values_dropped(reason)}. To drop them, save them with "
+                "`leftfold backup`, and run "
+                f"`leftfold upgrade --{operation}{given} --drop-values`."
             )
         advice = "`leftfold upgrade --check` with its code shows more."
         if operation == "back":  # The reason's remedies are for code that can still be edited.
@@ -259,11 +260,17 @@ def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
     return [member["id"] for member in members["members"] if member["id"] not in independent]
 
 
-def _report(members: dict[str, Any], *, is_rolled_back: bool = False) -> dict[str, Any]:
+def _report(
+    members: dict[str, Any], *, is_rolled_back: bool = False, is_refused: bool = False
+) -> dict[str, Any]:
     offers, preparing = _offers(members), _preparing(members)
     is_switching = members.get("is_switching", False)
     step = next_step(
-        members["build"], offers, is_switching=is_switching, is_rolled_back=is_rolled_back
+        members["build"],
+        offers,
+        is_switching=is_switching,
+        is_rolled_back=is_rolled_back,
+        is_refused=is_refused,
     )
     if failure := members.get("preparation_failure"):
         step = (
@@ -296,12 +303,18 @@ def _report(members: dict[str, Any], *, is_rolled_back: bool = False) -> dict[st
 
 
 def next_step(
-    active: str, offers: dict[int, str], *, is_switching: bool = False, is_rolled_back: bool = False
+    active: str,
+    offers: dict[int, str],
+    *,
+    is_switching: bool = False,
+    is_rolled_back: bool = False,
+    is_refused: bool = False,
 ) -> str:
     """Describe what has to happen before another build takes effect.
 
     `offers` has the build that each voter offers, empty for an unreachable one. `is_switching` says
-    that the leader has yet to apply an entry that may change the build.
+    that the leader has yet to apply an entry that may change the build, and `is_refused` that the
+    last build that it tried was refused or aborted.
     """
     new = sorted({build for build in offers.values() if build not in ("", active)})
     if not new:
@@ -318,9 +331,14 @@ def next_step(
         return f"Build {new[0]} is rolled back: `leftfold upgrade --now` activates it again."
     if is_switching:
         return f"Build {new[0]} is being activated: `leftfold status` shows a migration that runs."
+    if is_refused:
+        return (
+            f"All voters offer build {new[0]}. Release corrected code, or remove the cause and try "
+            "it again with `leftfold upgrade --now`."
+        )
     return (
-        f"All voters offer build {new[0]}, which was rolled back or could not load the state "
-        "(`leftfold upgrade --check` shows which): `leftfold upgrade --now` activates it."
+        f"All voters offer build {new[0]}, but it is not active, as after a rollback: "
+        "`leftfold upgrade --now` activates it."
     )
 
 
@@ -342,5 +360,8 @@ def _print(report: dict[str, Any]) -> None:
     if report.get("dropped"):
         print(f"Dropped when this build took over: {report['dropped']}.")
     if report["refusal"]:
-        print(f"The last build that was tried is not used: {report['refusal'].removesuffix('.')}.")
+        print(
+            "The last build that was tried was not activated: "
+            f"{report['refusal'].removesuffix('.')}."
+        )
     print(report["next"])

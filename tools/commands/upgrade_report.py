@@ -67,9 +67,9 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
             f"The cluster is at version {result.rules}. The new code is checked under version "
             f"{NEWEST}, which takes effect once all voters run this release."
         )
-    scope = f"Of the last {counted(result.commands, 'command')} (entries {result.first} to {result.last})"
+    commands = "one command" if result.commands == 1 else f"the last {result.commands:,} commands"
     console.print(
-        f"{scope}, the new code answers {result.answers or 'none'} "
+        f"Of {commands} (entries {result.first} to {result.last}), the new code answers {result.answers or 'none'} "
         f"differently{':' if result.answers else '.'}"
     )
     for line in result.groups.lines():
@@ -77,9 +77,9 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
     if result.state.actors:
         print_different_actors(console, report)
     elif result.upcast.actors:
-        console.print("It leaves every actor in the same state as the upcasters do.")
+        console.print("It leaves every actor in the state to which the upcasters convert it.")
     elif result.migrated.actors:
-        console.print("It leaves every actor in the same state as the migrations do.")
+        console.print("It leaves every actor in the state to which the migrations convert it.")
     else:
         console.print("It leaves every actor in the same state.")
     only_differs = result.replay.passes and not any(finding.breaks for finding in result.findings)
@@ -94,11 +94,13 @@ def _print_way_back(console: Console, result: UpgradeCheck) -> None:
         return
     if result.rollback_refused:
         console.print(
-            "warning: With the stored values, `leftfold upgrade --back` cannot undo this right "
-            f"after the upgrade: {result.rollback_refused.removesuffix('.')}."
+            "warning: Judged by the stored values, `leftfold upgrade --back` cannot undo this "
+            f"right after the upgrade: {result.rollback_refused.removesuffix('.')}."
         )
     elif result.rollback_conditions:
-        console.print("With the stored values, a rollback works right after the upgrade. Later:")
+        console.print(
+            "Judged by the stored values, a rollback works right after the upgrade. Later:"
+        )
     else:
         console.print("The upgrade can be rolled back.")
     for condition in result.rollback_conditions:
@@ -166,7 +168,9 @@ def print_different_actors(console: Console, report: dict[str, Any]) -> None:
     if report["upcast"]["different_actors"] or report["migrated"]["different_actors"]:
         # The first column is not what is stored today.
         others = "upcasters" if report["upcast"]["different_actors"] else "migrations"
-        console.print(f"It leaves {actors} in a different state than the {others} do:")
+        console.print(
+            f"It leaves {actors} in a different state from the one that the {others} produce:"
+        )
         _print_changes(console, report["state"], "after the upgrade", "had the new code run")
     else:
         console.print(f"It leaves {actors} in a different state:")
@@ -186,10 +190,12 @@ def _print_replay(console: Console, replay: ReplayCheck) -> None:
             )
         return
     cause = replay.changes or (
-        "Python and the libraries have the versions with which it first ran, so look for a changed "
-        "file, or a handler that is not deterministic."
+        "The versions of Python and the libraries have not changed, so look for a changed file, "
+        "or a handler that is not deterministic."
     )
-    console.print(f"error: The active build gives other results here than on the replicas. {cause}")
+    console.print(
+        f"error: The active build gives different results here than on the replicas. {cause}"
+    )
     for span in replay.spans[:SHOWN_MAX]:
         _print_span(console, span)
     if replay.different > SHOWN_MAX:

@@ -243,17 +243,18 @@ def _notices(exposure: Exposure, config: WebConfig) -> Iterator[tuple[str, dict[
         return
     if config.tokens:
         notice = (
-            "A page sends one token, which must be a shared secret before --caller is asked. If "
-            "users have tokens of their own, remove --token and --token-file."
+            "A page sends only one token, and --caller sees it only if it is one of the shared "
+            "tokens. If users have tokens of their own, remove --token and --token-file."
         )
         yield notice, {}
     # Whether the function admits guests shows only once one comes.
-    guests = " So may visitors without a login, if the caller function returns Guest()."
+    guests = " That includes visitors without a login, if the caller function returns Guest()."
     guests *= config.default_allow == "anyone"
     if unguarded := exposure.unguarded():
         notice = (
-            f"Every user may call {', '.join(unguarded)}, for every key.{guests} Say who may with "
-            'allow= on the class or the method: "owner", "users", "anyone" or a function.'
+            f"Every user may call {', '.join(unguarded)}, for every key.{guests} To restrict "
+            'that, set allow= on the class or the method: "owner", "users", "anyone" or a '
+            "function."
         )
         yield notice, {"unguarded": unguarded}
     if public := exposure.public_events():

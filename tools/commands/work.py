@@ -57,8 +57,8 @@ def work(
     effects = {id: cls for id, cls in loaded.messages.items() if is_effect(cls)}
     if not effects:
         raise OperatorError(
-            f"{app} has no effects: none of its actors has an @on_result method, and no plain "
-            "actor starts one."
+            f"{app} has no effects: none of its actors starts an effect or has an @on_result "
+            "method."
         )
     functions = marked_functions(loaded, modules or (app.partition(":")[0],))
     connect = find_cluster(directory, connect).awaited_address_list()

@@ -135,7 +135,10 @@ def _csv_value(field: str, delimiter: str) -> str | None:
     if ROUNDED.fullmatch(field):
         raise _Mistake(f"a spreadsheet may have rounded {field}: write all digits, or use JSON")
     if delimiter == ";" and GROUPED.fullmatch(field):
-        raise _Mistake(f"the point in {field} may separate thousands: use commas between fields")
+        raise _Mistake(
+            f"in a file with semicolons, the point in {field} may separate thousands: if it is a "
+            "decimal point, use commas between fields"
+        )
     if field == EMPTY_STRING:
         return ""
     return unescape_formula(field) or None
@@ -209,7 +212,7 @@ def _header(names: tuple[str, ...]) -> _Header:
         if not name.startswith(IF):
             places.append((name, column, columns.get(IF + name)))
         elif name.removeprefix(IF) not in columns:
-            raise _Mistake(f"there is a column `{name}`, but none `{name.removeprefix(IF)}`")
+            raise _Mistake(f"there is a column `{name}`, but no column `{name.removeprefix(IF)}`")
     if not places:
         raise _Mistake("there is no column with values to set")
     unnamed = [column for column, name in enumerate(names) if not name]

@@ -141,11 +141,15 @@ class Builds:
         if local.is_same_as(Build.read(record.names)):
             return
         if record.sources:
-            message = f"replayed with build {record.name} of the app, which was active there; the code in this directory is build {local}."
+            message = (
+                f"replayed with build {record.name} of the app, which was active at that point of "
+                f"the log; the code in this directory is build {local}."
+            )
         else:
             message = (
                 f"replayed with the code in this directory, build {local} of the app: build "
-                f"{record.name} was active there, and the log does not have its sources."
+                f"{record.name} was active at that point of the log, but the log lacks its "
+                "sources."
             )
         print(f"leftfold: {message}", file=sys.stderr)
 

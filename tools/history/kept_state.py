@@ -58,8 +58,8 @@ def find_kept(replicas: list[Path], name: str) -> list[tuple[Path, KeptState]]:
         raise OperatorError(" ".join([problem, *peer_lines(peers)]))
     if name == LAST and any(each and max(each) > indexes[0] for each in peers.values()):
         problem = (
-            f"This replica has missed the last release. Use another member, or give {indexes[0]} "
-            "for the newest state that is kept here."
+            "This replica has not kept the state from before the last release. Use another "
+            f"member, or name {indexes[0]}, the newest state that it has."
         )
         raise OperatorError(" ".join([problem, *peer_lines(peers)]))
     return [(replica, kept) for replica, kept in copies if kept.release.index in indexes]

@@ -146,7 +146,7 @@ def fit(actions: Iterable[Action]) -> Shape:
         apply_action(statistics.books[action.symbol], action)
     adds = statistics.kinds["add"]
     if first_ns is None or not adds:
-        raise ValueError("a flow without a new order has no shape")
+        raise ValueError("the flow has no new order, so there is nothing to measure")
     times = statistics.add_times_ns
     return Shape(
         span_ns=last_ns - first_ns,

@@ -385,7 +385,7 @@ class RowReader:
         if self.time_unit_ns == 1 and text.isascii() and text.isdigit() and len(text) < 19:
             return int(text)
         if not text:
-            raise cells.CellError("a time, not nothing")
+            raise cells.CellError("the time is missing")
         name = re.sub(r"\W+", "_", self.columns.name("time_ns")).strip("_").casefold()[:20]
         date = self.columns.date
         value = cells.time_ns(text, self.sign, self.time_unit_ns, self.date_order, name)
@@ -423,13 +423,13 @@ class RowReader:
             if self._fraction(text) == "some":
                 raise cells.CellError(
                     f"{cells.quoted(text)} has decimals, but {cells.quoted(self.first_price)} and "
-                    "others before it are whole: name the column price_usd or, if 1 is 1/10,000, "
-                    "price_e4"
+                    "others before it are whole: name the column price_usd, or price_e4 if the "
+                    "prices are in ten-thousandths"
                 )
         if self.price_unit is None:
             value = cells.number(text, self.sign)
             raise cells.CellError(
-                f"{cells.quoted(text)} is {value:.2f} or, in 1/10,000, {value / 10_000:.4f}: name "
-                "the column price_usd or price_e4"
+                f"{cells.quoted(text)} could mean {value:.2f}, or {value / 10_000:.4f} if it is "
+                "in ten-thousandths: name the column price_usd or price_e4"
             )
         return cells.price(text, self.sign, self.price_unit)

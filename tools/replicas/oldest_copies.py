@@ -12,7 +12,7 @@ from ...runtime.protocol.oldest_copy import Keeper
 from ..terminal.periods import period_text
 
 REMEDIES = {
-    Keeper.STATE: "the next sweep should remove it",
+    Keeper.STATE: "the leader's next removal of old data should delete it",
     Keeper.SNAPSHOT: "two more snapshots replace it",
     Keeper.LOG: "two more snapshots replace it",
     Keeper.EXPORTER: "run it, or release its hold with `leftfold streams`",

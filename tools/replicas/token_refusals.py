@@ -42,7 +42,7 @@ def refusal_text(address: Address, token: str) -> str:
     elif token != os.environ.get(TOKEN_VARIABLE):
         remedy = "it does not know the one that was given"
     elif token != token.lstrip():
-        remedy = f"remove the space or line break before the one in {TOKEN_VARIABLE}"
+        remedy = f"remove the space or line break at the start of {TOKEN_VARIABLE}"
     else:
         remedy = f"it does not know the one in {TOKEN_VARIABLE}"
     return f"The replica at {address_text(address)} requires a valid token: {remedy}."

@@ -40,11 +40,13 @@ BATCH = 50
 COLLECT_OBJECTS = 50_000
 """What the search learns lives long, so frequent garbage collections would find little."""
 
-USE_A_FIXTURE = """Show it the way with a fixture in which they succeed:
-  fold = Folded(app)
-  fold.at(...)  # the app's set-up, and then these commands
-  simulate(app, start=fold)"""
-EXTEND_THE_FIXTURE = "Show it the way: make them succeed in the fixture that you pass as `start`."
+USE_A_FIXTURE = (
+    "Give it a fixture in which they succeed:\n"
+    "  fold = Folded(app)\n"
+    "  fold.at(...)  # the app's set-up, and then these commands\n"
+    "  simulate(app, start=fold)"
+)
+EXTEND_THE_FIXTURE = "Make them succeed in the fixture that you pass as `start`."
 GIVEN_STATE = (
     "simulate cannot check determinism, because `start` has used `ask_trusted` or a `given` method. "
     "After `given` or `given_position`, it checks no invariants either. To have both checked, "
@@ -243,7 +245,8 @@ def _describe_untested(never_succeeded: dict[str, str], *, has_start: bool) -> s
     return (
         f"simulate has not tested what these do, because they never succeeded:{listed}\n"
         f"{EXTEND_THE_FIXTURE if has_start else USE_A_FIXTURE}\n"
-        "Or give it more histories, or the strategies, keys or callers that they need."
+        "It may also help to give `simulate` more histories, or the strategies, keys or callers "
+        "that they need."
     )
 
 
@@ -317,7 +320,7 @@ def _save(
     if sys.platform != "linux":
         raise ValueError("data directories need Linux. The test above reproduces it anywhere.")
     if setup.given:
-        raise ValueError("no log leads to the state of `start`.")
+        raise ValueError("`start` has state that no command has created.")
     scenario, _ = steps.replay(history, setup)
     name_of(scenario.apps[-1])
     if parent is not None:

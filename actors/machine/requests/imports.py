@@ -89,6 +89,8 @@ class Imports:
         if not CLUSTER_NAME.fullmatch(request.name):
             raise Rejected(CLUSTER_NAME_RULE)
         if before not in ("", request.name) and not request.rename:
+            if self.executor.rules.errors_reworded:
+                raise Rejected(f"this cluster is called {before}, not {request.name}{RENAME}")
             raise Rejected(f"it is called {before}, and not {request.name}{RENAME}")
         self.state.streams.cluster_name = request.name
         return Done(before != request.name)

@@ -68,5 +68,5 @@ def _no_such_actor(text: str) -> Answer:
 
 
 def _too_large(text: str) -> Answer:
-    remedy = "too much for one answer; look at it in a copy of the directory"
+    remedy = "it is too large for one reply; read it from a copy of the data directory"
     return Status.REPLY_TOO_LARGE, 0, f"{text}: {remedy}".encode("utf-8", "backslashreplace")

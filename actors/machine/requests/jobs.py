@@ -122,6 +122,8 @@ class JobRequests:
                     "its failed actors were quarantined, and may not match its filters: send the "
                     "command to those that do with `leftfold call`, and discard the job"
                 )
+            if self.executor.rules.errors_reworded:
+                raise Rejected("this job has nothing to retry: no visit was rejected or has failed")
             raise Rejected("nothing of this job was rejected or has failed")
         self._prepare_restart(job)
         self.state.jobs.retry(job, self.executor.rules)
@@ -160,6 +162,10 @@ class JobRequests:
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 (a validator may raise anything)
+            if self.executor.rules.errors_reworded:
+                raise Rejected(
+                    "the active build has no method that can take this job's command"
+                ) from None
             raise Rejected("the active build has no method that can take its message") from None
 
     def _name(self, actor_type: int, key: bytes) -> str:

@@ -174,7 +174,7 @@ class Lookout:
             self._send_scouts((*others, *addresses.spare), now_s)
         if self._is_dropped(now_s):
             liveness.was_replaced = True
-            return TryNext("the connection was dropped on the way"), False, 0.0
+            return TryNext("the network has silently dropped the connection"), False, 0.0
         liveness.several = addresses.several
         reason, ping, check_s = liveness.check(now_s, waiting=waiting, listening=listening)
         return TryNext(reason, timed_out=True) if reason else None, ping, check_s

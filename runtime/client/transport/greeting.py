@@ -20,8 +20,8 @@ from ...replica.host_address import address_text
 BAD_TOKEN = 15
 """The code of ERROR with which a replica refuses a token, or a challenge that it cannot answer."""
 UNPROVEN = (
-    "it has not shown that it is a member that knows the token, and so was not sent it; if some "
-    "members run release 0.3.0 or earlier, give the addresses of all, or set "
+    "the token was not sent, since this replica has not proved that it knows the token too; if "
+    "some members run release 0.3.0 or earlier, give the addresses of all, or set "
     f"{frames.OLDER_MEMBERS_VARIABLE}=1"
 )
 

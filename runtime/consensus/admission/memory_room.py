@@ -195,8 +195,13 @@ class MemoryRoom:
         if in_use >= at.full - margin:
             self._refuse(f"Memory is full: {amounts}. {remedy}", in_use)
         elif taken >= ceiling or now_ns - self._export_lag_ns < CAUGHT_UP_NS:
-            holes = f"{usage_text(taken, limit)} taken, by {source}, with holes that do not fit"
-            self._refuse(f"Memory is full: {holes}. {remedy} A restart closes the holes.", in_use)
+            holes = (
+                f"{usage_text(taken, limit)} taken, by {source}, and the freed parts are too "
+                "fragmented to reuse"
+            )
+            self._refuse(
+                f"Memory is full: {holes}. {remedy} A restart removes the fragmentation.", in_use
+            )
         elif self.refusal:
             self.refusal = ""
             self.report({"warning": "There is room in memory again; commands are accepted."})

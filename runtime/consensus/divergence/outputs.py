@@ -280,10 +280,14 @@ def divergence_message(notice: Diverged, command: str = "") -> str:
             "majority can decide which is right, so all of them stop. `leftfold diff` of two "
             "directories shows the command."
         )
-    what = "holds different state from" if notice.state else "has produced different output from"
+    what = (
+        "holds state that differs from that of"
+        if notice.state
+        else "has produced output that differs from that of"
+    )
     return (
         f"Replica {notice.target} {what} the majority {where}: its digest there is "
-        f"{notice.actual:08x}, theirs {notice.expected:08x}. It has stopped; `leftfold diff` of "
-        "its directory and another's shows the command. Its state cannot be trusted: let it "
-        "rejoin under a new id with an empty directory."
+        f"{notice.actual:08x}, theirs {notice.expected:08x}. It has stopped. Its state cannot be "
+        "trusted: let it rejoin under a new id with an empty directory. To see the command, run "
+        "`leftfold diff` on its present directory and another replica's."
     )

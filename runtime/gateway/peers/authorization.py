@@ -58,8 +58,9 @@ class Authorization:
             other, alive = linked.hello.address, linked.last_received_ns >= alive_since_ns
             if alive and other != hello.address:
                 return (
-                    f"Two replicas have the id {hello.source}: one at {other} and one at {hello.address}: stop one of them, "
-                    "and let it join under a new id with an empty directory."
+                    f"Two replicas have the id {hello.source}: one at {other} and one at "
+                    f"{hello.address}. Stop one of them, and let it join under a new id with an "
+                    "empty directory."
                 )
         names = link.stream.names()
         if names is not None and not is_named(host_of(hello.address), names):
@@ -68,7 +69,10 @@ class Authorization:
                 "give it one that names its address."
             )
         if link.dialled and hello.link != link.kind:
-            return f"Replica {hello.source} at {hello.address} answers for another kind of link."
+            return (
+                f"Replica {hello.source} at {hello.address} answered as if this were a different "
+                "kind of link."
+            )
         return self._objection_to_instance(hello)
 
     def _objection_to_instance(self, hello: Hello) -> str | None:

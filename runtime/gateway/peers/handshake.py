@@ -343,8 +343,9 @@ def object_to(
         )
     if hello.source == own.source:
         return (
-            f"Two replicas have the id {own.source}: this one at {own.address} and one at {hello.address}: "
-            "stop one of them, and let it join under a new id with an empty directory."
+            f"Two replicas have the id {own.source}: this one at {own.address} and one at "
+            f"{hello.address}. Stop one of them, and let it join under a new id with an empty "
+            "directory."
         )
     if hello.source <= last_id and hello.source not in members:
         return (
@@ -355,8 +356,8 @@ def object_to(
     replaced = hello.target < own.source and members.get(hello.target, own.address) == own.address
     if hello.target != own.source and (moved or replaced):
         return (
-            f"Replica {own.source} has the address that replica {hello.target} had: the {OLD_LIST} with which replica "
-            f"{hello.source} begins, and its leader sends it a new one."
+            f"Replica {own.source} has the address that replica {hello.target} had. The "
+            f"{OLD_LIST} on replica {hello.source}, whose leader will send it a new one."
         )
     if expected is not None and hello.source != expected:
         return (
@@ -375,9 +376,10 @@ def object_to(
     our_build, their_build = Build.read(own.build), Build.read(hello.build)
     if not any_build and not their_build.is_same_as(our_build):
         return (
-            f"{subject} runs build {their_build} of the app, and this one build {our_build}, and the log cannot have the sources of "
-            "both: run the same code everywhere. For new code stop the clients, then all replicas cleanly, and start them "
-            "with it; or, if both builds answer the same, start every replica with --any-build, and with "
-            "--accept-build, which lets it replay the entries that the other build wrote."
+            f"{subject} runs build {their_build} of the app, and this one build {our_build}, and "
+            "the log cannot have the sources of both: run the same code everywhere. To release "
+            "new code, stop the clients, stop all replicas cleanly, and start them with that "
+            "code. Or, if both builds give the same replies, start every replica with "
+            "--any-build and --accept-build, so that it replays the other build's entries."
         )
     return None

@@ -515,7 +515,7 @@ class Peers:
             self._add(Link(sock, stream, State.GREETING, 0, 0, host, self._now_ns, dialled=False))
             ungreeted = [link for link in self._links if not link.dialled and not link.peer]
             if len(ungreeted) > UNGREETED_MAX:
-                self._end(ungreeted[0], "it was one of too many connections without a handshake")
+                self._end(ungreeted[0], "too many connections were waiting for a handshake")
 
     def _send_hello(self, link: Link) -> None:
         python = link.hello.python if link.hello else self.own.python
@@ -543,7 +543,10 @@ class Peers:
             any_build=self.any_build,
         )
         if objection is None and self._is_one_too_many(hello.source):
-            objection = f"Replica {hello.source} at {hello.address} is one of too many non-members."
+            objection = (
+                f"Replica {hello.source} at {hello.address} is not a member, and too many "
+                "non-members are connected already."
+            )
         if objection is not None:
             self._refuse(link, hello, objection)
             return

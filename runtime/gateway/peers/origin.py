@@ -45,9 +45,9 @@ def require_origin_ended(
     if alive and missing:
         raise OperatorError(
             f"This replica was restored from a backup of cluster {identity.origin[:8]}, which "
-            f"still runs at {identity.origin_members[alive[0]]}, and this is the address of its "
-            f"replica {missing[0]}: commands for that cluster would be answered here, and be lost "
-            "there. Stop it first, or give this replica another --host and --peer-address. To "
+            f"still runs at {identity.origin_members[alive[0]]}. This is the address of its "
+            f"replica {missing[0]}, so its clients could send their commands here by mistake. "
+            "Stop that cluster first, or give this replica another --host and --peer-address. To "
             f"bring replica {missing[0]} back, join that cluster with an empty directory: "
             f"`leftfold join` with --replace {missing[0]}."
         )

@@ -99,8 +99,9 @@ class CommandTable:
         offers_cache = cache.Execute in {route.message for route in app.commands.values()}
         if not offers_cache and not app.resp_commands:
             raise OperatorError(
-                f"App {app.name!r} has no commands for Redis clients: omit --resp, or give it "
-                'commands, App(..., resp={"ORDER.NEW": NewOrder}), or the actor leftfold.actors.cache.Cache.'
+                f"App {app.name!r} has no commands for Redis clients: omit --resp, name some with "
+                'App(..., resp={"ORDER.NEW": NewOrder}), or add the actor '
+                "leftfold.actors.cache.Cache."
             )
         known = {name for name, _, _ in BUILTINS} | {name.decode() for name in cache.COMMANDS}
         for command in app.resp_commands.values():
@@ -120,7 +121,10 @@ class CommandTable:
         for row in self._rows():
             if lib.resp_add_command(gateway, number, ffi.new("struct resp_command *", row)) != 0:
                 name = row["name"].decode()
-                raise OperatorError(f"There are too many commands, or two called {name}.")
+                raise OperatorError(
+                    f"The Redis command {name} cannot be added: give it a name that no other "
+                    "command has, or list fewer in App(resp=...)."
+                )
         return number
 
     def add_peer(self, gateway: "CData", number: int, serves: str, resp: str) -> None:

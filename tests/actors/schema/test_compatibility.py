@@ -196,7 +196,7 @@ UPCAST = """
 """
 
 DEPOSIT = '@message(id=1)\nclass Deposit(Command["Balance"]):\n    cents: int'
-RAISE = "raise the version to 1 and upcast version 0 with @upcast(from_version=0)."
+RAISE = "raise the version to 1 and add an @upcast(from_version=0)."
 GATE = OLD[OLD.index("@message(id=7)") : OLD.index("app = App")]
 EXPIRE = OLD[OLD.index("    @on_timer") : OLD.index("@message(id=7)")]
 CLOSE = "    @handler\n    def close(self, command: Close, context: Context)"
@@ -227,46 +227,46 @@ CHANGES = {
     "field without default": (
         [(DEPOSIT, DEPOSIT + "\n    account: str")],
         True,
-        "Deposit (message 1): Deposit.account is new and has no default, and old bytes lack it; "
-        "give it one, or " + RAISE,
+        "Deposit (message 1): Deposit.account is new and has no default, so older data cannot be read; "
+        "give it a default, or " + RAISE,
     ),
     "field gone": (
         [("    side: Side = Side.BUY\n", "")],
         False,
-        "Deposit (message 1): Deposit.side is gone, and what was written in it is dropped; if it "
+        "Deposit (message 1): Deposit.side is gone, and its values are dropped; if it "
         "was renamed or is still wanted, " + RAISE,
     ),
     "field renamed": (
         [("side: Side = Side.BUY", "direction: Side = Side.BUY")],
         True,
-        "Deposit (message 1): Deposit.side is gone and direction is new and of its type, as if it was "
-        'renamed: what was written in it would be dropped; to keep it, annotate direction with Was("side"); to drop it, '
+        "Deposit (message 1): Deposit.side is gone, and the new field direction has the same type, "
+        'which looks like a rename; to keep the values, annotate direction with Was("side"); to drop them, '
         + RAISE,
     ),
     "field replaced by one of another type": (
         [("side: Side = Side.BUY", "note: str | None = None")],
         False,
-        "Deposit (message 1): Deposit.side is gone, and what was written in it is dropped",
+        "Deposit (message 1): Deposit.side is gone, and its values are dropped",
     ),
     "nested field renamed": (
         [('note: str = ""', 'text: str = ""')],
         True,
-        "Account (actor 1): Account.holds: Hold.note is gone and text is new",
+        "Account (actor 1): Account.holds: Hold.note is gone, and the new field text",
     ),
     "field type": (
         [(DEPOSIT, DEPOSIT.replace("int", "str"))],
         True,
-        "Deposit (message 1): Deposit.cents was int and is str; " + RAISE,
+        "Deposit (message 1): Deposit.cents was int and is now str; " + RAISE,
     ),
     "nested state type": (
         [("    cents: int\n    note", "    cents: float\n    note")],
         True,
-        "Account (actor 1): Account.holds: Hold.cents was int and is float; " + RAISE,
+        "Account (actor 1): Account.holds: Hold.cents was int and is now float; " + RAISE,
     ),
     "state": (
         [("    cents: int = 0\n", "    cents: str = ''\n")],
         True,
-        "Account (actor 1): Account.cents was int and is str; " + RAISE,
+        "Account (actor 1): Account.cents was int and is now str; " + RAISE,
     ),
     "lost default": (
         [('note: str = ""', "note: str")],
@@ -299,7 +299,7 @@ CHANGES = {
     "enum values swapped": (
         [('BUY = "buy"', 'BUY = "x"'), ('SELL = "sell"', 'SELL = "buy"'), ('"x"', '"sell"')],
         True,
-        "Deposit (message 1): Deposit.side: Side.BUY was 'buy' and is 'sell', and 'buy' is another",
+        "Deposit (message 1): Deposit.side: Side.BUY was 'buy' and is now 'sell', so a stored 'buy'",
     ),
     "enum value added": (
         [('    SELL = "sell"\n', '    SELL = "sell"\n    BOTH = "both"\n')],
@@ -310,36 +310,36 @@ CHANGES = {
         [(CLOSE + ' -> "Balance | None": ...\n', "")],
         True,
         (
-            "Close (message 6): it is gone, and logs may hold it and clients send it; keep the class "
+            "Close (message 6) is gone, but it may be in the log, and clients may still send it; keep the class "
             "and its handler, which may raise Rejected."
         ),
     ),
     "query gone": (
         [("    @query\n    def balance(self, query: BalanceOf) -> Balance: ...\n", "")],
         False,
-        "BalanceOf (message 3): it is gone, and old clients that ask it are refused.",
+        "BalanceOf (message 3) is gone, so old clients that send this query are refused.",
     ),
     "timer gone": (
         [(EXPIRE, "\n")],
         True,
-        "Expire (message 4): it is gone, and timers in snapshots may hold it; keep the class",
+        "Expire (message 4) is gone, but timers may still be set for it; keep the class",
     ),
     "event gone": (
         [(", emits=(Moved,)", "")],
         False,
-        "Moved (message 5): it is gone, and kept replies and events may hold it.",
+        "Moved (message 5) is gone, but stored replies and events may still contain it.",
     ),
     "actor gone": (
         [("[Account, Gate]", "[Account]")],
         True,
-        "Gate (actor 2): it is gone, and snapshots may hold actors of it; keep the class",
+        "Gate (actor 2) is gone, but its actors may still be stored; keep the class",
     ),
     "key type": (
         [("id=2, key=int", "id=2, key=str")],
         True,
         (
-            "Gate (actor 2): its keys were int and are str; give the type with the new keys an id of "
-            "its own."
+            "Gate (actor 2): its keys were int and are now str; keep this class, and add another one "
+            "for the new keys."
         ),
     ),
     "id of another class": (
@@ -350,14 +350,14 @@ CHANGES = {
         ],
         True,
         (
-            "Balance (message 2): its id is Total's now; give Total an id that was never used, and "
+            "Balance (message 2): its id now belongs to Total; give Total an id that was never used, and "
             "keep Balance."
         ),
     ),
     "renamed": (
         [("Balance", "Total"), ("TotalOf", "BalanceOf")],
         False,
-        "Balance (message 2): its class is called Total now, which is only a name.",
+        "Balance (message 2) is now called Total, which affects no stored data.",
     ),
     "moved to another actor": (
         [
@@ -368,7 +368,7 @@ CHANGES = {
             ),
         ],
         True,
-        "Close (message 6): it went to Account.close (actor 1) and goes to Gate.close (actor 2)",
+        "Close (message 6) went to Account.close (actor 1) and now goes to Gate.close (actor 2)",
     ),
     "query to handler": (
         [
@@ -378,22 +378,22 @@ CHANGES = {
             )
         ],
         True,
-        "BalanceOf (message 3): a query took it and a handler takes it; give the new one a message",
+        "BalanceOf (message 3) went to a @query method and now goes to a @handler method; give",
     ),
     "internal": (
         [(CLOSE, CLOSE.replace("@handler", "@handler(internal=True)"))],
         True,
-        "Close (message 6): clients may not send it any more, and logs hold it from clients;",
+        "Close (message 6) is now internal, but the log may have it from clients;",
     ),
     "reply gone": (
         [('Command["Balance | None"]', "Command[None]")],
         False,
-        "Close (message 6): it promises no Balance any more, and kept replies may hold one.",
+        "Close (message 6) no longer declares the reply Balance, but stored replies may be of that type.",
     ),
     "reply added": (
         [('class Deposit(Command["Balance"])', 'class Deposit(Command["Balance | None"])')],
         False,
-        "Deposit (message 1): it may be answered with None, which old clients do not expect.",
+        "Deposit (message 1) may be answered with None, which old clients do not expect.",
     ),
     "version raised": (
         [
@@ -407,7 +407,7 @@ CHANGES = {
         [("@message(id=1)", "@message(id=1, version=1, oldest=1)")],
         True,
         (
-            "Deposit (message 1): it was written in version 0 and is read from version 1 on; keep the "
+            "Deposit (message 1) is stored in version 0, but the oldest that the new code reads is 1; keep the "
             "upcasters from version 0 on."
         ),
     ),
@@ -452,7 +452,7 @@ def test_a_version_cannot_decrease() -> None:
     (finding,) = compare(schema_from(raised), schema_from(OLD))
 
     assert finding.breaks and finding.sentence == (
-        "Balance (message 2): its version was 3 and is 0; a version only rises: run the newer code."
+        "Balance (message 2): its version was 3 and is now 0; a version cannot go down, so run the newer code."
     )
 
 
@@ -465,7 +465,7 @@ def test_a_retired_id_stays_retired() -> None:
     (finding,) = compare(file, again)
 
     assert finding.breaks and finding.sentence.startswith(
-        "Shifted (message 5): the id was Moved's, which is gone"
+        "Shifted (message 5): this id belonged to the removed class Moved"
     )
     assert compare(file, before) == []
     assert kept(file, before) == before and kept(None, before) == before
@@ -486,7 +486,7 @@ def test_an_invalid_schema_is_refused(data: bytes) -> None:
 
 def test_a_schema_of_a_later_format_is_refused() -> None:
     later = msgspec.json.encode(schema_from(OLD) | {"format": 2})
-    with pytest.raises(ValueError, match="later leftfold"):
+    with pytest.raises(ValueError, match="later release of leftfold"):
         decode_schema(later)
 
 

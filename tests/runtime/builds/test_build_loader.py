@@ -571,13 +571,13 @@ def test_a_library_that_is_missing_for_the_old_code_is_named(tmp_path, monkeypat
 
     assert f"The modules of build {old.name} of the app" in str(refused.value)
     assert "No module named 'gone_library'" in str(refused.value)
-    assert "Install what they need" in str(refused.value)
+    assert "Install the libraries that they need" in str(refused.value)
     assert sys.modules["bank"].app is loader.app
 
 
 def test_a_newer_cluster_version_is_refused_with_the_remedy(tmp_path) -> None:
     loader = started(tmp_path, {"bank.py": bank("pass")})
-    with pytest.raises(OperatorError, match=rf"rules {NEWEST + 1} .*start the version that the"):
+    with pytest.raises(OperatorError, match=rf"version {NEWEST + 1}, .*start the release that the"):
         loader.load(BuildRecord(loader.offered.names, NEWEST + 1))
 
 

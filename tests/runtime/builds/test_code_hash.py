@@ -176,7 +176,7 @@ def test_code_without_a_source_requires_an_explicit_build(tmp_path: Path) -> Non
     py_compile.compile(str(tmp_path / "bank.py"), cfile=str(tmp_path / "bank.pyc"))
     (tmp_path / "bank.py").unlink()
 
-    with pytest.raises(OperatorError, match=r"Module bank has no source .* give the app a build"):
+    with pytest.raises(OperatorError, match=r"Module bank has no source .* name the build with"):
         hash_in(tmp_path)
 
 

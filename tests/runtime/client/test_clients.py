@@ -522,7 +522,9 @@ def test_an_unreadable_reply_says_that_the_command_was_applied(
                 client.ask("a", wrong(value))
             assert unreadable.value.applied
             assert client.query("a", Look()).value == value
-        with pytest.raises(Unreadable, match="Text has other fields here") as unreadable:
+        with pytest.raises(
+            Unreadable, match="Text has different fields in this client's code"
+        ) as unreadable:
             client.query("a", LookAtText())
         assert not unreadable.value.applied
         with pytest.raises(Unreadable) as unreadable:

@@ -40,12 +40,12 @@ def test_a_damaged_message_of_another_version_is_unreadable(body):
     frame = frames.decode(event(1, b"key", body))
     frame = attrs.evolve(frame, message_id=Written.__message_id__, version=1)
 
-    with pytest.raises(Unreadable, match="Written has other fields"):
+    with pytest.raises(Unreadable, match="Written has different fields"):
         EventFilter.of(None, None, Written).event(frame)
 
 
 def test_an_event_whose_key_has_another_type_is_unreadable_and_can_be_skipped():
-    with pytest.raises(Unreadable, match="another type of key") as raised:
+    with pytest.raises(Unreadable, match="different key type") as raised:
         EventFilter.of(Numbered, None).event(frames.decode(event(1, b"ann")))
 
     assert raised.value.position is not None

@@ -60,7 +60,7 @@ def test_after_two_of_three_disks_were_emptied_the_report_names_them_and_a_remed
     for id in (2, 3):
         [warning] = operator.warnings[id]
         assert warning.startswith("This replica started with an empty disk")
-        assert warning.endswith(f"replica 1, can commit without it. {remedy}")
+        assert warning.endswith(f"replica 1, has reached a majority of the other voters. {remedy}")
 
 
 def test_a_leader_without_a_majority_names_the_silent_replicas_until_it_commits_again() -> None:

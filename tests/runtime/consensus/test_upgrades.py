@@ -168,7 +168,7 @@ def test_a_refused_upgrade_gives_the_reason() -> None:
     leader.upgrades.active = ActiveBuild("old", 2)
     assert "does not have the sources of an earlier build" in leader.upgrades.refusal(back=True)
     leader.upgrades.active = ActiveBuild("old", 2, withdrawn="new")
-    assert "Build new is already withdrawn" in leader.upgrades.refusal(back=True)
+    assert "Build new has already been rolled back" in leader.upgrades.refusal(back=True)
 
 
 def test_members_that_do_not_vote_are_not_waited_for() -> None:

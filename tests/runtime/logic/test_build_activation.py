@@ -124,7 +124,7 @@ def test_a_refused_build_is_reported_with_the_reason(started, monkeypatch) -> No
 
     assert (active.names, active.refused) == ("first", "unfit")
     (report,) = rings.reports
-    assert report["warning"].startswith("Build unfit of the app is not used: ")
+    assert report["warning"].startswith("Build unfit of the app is not activated: ")
     assert report["warning"].endswith(". Build first stays active.")
     assert active.refusal and active.refusal in report["warning"]
 
@@ -152,7 +152,25 @@ def test_restarting_with_a_rolled_back_build_reports_how_to_activate_it(started)
 
     (report,) = restarted.reports
     assert "Build second of the app" in report["notice"] and "build first stays" in report["notice"]
+    assert "was rolled back, so" in report["notice"]
     assert "`leftfold upgrade --now`" in report["notice"] and not other.reports
+
+
+def test_restarting_with_a_refused_build_does_not_call_that_a_rollback(
+    started, monkeypatch
+) -> None:
+    monkeypatch.setitem(APPS, "unfit", ledger.app)
+    rings = started(record("unfit"))
+    log = (
+        (EntryKind.TERM_START, record("first").encode()),
+        (EntryKind.COMMANDS, OPENING + count(1)),
+        (EntryKind.UPGRADE, record("unfit").encode()),
+    )
+    apply(rings, *log, tag=slots.REPLAY)
+    apply(rings, (EntryKind.TERM_START, b""), first=4)
+
+    (notice,) = (report["notice"] for report in rings.reports if "notice" in report)
+    assert "was refused, so build first stays active. Release corrected code" in notice
 
 
 def test_a_very_long_reason_does_not_crash_the_replica(started, monkeypatch) -> None:

@@ -128,7 +128,7 @@ def test_a_failure_that_cannot_be_described_is_still_counted(monkeypatch, capsys
     assert reports_of(fold) == [
         {"failures": {"counts": {"Order.fail": 1}, "newest": [], "parked": 0}}
     ]
-    assert "failure of Order.fail is lost" in capsys.readouterr().err
+    assert "failure of Order.fail was skipped" in capsys.readouterr().err
 
 
 def test_a_process_can_report_any_value():
@@ -156,7 +156,7 @@ def test_the_supervisor_survives_a_bad_report_but_not_a_failure_to_start(tmp_pat
     *lost, later = sentences
     assert later == "later"
     assert [sentence.partition(",")[0] for sentence in lost] == 3 * [
-        "A report from consensus is lost"
+        "A report from consensus was skipped"
     ]
 
 
@@ -168,7 +168,7 @@ def test_consensus_refuses_a_status_that_it_cannot_make():
 
     (answer,) = replies.waiting
     assert REPLY.unpack_from(answer)[7] == Status.REJECTED
-    assert answer[REPLY.size :].startswith(b"The status is lost") and len(answer) == 128
+    assert answer[REPLY.size :].startswith(b"The status was skipped") and len(answer) == 128
 
 
 def test_a_line_that_cannot_be_shown_does_not_end_the_output(capsys):
@@ -179,7 +179,7 @@ def test_a_line_that_cannot_be_shown_does_not_end_the_output(capsys):
     output.close()
 
     assert shown == ["later"]
-    assert "A line of output is lost" in capsys.readouterr().err
+    assert "A line of output was skipped" in capsys.readouterr().err
 
 
 def test_a_metric_out_of_range_is_clamped(tmp_path: Path):

@@ -306,7 +306,7 @@ def test_an_unknown_outcome_is_resolved_by_another_replica(
             client.call("resolve", unknown.value, deadline_s=0.05)
         cluster.leader = second
         assert client.call("resolve", unknown.value).cents == 11
-        with pytest.raises(ValueError, match="not one that this client left unknown"):
+        with pytest.raises(ValueError, match="not among this client's requests"):
             client.call("resolve", unknown.value)
         assert client.ask(100) == 111
 

@@ -183,9 +183,9 @@ def test_a_member_without_tokens_leads_clients_to_one_that_has_them(tmp_path, mo
 def test_a_program_that_passes_the_challenge_on_to_a_member_gets_no_token(members):
     trust = trust_from(members, members.chief)
     with proxy(members.chief) as (address, heard):
-        assert "has not shown" in scouted(address, members.cluster_id, trust=trust).failure
+        assert "has not proved" in scouted(address, members.cluster_id, trust=trust).failure
         learned = MemberAddress.of(address, members.cluster_id.hex(), 1, is_given=False)
-        with pytest.raises(OperatorError, match="has not shown"), AdminClient(learned):
+        with pytest.raises(OperatorError, match="has not proved"), AdminClient(learned):
             pass
     assert heard and TOKEN.encode() not in heard and members.cluster_id not in heard
 

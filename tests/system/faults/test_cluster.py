@@ -171,7 +171,7 @@ def test_a_backup_of_one_replica_can_start_a_new_cluster(tmp_path: Path) -> None
             peer_address=running.peers[follower],
         )
         assert restored.process.wait(DEADLINE_S) == 1
-        assert f"this is the address of its replica {follower}" in restored.output()
+        assert f"This is the address of its replica {follower}" in restored.output()
 
     with (
         replica(tmp_path / "again") as alone,

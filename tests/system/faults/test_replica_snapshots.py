@@ -625,7 +625,7 @@ def test_a_snapshot_that_the_new_code_cannot_restore_is_refused_and_kept(
     (sources / "pushing.py").write_text(UNSTORABLE.replace("value: int = 0", "total: int = 0"))
     shutil.rmtree(sources / "__pycache__", ignore_errors=True)
     message = refusal(directory, **config)
-    assert "Counter.value is gone and total is new" in message and "@upcast" in message
+    assert "Counter.value is gone, and the new field total" in message and "@upcast" in message
     assert newest(directory).read_bytes() == original
 
     (sources / "pushing.py").write_text(UNSTORABLE)
@@ -641,7 +641,7 @@ def test_a_snapshot_that_the_new_code_cannot_restore_is_refused_and_kept(
     shutil.rmtree(sources / "__pycache__", ignore_errors=True)
     with replica(directory, **config) as running:
         (warning,) = running.events("warning")
-        assert "Counter.value is gone, and what was written in it is dropped" in warning["sentence"]
+        assert "Counter.value is gone, and its values are dropped" in warning["sentence"]
 
 
 @pytest.mark.campaign

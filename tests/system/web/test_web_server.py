@@ -200,7 +200,7 @@ def test_a_session_belongs_to_its_newest_connection(server: RunningWebServer) ->
         old.hello(TOKEN)
         new.session = old.session
         assert new.hello(TOKEN)["type"] == "welcome"
-        assert refusal(old) == "This session continues in another connection."
+        assert refusal(old) == "A newer connection has taken over this session."
 
 
 @pytest.mark.campaign

@@ -217,7 +217,7 @@ def test_a_uuid_is_a_name_and_the_api_description_needs_a_login(server, director
         200,
     ]
     assert "Every user may call App.half, App.spend, for every key" in log
-    assert "So may visitors without a login" in log
+    assert "That includes visitors without a login" in log
     assert "may subscribe" not in log
 
 

@@ -202,7 +202,7 @@ def test_a_non_empty_target_is_refused(
     code = call(["backup", str(log.directory), str(tmp_path / target)])
 
     assert code == 1
-    assert "name a target that does not" in capsys.readouterr().err
+    assert "choose a new name" in capsys.readouterr().err
     assert files(tmp_path) == before
 
 
@@ -506,7 +506,7 @@ def test_a_tar_with_anything_else_in_it_is_refused(
             info.size = 4
             evil.addfile(info, io.BytesIO(b"evil"))
         error = refused(tmp_path / "evil.tar", tmp_path / "again", capsys)
-        assert "no backup has a member" in error
+        assert "does not belong in a backup" in error
     assert sorted(path.name for path in tmp_path.iterdir()) == ["evil.tar"]
 
 

@@ -352,7 +352,7 @@ def test_parts_of_a_removed_field_are_skipped() -> None:
     machine = Machine.restore(app, None, SEED, chunks, warn=warnings.append)
 
     assert machine.instance(Smaller, "a") == Smaller("large", market(9).names)
-    assert any("gone, and what was written in it is dropped" in warning for warning in warnings)
+    assert any("gone, and its values are dropped" in warning for warning in warnings)
 
 
 def test_a_field_that_looks_renamed_is_refused_before_any_actor_is_read() -> None:
@@ -368,7 +368,7 @@ def test_a_field_that_looks_renamed_is_refused_before_any_actor_is_read() -> Non
     chunks = list(with_actors(MARKETS, a=market(9)).snapshot())
 
     with pytest.raises(
-        SnapshotRefused, match=r"Market\.title is gone and heading is new .*@upcast"
+        SnapshotRefused, match=r"Market\.title is gone, and the new field heading .*@upcast"
     ):
         Machine.restore(App(actors=[Renamed]), None, SEED, chunks)
 
@@ -416,7 +416,7 @@ def test_a_field_whose_type_changed_is_refused_by_name() -> None:
     Other.__name__ = "Market"
     machine = with_actors(MARKETS, a=market(1))
     with pytest.raises(
-        SnapshotRefused, match=r"^Market \(actor 1\): Market.title was str and is int;"
+        SnapshotRefused, match=r"^Market \(actor 1\): Market.title was str and is now int;"
     ):
         Machine.restore(App(actors=[Other]), None, SEED, machine.snapshot())
 

@@ -76,8 +76,8 @@ def test_an_incompatible_change_fails_the_check_and_is_not_frozen_by_accident(
     leftfold("freeze", "bank:app")
     text = Path("schema.json").read_text()
     message = (
-        "Deposit (message 1): Deposit.cents was int and is str; raise the version to 1 and upcast "
-        "version 0 with @upcast(from_version=0)."
+        "Deposit (message 1): Deposit.cents was int and is now str; raise the version to 1 and add an "
+        "@upcast(from_version=0)."
     )
 
     assert leftfold("check", "bank:app", source=BROKEN) == (1, f"error: {message}\n", "")
@@ -100,7 +100,7 @@ def test_a_compatible_change_passes_and_asks_to_be_frozen(leftfold: Leftfold) ->
     code, out, _ = leftfold("check", "bank:app", source=GROWN)
     assert code == 0 and out == (
         "Judged by the types, this release can be rolled back.\n"
-        "App 'bank' can read all stored data; schema.json is out of date: `leftfold schema freeze "
+        "App 'bank' can read all stored data; schema.json is out of date: run `leftfold schema freeze "
         "bank:app`.\n"
     )
     assert leftfold("freeze", "bank:app", source=GROWN)[0] == 0
@@ -116,7 +116,7 @@ def test_a_retired_id_is_remembered_across_freezes(leftfold: Leftfold) -> None:
     assert leftfold("freeze", "bank:app", source=GROWN)[0] == 0
 
     code, out, _ = leftfold("check", "bank:app", source=source.replace("Moved", "Other"))
-    assert code == 1 and "Other (message 9): the id was Moved's, which is gone" in out
+    assert code == 1 and "Other (message 9): this id belonged to the removed class Moved" in out
 
 
 def test_show_prints_messages_and_actors(leftfold: Leftfold) -> None:

@@ -648,6 +648,12 @@ def test_a_diff_of_two_positions_reads_only_the_actors_that_have_changed(tmp_pat
     assert (work["encode"], work["state_digest"]) == (2, 0)
 
 
+def test_a_refused_build_is_not_called_a_rollback() -> None:
+    step = next_step("a", {1: "b"}, is_refused=True)
+
+    assert "Release corrected code" in step and "roll" not in step
+
+
 def test_a_rollback_says_so() -> None:
     assert next_step("a", {1: "b"}, is_rolled_back=True).startswith("Build b is rolled back: ")
     assert "once replica 2 is started" in next_step("a", {1: "b", 2: "a"}, is_rolled_back=True)

@@ -158,7 +158,7 @@ def test_a_flow_without_market_orders_trades_nothing() -> None:
 
 
 def test_a_flow_without_a_new_order_has_no_shape() -> None:
-    with pytest.raises(ValueError, match="no shape"):
+    with pytest.raises(ValueError, match="no new order"):
         fit([])
 
 

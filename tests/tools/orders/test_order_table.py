@@ -295,11 +295,11 @@ FIRST = "09:30:00,X,1,add,buy,1.5,1"
         # Ambiguous values:
         (
             [HEADER, "1,X,1,add,buy,1500000.00,1"],
-            "line 2, column price: '1500000.00' is 1500000.00 or, in 1/10,000, 150.0000: name the",
+            "line 2, column price: '1500000.00' could mean 1500000.00, or 150.0000 if it is in ten-thousandths: name the",
         ),
         (
             [FOREIGN, "09:30:00,X,1,add,buy,150,1"],
-            "line 2, column price: '150' is 150.00 or, in 1/10,000, 0.0150: name the column",
+            "line 2, column price: '150' could mean 150.00, or 0.0150 if it is in ten-thousandths: name the column",
         ),
         (
             [HEADER, *["1,X,1,add,buy,150,1"] * 2_000, "1,X,1,add,buy,150.5,1"],

@@ -11,6 +11,9 @@ import pytest
 from campaign_length import SHORT
 from support.planted_bugs import APPS, DEEP_APPS, bugs, happy_path, load
 
+from leftfold.actors.simulation.generation import Generator
+from leftfold.actors.simulation.logins import Logins
+from leftfold.actors.simulation.steps import CALLERS, Setup
 from leftfold.testing import SimulationFailed, simulate
 
 pytestmark = [
@@ -20,8 +23,10 @@ pytestmark = [
 ]
 
 SEEDS = range(5)
-FOUND_MIN = 8
-FOUND_BEHIND_A_SET_UP_MIN = 6
+COMPARED_HISTORIES = 60
+FOUND_MIN = {"billing": 8, "warehouse": 8, "tickets": 8, "market": 8, "clinic": 6, "rental": 10}
+FOUND_FROM_A_FIXTURE_MIN = {"market": 8, "clinic": 8, "rental": 10}
+"""Of ten bugs. Where docs/benchmarks.md has a figure or a range, this is its lowest."""
 
 
 @pytest.fixture(autouse=True)
@@ -67,14 +72,12 @@ def check_median(name, directory, found_min, *, has_fixture):
 
 @pytest.mark.parametrize("name", APPS)
 def test_most_planted_bugs_are_found(name, tmp_path, no_reports):
-    found_min = FOUND_BEHIND_A_SET_UP_MIN if name in DEEP_APPS else FOUND_MIN
-
-    check_median(name, tmp_path, found_min, has_fixture=False)
+    check_median(name, tmp_path, FOUND_MIN[name], has_fixture=False)
 
 
 @pytest.mark.parametrize("name", DEEP_APPS)
 def test_most_are_found_from_the_happy_path(name, tmp_path, no_reports):
-    check_median(name, tmp_path, FOUND_MIN, has_fixture=True)
+    check_median(name, tmp_path, FOUND_FROM_A_FIXTURE_MIN[name], has_fixture=True)
 
 
 @pytest.mark.parametrize("name", APPS)
@@ -96,3 +99,21 @@ def test_a_correct_app_passes_from_the_happy_path(name, tmp_path):
     module = load(name, None, tmp_path)
 
     assert simulate(module.app, start=happy_path(name, module)).commands
+
+
+@pytest.mark.parametrize("name", APPS)
+def test_logins_and_repetitions_take_no_history_away(name, tmp_path, monkeypatch):
+    """The random histories are the same without these two searches, and so find the same bugs."""
+    app = load(name, None, tmp_path).app
+
+    def histories():
+        generator = Generator(Setup(app, None, (), None), 0, {}, {}, CALLERS)
+        for number in range(COMPARED_HISTORIES):
+            yield generator.history(number, 60)[0]
+            generator.repetition()
+
+    with_both = list(histories())
+    monkeypatch.setattr(Logins, "search", lambda _: [])
+    monkeypatch.setattr(Generator, "repetition", lambda _: ([], None))
+
+    assert list(histories()) == with_both

@@ -225,7 +225,7 @@ def test_a_long_fixture_does_not_use_up_the_budget(app, monkeypatch):
 def test_a_shallow_run_shows_how_to_start_from_a_fixture(app):
     with pytest.warns(UserWarning, match=r"(?s)Counter\.accept: .*simulate\(app, start=fold\)"):
         simulate(app, histories=1, steps_max=5, determinism=False)
-    with pytest.warns(UserWarning, match="make them succeed in the fixture"):
+    with pytest.warns(UserWarning, match="Make them succeed in the fixture"):
         simulate(app, start=Folded(app), histories=1, steps_max=5, determinism=False)
 
 

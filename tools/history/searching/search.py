@@ -157,13 +157,13 @@ def _no_match_message(
     if condition.failed and condition.failed == condition.evaluated:
         return (
             f"--until {condition.text!r} could not be evaluated at any of the {condition.failed} "
-            f"commands {where}; first {condition.first_failure}."
+            f"commands {where}; the first failure was {condition.first_failure}."
         )
     failed = ""
     if condition.failed:
         failed = (
-            f" It could not be evaluated at {condition.failed} of them; "
-            f"first {condition.first_failure}."
+            f" It could not be evaluated at {condition.failed} of them; the first failure was "
+            f"{condition.first_failure}."
         )
     return (
         f"--until {condition.text!r} holds at none of the {condition.evaluated} commands {where}."

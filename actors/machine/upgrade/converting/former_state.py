@@ -113,9 +113,10 @@ class FormerState:
                 raise AttributeError(f"{old.name} had no field {name!r} in the previous build")
             if check is not None and key in check.findings.rewritten.get(name, ()):
                 self._refusal = (
-                    f"a migration asks `former` for {name} of {named(new, key)}, which an upcaster "
-                    "has changed, and would get the unconverted value: read it from the actor, or "
-                    "first activate a release that has the upcaster and not the migration"
+                    f"a migration asks `former` for the field {name} of {named(new, key)}, which "
+                    "an upcaster has changed, and would get the unconverted value: read it from "
+                    "the actor, or first activate a release that has the upcaster and not the "
+                    "migration"
                 )
                 self.check_reads()
             is_kept = old.version == new.version and name in new.versions.fields

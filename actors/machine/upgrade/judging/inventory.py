@@ -146,8 +146,8 @@ TIMERS = Part(
     classes=_timer_classes,
     items=stored_messages.pending_timers,
     stake=Stake.OWED,  # The judge gives them up itself, since a migration may take them over.
-    remedy="keep it until they have fired, declare a rename with `was=` or `Was`, or call "
-    "`take_timers` in a @migration",
+    remedy="keep it until all such timers have fired, declare a rename with `was=` or `Was`, or "
+    "call `take_timers` in a @migration",
 )
 EFFECTS = Part(
     noun="pending effect",
@@ -187,7 +187,7 @@ PARTS = (
         classes=_job_classes,
         items=stored_messages.running_jobs,
         stake=Stake.UNDER_WAY,
-        remedy="keep it until you have finished or discarded them with `leftfold jobs`",
+        remedy="keep it until you have finished or discarded all such jobs with `leftfold jobs`",
     ),
     Part(
         noun="unfinished job",
@@ -195,7 +195,7 @@ PARTS = (
         classes=_job_classes,
         items=stored_messages.debts,
         stake=Stake.OWED,
-        remedy="keep it until you have finished or discarded them with `leftfold jobs`",
+        remedy="keep it until you have finished or discarded all such jobs with `leftfold jobs`",
         give_up=stored_messages.give_up_job,
     ),
     Part(

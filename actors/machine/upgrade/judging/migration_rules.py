@@ -32,9 +32,9 @@ def dependencies(versions: Versions, stored_version: int) -> Iterator[tuple[str,
 def returning_fault(name: str) -> str:
     """The refusal of a migration that returns without its author's word."""
     return (
-        f"the migration {name} has run before, and has missed what a build without it "
-        'wrote since: to run it again, write @migration(after_rollback="run"); if its work '
-        'is still complete, write @migration(after_rollback="skip")'
+        f"the migration {name} has already run, but a build without it has been active since. To "
+        'run it again, write @migration(after_rollback="run"); if its work is still complete, '
+        'write @migration(after_rollback="skip")'
     )
 
 
@@ -124,8 +124,8 @@ class MigrationRules:
             return "which this cluster has not run: first activate the release that brought it"
         if self._has(OUTDATED, name):
             return (
-                "whose release was rolled back: first activate a release that has it, with "
-                '@migration(after_rollback="run") or "skip"'
+                "whose release was rolled back: first activate a release that has this "
+                'migration, marked with @migration(after_rollback="run") or "skip"'
             )
         jobs = self._state.jobs
         for job in (*jobs.running.values(), *jobs.debts.values()):
@@ -141,9 +141,9 @@ class MigrationRules:
         for id in sorted({job.migration_id for job in backfills} - allowed):
             other = self._name_of(id)
             yield (
-                f"the migration {name} would run before the backfill of {other} is finished: release "
-                "it once `leftfold jobs` shows that, or if it does not depend on the backfill, write "
-                f'@migration(overtakes=["{other}"])'
+                f"the migration {name} would run before the backfill of {other} is finished: wait "
+                f"until `leftfold jobs` shows that it is. If {name} does not depend on the "
+                f'backfill, write @migration(overtakes=["{other}"])'
             )
 
     def _is_logged(self, name: str) -> bool:

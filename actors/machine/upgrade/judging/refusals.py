@@ -66,13 +66,15 @@ def declaring(problem: Problem) -> str:
     """The remedy for a problem that a declaration settles."""
     assert problem.declaration
     if problem.harm is Harm.MISREAD:
-        return f"once the upcaster converts {problem.name}, write {problem.declaration}"
+        return (
+            f"make sure that the upcaster converts {problem.name}, and write {problem.declaration}"
+        )
     dropping = f"to drop it, write {problem.declaration}"
     if not problem.name:
         method = problem.owner.rpartition(".")[2]
         return f'if {method} was renamed, give the new method was="{method}"; {dropping}'
     if problem.change != GONE:
-        return f"return {problem.name} from the upcaster, under that name; or {dropping}"
+        return f'to keep it, return it from the upcaster as "{problem.name}"; {dropping}'
     name = problem.name
     return f'if {name} was renamed, annotate the new field with Was("{name}"); {dropping}'
 

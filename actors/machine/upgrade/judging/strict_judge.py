@@ -229,13 +229,14 @@ class StrictJudge:
             return f"it lacks the class {actor.name}, which has {actors}: {remedy}"
         if heir.key is not actor.key:
             remedy = "" if self._is_rollback else f": {KEY_REMEDY}"
-            return f"the keys of {actor.name} have another type in it{remedy}"
+            return f"it changes the type of the keys of {actor.name}{remedy}"
         if heir.version < actor.version and id not in self.state.fingerprints:
             return self._version_has_risen(id)
         if heir.versions.oldest > actor.version:
             return (
-                f"the actors of {actor.name} have version {actor.version}, which it no longer reads: "
-                f"write oldest={actor.version}, and keep the upcasters from there on"
+                f"the actors of {actor.name} have version {actor.version}, which it no longer "
+                f"reads: write oldest={actor.version} on the class, and keep the upcasters from "
+                "there on"
             )
         return ""
 

@@ -169,7 +169,7 @@ class TypeChanges:
 
     def _compare_types(self, old: Type, new: Type, where: Place) -> list[Choice]:
         def changed(harm: Harm) -> Problem:
-            change = f"was {text_of(old)} and is {text_of(new)}"
+            change = f"was {text_of(old)} and is now {text_of(new)}"
             return self._risk(where.problem(change, harm))
 
         pairs = list(FieldComparison(self._old.schema, self._new.schema).pairs(old, new))

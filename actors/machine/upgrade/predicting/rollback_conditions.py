@@ -34,7 +34,7 @@ class Condition:
 
     def __str__(self) -> str:
         if not self.blocks:
-            return f"It goes ahead {self.when}."
+            return f"It goes ahead, {self.when}."
         verdict = "is refused" if self.flag is None else f"needs {self.flag}"
         return f"It {verdict} {self.when}."
 
@@ -111,8 +111,8 @@ def _of_removed_fields(changes: TypeChanges) -> Iterator[Condition]:
         for field in previous.body["fields"]:
             if field["default"] and field["name"] not in heirs:
                 yield Condition(
-                    f"without the values of the removed field {previous.name}.{field['name']}, "
-                    "which returns with its default",
+                    f"but the removed field {previous.name}.{field['name']} comes back with its "
+                    "default, not with its old values",
                     blocks=False,
                 )
 
@@ -144,13 +144,19 @@ def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Con
                 if int(id) in classes and risk.harm in part.harms_of_rollback:
                     nouns.setdefault(_flag_for(part, risk), []).append(part.noun)
             for flag, listed in nouns.items():
-                holder = " or ".join(listed)
+                holder = _one_of(listed)
                 if risk.name:
                     yield Condition(f"while any {holder} {_has(risk)}", flag)
                 else:
                     new_messages.setdefault((holder, flag), []).append(risk.owner)
     for (holder, flag), names in new_messages.items():
-        yield Condition(f"while any {holder} holds the new {' or '.join(sorted({*names}))}", flag)
+        yield Condition(f"while any {holder} uses the new {_one_of(sorted({*names}))}", flag)
+
+
+def _one_of(names: list[str]) -> str:
+    """As in "a, b or c"."""
+    *others, last = names
+    return f"{', '.join(others)} or {last}" if others else last
 
 
 def _risks_of_message(active: StoredClasses, previous: StoredClasses, id: str) -> set[Problem]:
@@ -169,4 +175,4 @@ def _flag_for(part: Part, risk: Problem) -> str | None:
 def _has(risk: Problem) -> str:
     if risk.is_loss:
         return f"holds a value in the new field {risk.owner}.{risk.name}"
-    return f"does not fit the old build, in which {risk}"
+    return f"does not fit the old build: after a rollback, {risk}"

@@ -14,7 +14,7 @@ from attrs import evolve
 
 from ....app import App
 from ....message import message_names
-from ....schema.compatibility import Incompatibility, compare, kept
+from ....schema.compatibility import Incompatibility, about, compare, kept
 from ....schema.field_compatibility import Schema
 from ...legacy.releases import frozen_schema
 from ...legacy.releases.frozen_schema import applied_migrations, classes_of
@@ -87,7 +87,7 @@ def _by_strict_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
             continue
         breaks = kind == "actor" or id in stored or problem.harm is not Harm.DROPPED
         subject = was["name"].replace(":reply", "'s reply")
-        yield Incompatibility(kind, id, breaks, f"{subject}: {problem}; {remedy}.")
+        yield Incompatibility(kind, id, breaks, f"{about(subject, str(problem))}; {remedy}.")
     yield from faulty_upcasters(old, app)
     yield from repeated_migrations(app, old.get("ids", {}), applied_migrations(old))
     yield from _deleted_migrations(old, app)
@@ -111,7 +111,7 @@ def _changed_types(old: Schema, app: App) -> Iterator[Incompatibility]:
             remedy = f"If nothing holds it any more, write {removal_of(name, new)}."
             yield evolve(finding, sentence=f"{finding.sentence} {remedy}")
         elif name and finding.kind == "actor":
-            yield evolve(finding, sentence=f"{name}: it is gone; {removing_class(name)}.")
+            yield evolve(finding, sentence=f"{name} is gone; {removing_class(name)}.")
         elif name:
             remedy = f"To remove it, write {removal_of(name, new)}."
             yield evolve(finding, sentence=f"{finding.sentence} {remedy}")
@@ -174,9 +174,9 @@ def _deleted_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
         name = was["name"]
         if "migration" in was and int(id) not in app.messages and name not in app.past_migrations:
             sentence = (
-                f"The migration {name} is gone. So that a cluster which has not run it refuses this "
-                f'build, write App(..., past_migrations=["{name}"]); if it was renamed, write '
-                f'@migration(was="{name}").'
+                f"The migration {name} is gone. If it was renamed, write "
+                f'@migration(was="{name}"). Otherwise write App(..., past_migrations=["{name}"]), '
+                "so that a cluster that has not run it refuses this build."
             )
             yield Incompatibility("message", int(id), True, sentence)
 
@@ -200,8 +200,8 @@ def _unmet_requirements(old: Schema, app: App) -> Iterator[Incompatibility]:
         route = app.migrations.get(name)
         if known.isdisjoint(message_names(route.message) if route else [name]):
             sentence = (
-                f"{dependent} relies on the migration {name}, which has not run under the saved "
-                "schema: correct the name, or first release and freeze a build that has it."
+                f"{dependent} relies on the migration {name}, which the saved schema does not "
+                "list: correct the name, or first release and freeze a build that has it."
             )
             yield Incompatibility(kind, id, True, sentence)
 
@@ -214,8 +214,9 @@ def _overtaking_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
         for other in backfills:
             if other not in mark_of(route).overtakes:
                 sentence = (
-                    f"The migration {name} is refused if {other} starts a backfill: release it later, "
-                    f'define it first, or write @migration(overtakes=["{other}"]).'
+                    f"The build is refused if the migration {other} starts a backfill before "
+                    f"{name} runs: release {name} later, define it first, or write "
+                    f'@migration(overtakes=["{other}"]).'
                 )
                 yield Incompatibility("message", route.message_id, False, sentence)
         if "for_each" in names_used_by(app, route):

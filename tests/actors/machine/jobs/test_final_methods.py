@@ -108,7 +108,7 @@ def test_an_operator_can_repeat_a_final_method_that_a_resumption_has_left_out():
 
     assert fees(fold) == 2
     assert advice(fold) == ""
-    with pytest.raises(Rejected, match="nothing of this job"):
+    with pytest.raises(Rejected, match="nothing to retry: no visit"):
         fold.retry_job(id)
 
 

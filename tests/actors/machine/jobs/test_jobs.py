@@ -157,7 +157,7 @@ def test_an_operator_starts_lists_and_discards_jobs(fold):
     fold.advance()
 
     assert payments(fold) == [1] * 15
-    with pytest.raises(Rejected, match="nothing of this job"):
+    with pytest.raises(Rejected, match="nothing to retry: no visit"):
         fold.retry_job(id)
     fold.ask_system(DiscardJob(id))
     assert fold.jobs == []

@@ -256,8 +256,8 @@ def test_declaration_errors_are_explained():
     def of_command(self, command: Buy, result, context): ...
 
     for decorator, method, reason in [
-        (handler, of_effect, "@on_result methods take"),
-        (on_result, of_command, "and only they do"),
+        (handler, of_effect, "must take an @effect class"),
+        (on_result, of_command, "and no other method may"),
         (on_result, of_effect, "self, effect, result, context"),
     ]:
         with pytest.raises(DefinitionError, match=reason):

@@ -117,7 +117,7 @@ def test_a_post_that_arrives_again_on_another_stream_is_skipped(bank):
 
 def test_a_cluster_has_one_name_and_refuses_posts_for_another(bank):
     bank.east.ask_system(requests.NameCluster("east"))
-    with pytest.raises(Rejected, match="it is called east, and not eats"):
+    with pytest.raises(Rejected, match="this cluster is called east, not eats"):
         bank.east.ask_system(requests.NameCluster("eats"))
     with pytest.raises(Rejected, match="a post is for west, and this is east"):
         import_post(bank.east, bank.east.posts[0])

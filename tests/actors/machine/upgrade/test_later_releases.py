@@ -213,7 +213,7 @@ def test_a_check_that_only_the_old_build_makes_is_foreseen(
 def test_a_removed_field_is_foreseen_but_a_renamed_one_is_not(release):
     renamed = "mail: Annotated[str | None, Was('email')] = index(None, unique=True)"
     assert forecast(release(account(f"{EMAIL}; x: int = 0")), release(account(renamed))) == (
-        "It goes ahead without the values of the removed field Account.x, which returns with its default."
+        "It goes ahead, but the removed field Account.x comes back with its default, not with its old values."
     )
 
 

@@ -75,7 +75,7 @@ def test_a_cluster_with_data_cannot_skip_a_past_migration(strict):
     assert PAST in errors(second, first)
     assert not errors(second, third)
     assert not errors(third, third)
-    assert "bonus, which has not run" in errors(first, third)
+    assert "bonus, which the saved schema does not list" in errors(first, third)
     assert "this cluster has not run" in refusal(started(first, a="self.cents = 1"), third)
     started(first).upgrade(third.app)
 

@@ -69,7 +69,7 @@ def test_a_peer_that_only_welcomes_the_client_teaches_it_nothing():
 def test_no_proof_counts_before_there_is_a_secret():
     greeting = Greeting(CLUSTER, TOKEN, ("b", 1))
     greeting.begin()
-    with pytest.raises(frames.ProtocolError, match="has not shown"):
+    with pytest.raises(frames.ProtocolError, match="has not proved"):
         greeting.answer(frames.Proof(b""))
 
 

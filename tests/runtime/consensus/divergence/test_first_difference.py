@@ -189,7 +189,7 @@ def test_the_leader_compares_a_divergent_replica_with_a_member_of_the_majority()
         notice = notice_for(first_difference.raft, located, divergent)
         message = divergence_message(notice, "a command")
         assert (
-            f"Replica {divergent} has produced different output from the majority at index 7, ord"
+            f"Replica {divergent} has produced output that differs from that of the majority at index 7, ord"
             in message
         )
         assert "ordinal 2, a command: its digest there is 00000021, theirs 00000003." in message

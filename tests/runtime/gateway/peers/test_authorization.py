@@ -552,7 +552,7 @@ def test_the_number_of_linked_non_members_is_limited(running: LinkedNodes) -> No
         )
         last = answer(running, callers[-1], until_end=False)
     assert sum(one.peers.is_linked(10 + number) for number in range(9)) == 8
-    assert "one of too many non-members" in refusals(last)[0]
+    assert "too many non-members are connected" in refusals(last)[0]
     for caller in callers:
         caller.close()
 

@@ -196,7 +196,7 @@ def test_each_refusal_names_both_replicas_and_what_to_do() -> None:
         ),
         (
             objection(source=2),
-            ("Two replicas have the id 2", "127.0.0.3:7800", "127.0.0.2:7800", "stop one"),
+            ("Two replicas have the id 2", "127.0.0.3:7800", "127.0.0.2:7800", "Stop one"),
         ),
         (objection(expected=3), (peer, "answers where replica 3 is expected", "list of members")),
         (objection(target=5), (peer, "mistakes this replica, 2, for replica 5", "list of members")),

@@ -43,7 +43,7 @@ def test_a_member_that_is_slow_to_answer_counts_as_running(tmp_path):
         time.sleep(1.5 * origin.CONNECT_S)  # The delay is the fault under test.
         connection.sendall(refusal(f"It belongs to another cluster (this one is {ORIGIN[:8]})."))
 
-        with pytest.raises(OperatorError, match="this is the address of its replica 1"):
+        with pytest.raises(OperatorError, match="This is the address of its replica 1"):
             probe.result(DEADLINE_S)
 
 

@@ -24,7 +24,7 @@ SERVED_WITHIN_S = 20
 
 class Tallies(Trial):
     operations = tuple(OPERATIONS)
-    never_said = (*Trial.never_said, "is not used")
+    never_said = (*Trial.never_said, "is not activated")
 
     def __init__(self, rng):
         super().__init__(rng)
