@@ -3,9 +3,9 @@
 import pytest
 
 from leftfold import Actor, App, Folded, Rejected, command, query
-from leftfold.actors.errors import CommandFailed
 from leftfold.actors.system_messages.job_requests import StartJob
 from leftfold.actors.system_messages.system_requests import NameCluster
+from leftfold.testing import CommandFailed
 
 
 class Lamp(Actor[int]):

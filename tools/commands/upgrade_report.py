@@ -69,8 +69,8 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
         )
     commands = "one command" if result.commands == 1 else f"the last {result.commands:,} commands"
     console.print(
-        f"Of {commands} (entries {result.first} to {result.last}), the new code answers {result.answers or 'none'} "
-        f"differently{':' if result.answers else '.'}"
+        f"Of {commands} (entries {result.first} to {result.last}), the new code answers "
+        f"{result.answers or 'none'} differently{':' if result.answers else '.'}"
     )
     for line in result.groups.lines():
         console.print(line)

@@ -9,6 +9,7 @@ from ....protocol.error_texts import DROPS
 from ....schema.routes import ActorType
 from ..converting.findings import Instances
 from ..report import counted
+from .class_change import LEFT_OUT
 from .declarations import GONE, Problem
 from .inventory import Harm
 
@@ -43,7 +44,7 @@ def holding(problem: Problem, count: int, noun: str) -> str:
     if not problem.name:  # It is about a whole message.
         return f"{problem}, and has {counted(count, noun)}"
     verb = "holds" if count == 1 else "hold"
-    if problem.change == GONE:
+    if problem.change in (GONE, LEFT_OUT):
         return f"{problem}, and {counted(count, noun)} {verb} a value in it"
     return f"{problem}, and {counted(count, noun)} {verb} such a value"
 

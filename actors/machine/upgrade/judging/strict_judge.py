@@ -207,7 +207,8 @@ class StrictJudge:
         for name in dict.fromkeys(self._dropped_classes):
             if name not in ids:
                 raise BuildRefused(
-                    f"--drop-actors takes a class that only the active build has, and {name} is none"
+                    f"--drop-actors takes a class that only the active build has, and {name} is "
+                    "not such a class"
                 )
             self.dropped.append(counted(len(self.state.actors.get(ids[name], ())), f"{name} actor"))
             if any(actor_type == ids[name] for _, actor_type in timers.kinds()):
@@ -247,7 +248,10 @@ class StrictJudge:
             cause = (
                 "since a quarantine it is unknown whether its actors still have their old values"
             )
-        return f"{actor.name} has version {self.new.actor_types[id].version} in it, and {cause}"
+        return (
+            f"it reads only up to version {self.new.actor_types[id].version} of {actor.name}, and "
+            f"{cause}"
+        )
 
     def _unawaited_effects(self) -> Iterator[str]:
         gone = self.old.results.keys() - self.new.results.keys()
