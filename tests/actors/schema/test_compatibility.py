@@ -496,7 +496,7 @@ def test_a_recursive_class_is_compared_once() -> None:
     findings = compare(schema_from(source), schema_from(changed))
 
     assert [finding.sentence.partition(";")[0] for finding in findings] == [
-        "Account (actor 1): Account.holds: Hold.note was str and is int"
+        "Account (actor 1): Account.holds: Hold.note was str and is now int"
     ]
 
 

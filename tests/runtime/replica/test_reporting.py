@@ -156,7 +156,7 @@ def test_the_supervisor_survives_a_bad_report_but_not_a_failure_to_start(tmp_pat
     *lost, later = sentences
     assert later == "later"
     assert [sentence.partition(",")[0] for sentence in lost] == 3 * [
-        "A report from consensus was skipped"
+        "A report from consensus was skipped after an error"
     ]
 
 
