@@ -219,7 +219,9 @@ def test_entries_after_an_upgrade_to_a_build_without_sources_need_that_build(sta
     apply(same, *LOG, tag=slots.REPLAY)
     assert same.logic.machine.state.index == 4 and not same.reports
 
-    with pytest.raises(OperatorError, match=r"Entry 4 and .* under build second .* has build third"):
+    with pytest.raises(
+        OperatorError, match=r"Entry 4 and .* under build second .* has build third"
+    ):
         apply(other, *LOG, tag=slots.REPLAY)
 
 

@@ -136,7 +136,7 @@ def test_strings_arrive_as_they_are_in_each_form_of_a_file(fold, plan, content):
         ("key,tracking\na,1.23457E+11\n", "a spreadsheet may have rounded"),
         ("key;grams\na;2.000\n", "may separate thousands"),
         ("id,note\na,x\n", "one of them `key`"),
-        ("key,note,if notes\na,x,y\n", "but none `notes`"),
+        ("key,note,if notes\na,x,y\n", "but no column `notes`"),
         ("key,note\na,ü\n".encode("latin-1"), "line 2: save the file as UTF-8"),
         ('[{"key": "a", "note": "x"}, {"key": null, "note": "x"}]', "row 2: its key is missing"),
         ('[{"key": "a", "note": "x"},', "truncated"),
