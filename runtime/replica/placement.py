@@ -55,6 +55,7 @@ import os
 import random
 import time
 from collections.abc import Collection, Mapping
+from enum import Enum, auto
 from operator import sub
 from pathlib import Path
 
@@ -206,16 +207,15 @@ class Traffic:
         return self.is_concurrent and self.bytes >= max(BURST_BYTES, 2 * before.bytes)
 
 
-@frozen
-class Division:
-    """The cores on which each process may run."""
+class Arrangement(Enum):
+    """How the profile `shared` places the processes under the current load."""
 
-    gateway: frozenset[int]
-    log: frozenset[int]
-    """Those of consensus and the journal."""
-    logic: frozenset[int]
-    is_together: bool
-    """Whether it is for small batches, which the processes handle one after another."""
+    TOGETHER = auto()
+    """On one core, for small batches, which they handle one after another."""
+    ANYWHERE = auto()
+    """Each on any core, for large batches."""
+    LOGIC_ALONE = auto()
+    """Logic on a core of its own, and the other three on the rest."""
 
 
 @define
@@ -270,7 +270,9 @@ class Placement:
     _quiet: int = field(default=0, init=False)
     _loaded: int = field(default=0, init=False)
     _backoff: Backoff = field(factory=Backoff, init=False)
-    _division: Division | None = field(default=None, init=False)
+    _arrangement: Arrangement = field(default=Arrangement.ANYWHERE, init=False)
+    _assigned: dict[str, frozenset[int]] = field(factory=dict[str, frozenset[int]], init=False)
+    """The cores to which each process was last moved."""
     _least_lag_entries: int = field(default=0, init=False)
     """The shortest that logic's lag has been since it began the running jobs."""
 
@@ -288,7 +290,7 @@ class Placement:
     @property
     def together(self) -> bool:
         """Whether the processes are placed for small batches."""
-        return self._division is not None and self._division.is_together
+        return self._arrangement is Arrangement.TOGETHER
 
     def begin(self, pids: Mapping[str, int], metrics_file: Path) -> None:
         """Place the processes, once the replica is ready."""
@@ -296,13 +298,13 @@ class Placement:
         self._times_ns = ()
         self._quiet = self._loaded = 0
         self._backoff = Backoff()
-        self._division = None
+        self._arrangement, self._assigned = Arrangement.ANYWHERE, {}
         self._seen = (0, 0, 0, 0)
         for pid in pids.values():
             request_slice(pid, SLICE_NS)
         if self.profile == DEDICATED:
             for process, core in zip(PROCESSES, self.cores, strict=False):
-                self._move(process, {core})
+                self._move(process, frozenset({core}))
         elif self.profile == SHARED and len(self.cores) > 1:
             self.metrics = {role: Counters.attach(metrics_file, role) for role in PROCESSES}
 
@@ -315,15 +317,29 @@ class Placement:
             return
         cores = tuple(sorted(os.sched_getaffinity(0)))
         if cores != self.cores:  # A container can get different cores while it runs.
-            self.cores = cores
-            self._divide(self._together(self._last) if self.together else self._spread())
+            self.cores, self._assigned = cores, {}
+            self._arrange(self._arrangement)
         before = self._last
         traffic = self._last = self._traffic()
         if not traffic.bytes_in and not traffic.batches:
             self._times_ns = ()
             return
+        wanted = self._arrangement_for(traffic, before)
+        may_share = self._backoff.allows_sharing(traffic, together=self.together)
+        if wanted is Arrangement.TOGETHER:
+            if not may_share:
+                return
+            if not self.together:
+                self._backoff.shared()
+        elif self.together:
+            self._backoff.left(traffic, before)
+        self._arrange(wanted)
+
+    def _arrangement_for(self, traffic: Traffic, before: Traffic) -> Arrangement:
+        """Count this poll, and return the arrangement that suits the recent ones."""
         gateway_share, logic_share, spare_share = self._shares()
-        rest_fits = len(cores) - spare_share - logic_share <= BUSY_SHARE * (len(cores) - 1)
+        cores = len(self.cores)
+        rest_fits = cores - spare_share - logic_share <= BUSY_SHARE * (cores - 1)
         if logic_share >= LOADED_SHARE and rest_fits and traffic.is_concurrent:
             self._loaded = LOADED_POLLS
         elif self.local and traffic.is_burst_after(before):
@@ -332,13 +348,11 @@ class Placement:
             self._loaded -= 1
         small = traffic.is_small or gateway_share > 2 * logic_share
         self._quiet = self._quiet + 1 if small else 0
-        together = not self._loaded and (self._quiet >= QUIET_POLLS or (small and self.together))
-        alone = not together and (self._loaded > 0 or logic_share >= BUSY_SHARE)
-        if not self._backoff.allows_sharing(traffic, together=self.together) and together:
-            return
-        if together != self.together:
-            self._backoff.shared() if together else self._backoff.left(traffic, before)
-        self._divide(self._together(traffic) if together else self._spread(logic_alone=alone))
+        if self._loaded:
+            return Arrangement.LOGIC_ALONE
+        if self._quiet >= QUIET_POLLS or (small and self.together):
+            return Arrangement.TOGETHER
+        return Arrangement.LOGIC_ALONE if logic_share >= BUSY_SHARE else Arrangement.ANYWHERE
 
     def end(self) -> None:
         """Forget the processes, which have ended."""
@@ -365,20 +379,25 @@ class Placement:
         elapsed, gateway, logic, spare = map(sub, self._times_ns, before)
         return gateway / elapsed, logic / elapsed, spare / elapsed
 
-    def _together(self, traffic: Traffic) -> Division:
-        """Return the division for small batches."""
-        cores, own = frozenset(self.cores), self._core(0)
-        if self.local_peers and not traffic.is_concurrent and (by_role := self._by_role()):
-            logic, others = by_role
-            return Division(others, others, logic, is_together=True)
-        return Division(own if self.local else cores - own, own, own, is_together=True)
+    def _arrange(self, arrangement: Arrangement) -> None:
+        self._arrangement = arrangement
+        for process, cores in self._cores_in(arrangement).items():
+            # With only one core left, "all the others" is empty.
+            self._move(process, cores or frozenset(self.cores))
 
-    def _spread(self, *, logic_alone: bool = False) -> Division:
-        """Return the division for large batches."""
+    def _cores_in(self, arrangement: Arrangement) -> dict[str, frozenset[int]]:
+        """Return the cores on which each process may run."""
         cores = frozenset(self.cores)
-        logic = self._core(1) if logic_alone else cores
-        others = cores - logic if logic_alone else cores
-        return Division(others, others, logic, is_together=False)
+        if arrangement is Arrangement.ANYWHERE:
+            return dict.fromkeys(PROCESSES, cores)
+        if arrangement is Arrangement.LOGIC_ALONE:
+            logic = self._core(1)
+            return dict.fromkeys(PROCESSES, cores - logic) | {LOGIC: logic}
+        if self.local_peers and not self._last.is_concurrent and (by_role := self._by_role()):
+            logic, others = by_role
+            return dict.fromkeys(PROCESSES, others) | {LOGIC: logic}
+        own = self._core(0)
+        return dict.fromkeys(PROCESSES, own) | {GATEWAY: own if self.local else cores - own}
 
     def _by_role(self) -> tuple[frozenset[int], frozenset[int]] | None:
         """Return the cores of logic and of the other three among replicas on one machine, if logic
@@ -407,15 +426,9 @@ class Placement:
         at = self.core_offset + self.replica_id + distance
         return frozenset({self.cores[at % len(self.cores)]})
 
-    def _divide(self, division: Division) -> None:
-        if division == self._division:
+    def _move(self, process: str, cores: frozenset[int]) -> None:
+        if cores == self._assigned.get(process):
             return
-        self._division = division
-        cores_by_process = {GATEWAY: division.gateway, LOGIC: division.logic}
-        for process in PROCESSES:
-            # With only one core left, "all the others" is empty.
-            self._move(process, set(cores_by_process.get(process, division.log) or self.cores))
-
-    def _move(self, process: str, cores: set[int]) -> None:
+        self._assigned[process] = cores
         with contextlib.suppress(OSError, KeyError):
             os.sched_setaffinity(self.pids[process], cores)
