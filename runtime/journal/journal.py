@@ -247,12 +247,12 @@ class Journal:
             self._unsynced = False
 
     def repeat_vote(self) -> None:
-        """Store term and vote a second time, unless this process has done so (vote_copy.py)."""
+        """Store term and vote a second time, unless this process has done so or the disk is full
+        (vote_copy.py)."""
         assert not self._unsynced, "the copy must never be newer than the log"
         changes = self.log_index.configurations
         copy = Copy(self._vote, members_index=changes[-1][0] if changes else 0)
-        if copy != self._written_copy:
-            vote_copy.write(self.directory, copy, self.disk)
+        if copy != self._written_copy and vote_copy.write(self.directory, copy, self.disk):
             self._written_copy = copy
 
     @property
@@ -696,9 +696,9 @@ class Journal:
                 f"{covered.index}: entries that were durable are missing",
             )
         members = _newest_members(self.log_index.configurations, covered)
-        if last < self._recovered_copy.members_index and not self._has_peers(members):
-            reason = "the log ends here, but a later entry has changed the members"
-            raise CorruptJournal(path, scan.bad_offset or scan.length, reason)
+        if not self._has_peers(members) and (proof := self._proof_of_loss(last, rest)):
+            reason = f"the log ends here, but the file {vote_copy.FILE_NAME} beside it {proof}"
+            raise self._damage(path, scan.bad_offset or scan.length, reason)
         length = path.stat().st_size
         if length % BLOCK_BYTES and length == (rest[-1].end if rest else scan.synced):
             # The current segment has whole blocks. When it is complete, it is truncated after its
@@ -719,6 +719,16 @@ class Journal:
         else:
             current.sync()
             current.write_directly(self._buffer)
+
+    def _proof_of_loss(self, last: int, unmarked: list[Record]) -> str:
+        """Return what the copy of the vote knows and the log does not; empty if there is nothing."""
+        copy = self._recovered_copy
+        if last < copy.members_index:
+            return "records a later change of members"
+        votes = [vote for record in unmarked for vote in vote_copy.votes_in(record.body)]
+        if copy.vote > max([self._vote, *votes]):
+            return f"records a later vote, in term {copy.vote.term}"
+        return ""
 
     def _scan(
         self, path: Path, header: SegmentHeader, sealed: int | None
@@ -743,9 +753,13 @@ class Journal:
                 self._fold(path, header, waiting.pop(0))
             waiting.append(record)
         if scan.verdict == CORRUPT:
-            cause = f" ({self._read_error.strerror})" if self._read_error else ""
-            raise CorruptJournal(path, scan.bad_offset, scan.reason + cause)
+            raise self._damage(path, scan.bad_offset, scan.reason)
         return scan, [record for record in waiting if record.body]
+
+    def _damage(self, path: Path, offset: int, reason: str) -> CorruptJournal:
+        """Return the error for the segment that was just scanned, with that of any failed read."""
+        cause = f" ({self._read_error.strerror})" if self._read_error else ""
+        return CorruptJournal(path, offset, reason + cause)
 
     def _fold(self, path: Path, header: SegmentHeader, record: Record) -> None:
         try:

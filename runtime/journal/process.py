@@ -612,6 +612,8 @@ class JournalProcess:
             self.journal.spare.refused = (
                 self.disk_space.low
             )  # The space that is left is reserved for snapshots.
+        if self.repeats_votes:
+            self.journal.repeat_vote()  # In case the disk was too full for it.
         if self.counters is not None:
             self.counters.counters["disk_bytes"].set(self._use().used_bytes)
             self.counters.counters["snapshot_written_bytes"].set(self.snapshot_writer.written_bytes)

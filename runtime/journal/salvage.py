@@ -34,6 +34,7 @@ from ..replica.durable_files import replace
 from .log_index import Inconsistent, LogIndex
 from .records import BLOCK_BYTES, Record, Scan, SegmentHeader, is_blank, records_after
 from .segments import Disk, read_segment
+from .vote_copy import Vote, votes_in
 
 NOTE_NAME = "damaged.json"
 
@@ -155,16 +156,14 @@ def _note(
     result: Salvage, segments: Sequence[tuple[Path, SegmentHeader]], rest: Sequence[Record]
 ) -> Note | None:
     """Make the note from the records after the last gap, which must include a HARD_STATE."""
-    state: tuple[int, int] | None = None
+    state: Vote | None = None
     end = -1
     for record in rest:
         if record.offset not in (end, BLOCK_BYTES):
             state = None
         end = record.end
-        for kind, _, slot in slots.slots_of(record.body):
-            if kind == slots.HARD_STATE:
-                _, _, _, term, voted_for, _ = slots.HARD_STATE_FIELDS.unpack_from(slot)
-                state = term, voted_for
+        for vote in votes_in(record.body):
+            state = vote
     if state is None:
         return None
     path = segments[result.at][0]

@@ -2,25 +2,29 @@
 
 One damaged block at the end of the log can take many batches with it, and a replica that forgot its
 vote could vote twice. So a new term or vote is synced to the log, then to this file, and only then
-reported. A copy that is newer than the log therefore proves that the log has lost its end.
+reported. A copy that is newer than the log therefore proves that the log has lost its end. A
+member then gets that end from its peers; one that has none does not start.
 
 The index of the newest change of members is kept in the same way. A founder that forgot that others
 have joined would lead a cluster of its own.
 
     0 u64 term     8 u64 voted for     16 u64 that index     24 u32 crc32 of bytes 0..24
 
-The file is overwritten in place, which takes one sync and works on a full disk. If it is missing or
-damaged, the log decides, and the next start writes it again.
+The file is overwritten in place, which takes one sync and needs no space. If it is missing, damaged
+or older than the log, the log decides, and the file is written again. So a disk that is too full for
+it does not stop the replica.
 """
 
 import errno
 import os
 import struct
 import zlib
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from ..errors import OTHER_FAILURE
+from ..errors import DISK_FULL, OTHER_FAILURE, JournalFailed
+from ..protocol import slots
 from .records import BLOCK_BYTES
 from .segments import Disk, failed
 
@@ -40,6 +44,14 @@ class Copy(NamedTuple):
 
     vote: Vote = Vote()
     members_index: int = 0
+
+
+def votes_in(batch: memoryview) -> Iterator[Vote]:
+    """Yield the terms and votes that a batch of the log records."""
+    for kind, _, slot in slots.slots_of(batch):
+        if kind == slots.HARD_STATE:
+            _, _, _, term, voted_for, _ = slots.HARD_STATE_FIELDS.unpack_from(slot)
+            yield Vote(term, voted_for)
 
 
 def _encode(copy: Copy) -> bytes:
@@ -63,18 +75,26 @@ def read(directory: Path) -> Copy:
     return copy if block == _encode(copy) else Copy()
 
 
-def write(directory: Path, copy: Copy, disk: Disk) -> None:
-    """Store the copy durably. Raises JournalFailed."""
-    path = directory / FILE_NAME
-    is_new = not path.exists()
+def write(directory: Path, copy: Copy, disk: Disk) -> bool:
+    """Store the copy durably. Return False if the disk is full. Raises JournalFailed."""
+    try:
+        _write(directory / FILE_NAME, copy, disk)
+    except JournalFailed as error:
+        if error.tag != DISK_FULL:
+            raise
+        return False
+    return True
+
+
+def _write(path: Path, copy: Copy, disk: Disk) -> None:
     try:
         file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
     except OSError as error:
         raise failed(path, OTHER_FAILURE, "open", error) from error
     try:
+        if not os.fstat(file).st_size:  # It is new, or a full disk has left it empty.
+            disk.sync_directory(path.parent)
         disk.write_all(file, path, [_encode(copy)], 0)
         disk.sync_file(file, path)
     finally:
         os.close(file)
-    if is_new:
-        disk.sync_directory(directory)

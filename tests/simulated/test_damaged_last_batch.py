@@ -206,7 +206,7 @@ def test_a_founder_that_has_lost_the_joining_of_others_does_not_lead_alone():
         founder.damage_block(BadBlock.draw(cluster.rng, path, "garbled", BLOCK_BYTES, end))
         founder.start()
         cluster.run_until(lambda: founder.state == "failed", "it refuses to start")
-        assert "has changed the members" in founder.failure
+        assert "a later change of members" in founder.failure
 
 
 def test_a_member_that_has_the_batch_is_elected_while_the_leader_is_down():

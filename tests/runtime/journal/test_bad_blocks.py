@@ -111,6 +111,40 @@ def test_a_log_that_ends_cleanly_before_its_newest_vote_is_doubted(tmp_path):
     assert (journal.log_index.last, journal.doubt) == (3, LogEnd(2, ANY_INDEX))
 
 
+@pytest.mark.parametrize("damage", [bytes(BLOCK_BYTES), b"?" * BLOCK_BYTES], ids=["zeros", "noise"])
+def test_a_sole_member_refuses_a_log_that_ends_before_its_newest_vote(tmp_path, damage):
+    journal, offsets = written(tmp_path, 9, has_peers=False)
+    overwrite(journal.current.path, offsets[3], damage)
+    before = {path: path.read_bytes() for path in tmp_path.iterdir()}
+    with pytest.raises(CorruptJournal, match="records a later vote, in term 2"):
+        opened(tmp_path, has_peers=False)
+    assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
+
+
+def test_a_sole_member_starts_if_its_newest_vote_is_in_an_unmarked_batch(tmp_path):
+    written(tmp_path, 7, has_peers=False)
+    journal = recovered(tmp_path, has_peers=False)
+    assert (journal.log_index.last, journal.log_index.term, journal.doubt) == (7, 2, None)
+
+
+def test_the_vote_is_copied_as_soon_as_the_disk_has_room_for_it(tmp_path):
+    def write(file, parts, offset):
+        if is_full:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return DISK.write(file, parts, offset)
+
+    written(tmp_path, 9)
+    (tmp_path / vote_copy.FILE_NAME).unlink()
+    is_full = False
+    journal = recovered(tmp_path, disk=evolve(DISK, write=write))
+    is_full = True
+    journal.repeat_vote()
+    assert vote_copy.read(tmp_path) == vote_copy.Copy()
+    is_full = False
+    journal.repeat_vote()
+    assert vote_copy.read(tmp_path).vote == (2, 3)
+
+
 def test_damage_in_the_middle_does_not_hide_damage_at_the_end(tmp_path):
     journal, offsets = written(tmp_path, 6)
     for offset in (offsets[1], offsets[-1]):
