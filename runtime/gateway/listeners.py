@@ -4,15 +4,19 @@ The gateway opens the sockets with `listen`. Before that, the supervisor calls `
 so that a wrong address is reported before it creates files or starts processes. The check binds
 each address but does not listen on it, so no client can connect to it by accident.
 
-Every failure raises an OperatorError that names the option to change. Another program can still
-take the port between the check and `listen`, in which case `listen` raises the error.
+The supervisor keeps the addresses bound while it runs (`reserved_ports`). Otherwise, while a crashed
+gateway is replaced, the kernel could give its port to any outgoing connection on this machine.
+
+Every failure raises an OperatorError that names the option to change. Another server that asks for
+the very port can still take it before `listen`, in which case `listen` raises the error.
 """
 
 import errno
 import os
 import socket
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from collections.abc import Generator, Iterable
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..errors import OperatorError
 from ..replica.config import ReplicaConfig
@@ -22,6 +26,13 @@ if TYPE_CHECKING:
     from .tls import TlsFiles
 
 LISTEN_BACKLOG = 1024
+
+
+class Ports(NamedTuple):
+    """A replica's ports for clients, with the kernel's choice in place of 0."""
+
+    clients: int
+    resp: int | None
 
 
 def listen(host: str, port: int, option: str = "--port") -> socket.socket:
@@ -69,18 +80,29 @@ def require_addresses(config: ReplicaConfig, peers: Iterable[str] = ()) -> None:
 
     `peers` are the addresses of the other replicas.
     """
-    addresses = [(config.host, config.port, "--port")]
-    if config.resp_port is not None:
-        addresses.append((config.resp_host, config.resp_port, "--resp"))
-    if config.peer_address:
-        addresses.append((*listen_address(config.peer_address), "--peer-address"))
-    for host, port, option in addresses:
-        require_address(host, port, option)
-    files = require_certificates(config, peers)
-    if files is not None:
-        from .tls import client_context
+    with reserved_ports(config, peers):
+        pass
 
-        client_context(files)
+
+@contextmanager
+def reserved_ports(config: ReplicaConfig, peers: Iterable[str]) -> Generator[Ports]:
+    """Make the checks of `require_addresses`, and keep the addresses bound."""
+    with ExitStack() as sockets:
+
+        def reserve(host: str, port: int, option: str) -> int:
+            return sockets.enter_context(_bind(host, port, option)).getsockname()[1]
+
+        port, resp_port = reserve(config.host, config.port, "--port"), None
+        if config.resp_port is not None:
+            resp_port = reserve(config.resp_host, config.resp_port, "--resp")
+        if config.peer_address:
+            reserve(*listen_address(config.peer_address), "--peer-address")
+        files = require_certificates(config, peers)
+        if files is not None:
+            from .tls import client_context
+
+            client_context(files)
+        yield Ports(port, resp_port)
 
 
 def require_certificates(config: ReplicaConfig, peers: Iterable[str]) -> "TlsFiles | None":

@@ -37,7 +37,7 @@ from attrs import define, field
 from ...actors.limits import Limits
 from ...shm import Counters, memory_file
 from ..errors import LeftfoldReplaced, OperatorError
-from ..gateway.listeners import require_addresses
+from ..gateway.listeners import Ports, require_addresses, reserved_ports
 from ..metrics import definitions as metrics
 from ..protocol import log_line
 from ..protocol.release import Release
@@ -145,6 +145,8 @@ class Supervisor:
     selector: selectors.BaseSelector = field(factory=selectors.DefaultSelector, init=False)
     stopping: bool = field(default=False, init=False)
     skip_drain: bool = field(default=False, init=False)
+    ports: Ports = field(init=False)
+    """Where the gateway of each generation listens."""
     address: tuple[str, int] | None = field(default=None, init=False)
     state: str = field(default="starting", init=False)
     failure: str | None = field(default=None, init=False)
@@ -215,14 +217,14 @@ class Supervisor:
         self.lock = lock_directory(directory)
         self.code = StartedCode(directory)
         try:
-            require_addresses(self.config, identity.founders.values())
-            if self.config.retry_parked or self.config.skip:
-                crash_counter.forget(directory)
-            crash_counter.refuse_if_parked(directory)
-            self._prepare(directory)
-            self.generation = self._last_generation()
-            with self._signals():
-                return self._run_generations(identity)
+            with reserved_ports(self.config, identity.founders.values()) as self.ports:
+                if self.config.retry_parked or self.config.skip:
+                    crash_counter.forget(directory)
+                crash_counter.refuse_if_parked(directory)
+                self._prepare(directory)
+                self.generation = self._last_generation()
+                with self._signals():
+                    return self._run_generations(identity)
         except LeftfoldReplaced as error:
             self._publish("failed", error=str(error))
             self.observer("failed", {"error": str(error)})
@@ -352,8 +354,8 @@ class Supervisor:
             "eventfd": self.memory.eventfd,
             "memory": memory,
             "position": self.position,
-            "port": self.address[1] if self.address else self.config.port,
-            "resp_port": self.config.resp_port if self.resp_port is None else self.resp_port,
+            "port": self.ports.clients,
+            "resp_port": self.ports.resp,
             "snapshot_socket": snapshot_socket,
             "crashed_queries": [*self.stalls.crashed_queries],
             "supervisor": os.getpid(),

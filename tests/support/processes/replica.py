@@ -22,6 +22,7 @@ from paths import APPS
 from leftfold.runtime.replica.config import MIB, ReplicaConfig, TransportLimits
 from leftfold.runtime.replica.topology import PROCESSES, segment_prefix
 from leftfold.shm import Counters
+from leftfold.tools.replicas.local_cluster import free_ports
 from processes.fork_server import ForkServer, can_fork
 
 DEADLINE_S = 60.0
@@ -69,6 +70,10 @@ class RunningReplica:
 
     def __init__(self, directory: Path, app: str, **config: Any) -> None:
         self.directory = directory
+        if not {"host", "port"} & config.keys():
+            # A test may start the next replica on this port. Meanwhile, any connection could take
+            # one that the kernel has chosen.
+            (config["port"],) = free_ports("127.0.0.1", 1)
         self.config = self.configured(directory, app, **config)
         self.log = directory.with_suffix(".log")
         arguments = [self.config.to_json()]

@@ -52,6 +52,7 @@ from leftfold.runtime.replica.config import TransportLimits
 from leftfold.runtime.replica.topology import PROCESSES
 from leftfold.tools.cli import call
 from leftfold.tools.history.log_reader import open_history
+from leftfold.tools.replicas.status_file import is_leftfold
 
 YEAR_S = 365 * 86_400.0
 
@@ -137,6 +138,22 @@ def test_no_answer_is_lost_when_one_process_is_killed(directory: Path, process: 
         assert [death["process"] for death in running.events("died")] == [process]
         client.close()
         assert running.stop() == 0
+
+
+@pytest.mark.campaign
+def test_the_ports_stay_reserved_while_the_gateway_is_replaced(directory: Path) -> None:
+    """The kernel may give a port that can be bound to any outgoing connection."""
+    with replica(directory, "leftfold.actors.cache:app", port=0, resp_port=0) as running:
+        before = running.status()
+        running.process.send_signal(signal.SIGSTOP)
+        running.kill("gateway")
+        wait_until(lambda: not is_leftfold(before["pids"]["gateway"]), "the gateway is gone")
+        for port in (before["port"], before["resp_port"]):
+            with socket.socket() as other, pytest.raises(OSError, match="in use"):
+                other.bind(("127.0.0.1", port))
+        running.process.send_signal(signal.SIGCONT)
+        after = running.wait_for("ready", generation=2)
+    assert (after["port"], after["resp_port"]) == (before["port"], before["resp_port"])
 
 
 @pytest.mark.campaign
