@@ -2,6 +2,7 @@
 
 A changed file takes effect within two seconds, on open connections too: they get the new role of their
 token, or are closed if it is gone. A file that cannot be used changes nothing, and is reported.
+The supervisor keeps the last good tokens, so that a crash cannot bring back one that was removed.
 What authorization.c has noted becomes records for the audit log, which the supervisor writes.
 """
 
@@ -93,8 +94,11 @@ class Tokens:
     """The tokens that do not come from the file."""
     from_file: tuple[Token, ...] = ()
     path: Path | None = None
+    """The file to reload, if any."""
     report: Callable[[dict[str, Any]], None] = lambda _: None
     keys: MemberKeys = field(factory=MemberKeys.decode)
+    keep: Callable[[tuple[Token, ...]], None] = lambda _: None
+    """Is given the file's tokens after each reload."""
     _loaded: tuple[int, int, int] | None = field(default=None, init=False)
     _polled: tuple[int, int, int] | None = field(default=None, init=False)
     _poll_ns: int = field(default=0, init=False)
@@ -103,8 +107,6 @@ class Tokens:
     _repeats_due_ns: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
-        if self.path is not None and not self.path.is_file():
-            self.path = None  # A pipe, which was read to its end at startup.
         if self.path is not None:
             # The file may have changed since the replica's start, if this process was restarted.
             self._reload(self.path)
@@ -139,6 +141,7 @@ class Tokens:
             self.from_file = read_token_file(path, lambda text: self.report({"warning": text}))
         except OperatorError as error:
             self.report({"warning": f"{error} The previous tokens stay valid."})
+        self.keep(self.from_file)
         return self.from_file != before
 
     def add_keys(self, encoded: bytes) -> None:

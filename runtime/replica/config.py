@@ -245,7 +245,9 @@ class ReplicaConfig:
     """
     token_file: str = ""
     file_tokens: tuple[Token, ...] = ()
-    """What that file held at the start."""
+    """What that file last held."""
+    reloads_tokens: bool = False
+    """Whether a gateway has found it to be a regular file. A pipe can be read only once."""
     insecure: bool = False
     """Allow addresses that other machines can reach without TLS. The operator must set this."""
     raft_trace: str = ""

@@ -21,7 +21,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from attrs import define
+from attrs import asdict, define
 from setproctitle import setproctitle
 
 from ...actors.codec.json_values import STATE, encode_json
@@ -190,6 +190,7 @@ def _run_gateway(context: ProcessContext) -> int:
         from ..gateway.peers.origin import require_origin_ended
 
         require_origin_ended(config, identity, certificates and certificates.peers)
+    reloads_tokens = config.reloads_tokens or os.path.isfile(config.token_file)
     listener = listen(config.host, context.port)
     resp = _resp(context)
     attachment, counters = _attach(context, GATEWAY)
@@ -218,9 +219,10 @@ def _run_gateway(context: ProcessContext) -> int:
         tokens=Tokens(
             unnamed(config.tokens),
             config.file_tokens,
-            Path(config.token_file) if config.token_file else None,
+            Path(config.token_file) if reloads_tokens else None,
             context.report,
             MemberKeys.decode(load_member_keys(config.directory)),
+            keep=lambda tokens: context.report({"file_tokens": list(map(asdict, tokens))}),
         ),
         warn=lambda message: context.report({"warning": message}),
         heartbeat=context.running_command().set_gateway_turns,

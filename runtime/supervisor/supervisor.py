@@ -50,6 +50,7 @@ from ..replica.placement import Placement, has_local_peers, is_local
 from ..replica.reporting import reporting
 from ..replica.running_command import RunningCommand
 from ..replica.shared_memory import SharedMemory, remove_leftovers
+from ..replica.token_file import Token
 from ..replica.topology import GATEWAY, JOURNAL, LOGIC, PROCESSES
 from . import crash_counter
 from .audit_log import erase_keys, write_audit
@@ -543,6 +544,9 @@ class Supervisor:
             case {"audit": records}:
                 for level, message in write_audit(self.config.directory, records):
                     self.observer(level, {"sentence": message})
+            case {"file_tokens": reloaded}:
+                tokens = tuple(Token(**token) for token in reloaded)
+                self.config = attrs.evolve(self.config, file_tokens=tokens, reloads_tokens=True)
             case {"member_keys": encoded}:
                 save_member_keys(self.config.directory, bytes.fromhex(encoded))
             case {"expired_ns": time_ns}:

@@ -33,6 +33,7 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway.tls import TlsFiles, client_context
 from leftfold.runtime.gateway.tls_renewal import expiry_warning
 from leftfold.runtime.protocol.slots import CONTROL_STATUS
+from leftfold.runtime.replica.token_file import read_token_file
 from leftfold.tools.cli import call
 from leftfold.tools.replicas import token_refusals
 from leftfold.tools.replicas.find_leader import ask
@@ -367,3 +368,34 @@ def test_an_attempt_that_the_deadline_cuts_short_does_not_hide_the_reason(
         BlockingClient(*silent.getsockname(), authority=authority.certificate, connect_s=1.0),
     ):
         pass
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("is_missing", [False, True], ids=["empty", "missing"])
+def test_a_crash_while_the_token_file_is_unusable_brings_back_no_removed_token(
+    tmp_path: Path, is_missing: bool
+) -> None:
+    def rotate(secret: str) -> None:
+        path.write_text(f"name={secret} role=client token={secret}\r\n")
+        wait_until(lambda: f"{secret} (client)" in running.output(), "a reload", running.output)
+
+    def add(secret: str, connect_s: float = DEADLINE_S) -> int:
+        address = f"127.0.0.1:{running.port}"
+        with BlockingClient.connect(address, token=secret, connect_s=connect_s) as client:
+            return client.ask("a", Add(amount=1)).value
+
+    path = tmp_path / "tokens"
+    path.write_text("first")
+    options = {"token_file": str(path), "file_tokens": read_token_file(path)}
+    with replica(tmp_path / "replica", **options) as running:
+        rotate("second")
+        path.unlink()
+        if not is_missing:
+            path.touch()
+        running.kill("logic")
+        running.wait_for("ready", generation=2)
+        with pytest.raises(Disconnected):
+            add("first", connect_s=1)
+        assert add("second") == 1
+        rotate("third")
+        assert add("third") == 2
