@@ -60,7 +60,8 @@ class CorruptJournal(OperatorError):
         super().__init__(
             f"The journal is damaged: {file} at offset {offset}: {why}. "
             "Nothing was changed. In a cluster, replace this member with `leftfold join --replace`; "
-            "otherwise use `leftfold restore` on a backup."
+            "otherwise use `leftfold restore` on a backup. If the damage is at the end of the log, "
+            "`leftfold backup` can still copy everything before it."
         )
         self.file = file
         self.offset = offset
