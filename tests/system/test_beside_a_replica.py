@@ -5,6 +5,7 @@ import asyncio
 import json
 import os
 import shutil
+import signal
 import urllib.request
 from contextlib import ExitStack
 from pathlib import Path
@@ -14,13 +15,15 @@ from fix_engines.acceptors import acceptor
 from fix_engines.peers import SocketPeer
 from paths import APPS
 from processes.cluster import cluster
-from processes.command import start
+from processes.command import leftfold, start
 from processes.console_server import console
 from processes.replica import DEADLINE_S, replica, wait_until
+from processes.terminal import Terminal
 from processes.web_server import web_server
 
 from leftfold import Actor, BlockingClient, Client, UnknownMessage, command, query
 from leftfold.runtime.replica.host_address import address_text
+from leftfold.tools.replicas.local_cluster import free_ports
 
 pytestmark = pytest.mark.campaign
 APP = "shop:app"
@@ -102,6 +105,15 @@ def fetch(url, body=None):
         return response.read().decode()
 
 
+def start_in(stack, folder, *arguments):
+    """Run a command in a release's folder. It writes to the file `log` beside that."""
+    with (folder.parent / "log").open("ab") as output, open(os.devnull) as nothing:
+        process = start(arguments, (nothing, output, output), folder)
+    stack.callback(process.wait, DEADLINE_S)
+    stack.callback(process.kill)
+    return process
+
+
 class Companions:
     """A web server, a FIX acceptor, a worker, an importer and an exporter."""
 
@@ -122,10 +134,7 @@ class Companions:
             self.wait_for(greeting, self.log.read_text)
 
     def start(self, *arguments):
-        with self.log.open("ab") as output, open(os.devnull) as nothing:
-            process = start(arguments, (nothing, output, output), self.folder)
-        self.stack.callback(process.wait, DEADLINE_S)
-        self.stack.callback(process.kill)
+        start_in(self.stack, self.folder, *arguments)
 
     def wait_for(self, text, read):
         wait_until(lambda: text in read(), repr(text), self.log.read_text)
@@ -210,3 +219,46 @@ def test_all_outlive_the_folder_of_their_release(tmp_path):
         with pytest.raises(urllib.error.HTTPError, match="404") as missing:
             fetch(f"http://127.0.0.1:{companions.web.port}/index.html")
         missing.value.close()
+
+
+def test_a_replica_and_its_tools_outlive_a_folder_that_links_to_their_data(tmp_path):
+    def wait_for(condition, what):
+        wait_until(condition, what, (tmp_path / "log").read_text)
+
+    def status():
+        return json.loads((data / "replica.json").read_text())
+
+    old, new = release(tmp_path / "1", "query", "weigh"), release(tmp_path / "2", "command", "wrap")
+    data, backups = tmp_path / "data", tmp_path / "backups"
+    for name, target in (("leftfold-data", data), ("backups", backups)):
+        target.mkdir()
+        (old / name).symlink_to(target)
+    port, metrics_port = free_ports("127.0.0.1", 2)
+    with ExitStack() as stack:
+        first = start_in(stack, old, "run", APP, "--port", port)
+        patience = {"deadline_s": DEADLINE_S, "connect_s": DEADLINE_S}
+        client = stack.enter_context(BlockingClient.connect(f"127.0.0.1:{port}", **patience))
+        client.ask("ann", Order.place(), caller="ann")
+        start_in(stack, old, "metrics", "--port", metrics_port)
+        start_in(stack, old, "backup", "leftfold-data", "backups", "--every", "5s")
+        top = Terminal("top", "--interval", "0.5", cwd=old)
+        stack.callback(top.end)
+        stack.callback(top.process.kill)
+        wait_for(lambda: "Order.place" in top.frame(), "top shows the first build")
+        wait_for(lambda: "/metrics" in (tmp_path / "log").read_text(), "metrics are served")
+        wait_for(lambda: list(backups.glob("*.tar")), "a backup")
+
+        shutil.rmtree(old)
+        assert leftfold("snapshot", "--dir", data).returncode == 0
+        os.kill(status()["pids"]["logic"], signal.SIGKILL)
+        wait_for(lambda: (status()["state"], status()["generation"]) == ("ready", 2), "recovery")
+        first.terminate()
+        assert first.wait(DEADLINE_S) == 0
+        stack.enter_context(replica(data, APP, app_directory=str(new), port=port))
+
+        metrics = f"http://127.0.0.1:{metrics_port}/metrics"
+        wait_for(lambda: "Order.wrap" in fetch(metrics), "the metrics of the second build")
+        assert client.ask("ann", Order.wrap()) == 0
+        taken = set(backups.glob("*.tar"))
+        wait_for(lambda: "Order.wrap" in top.frame(), "top shows the second build")
+        wait_for(lambda: set(backups.glob("*.tar")) - taken, "another backup")

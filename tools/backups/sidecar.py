@@ -7,11 +7,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from ..replicas.lasting_path import lasting_path
 from ..replicas.sidecar import OnEvent, Sidecar
 from ..terminal.periods import parse_period
 from .encryption import parse_recipients
 from .series import Retention, describe_backup
-from .stores import require_store
+from .stores import S3, require_store
 
 RESTART_S = 60.0
 
@@ -29,6 +30,8 @@ def backup_arguments(
     parse_period(every)
     Retention.parse(keep, max_age)
     parse_recipients(encrypt_to)
+    if not location.startswith(S3):
+        location = str(lasting_path(Path(location)))
     options = [f"--encrypt-to={key}" for key in encrypt_to]
     options += [] if max_age is None else ["--max-age", max_age]
     return ["--every", every, "--keep", keep, *options, "--", str(directory), location]

@@ -20,6 +20,7 @@ from attrs import frozen
 from ...runtime.errors import OperatorError
 from ...runtime.redaction import redact
 from ...runtime.replica.durable_files import PRIVATE_FILE, create_directory, sync_directory
+from ..replicas.lasting_path import lasting_path
 from ..replicas.temporary_directory import sibling_directory
 
 S3 = "s3://"
@@ -74,7 +75,7 @@ def open_store(location: str) -> Store:
     """Open the store at this location."""
     require_store(location)
     if not location.startswith(S3):
-        return Folder(Path(location))
+        return Folder(lasting_path(Path(location)))
     bucket, _, prefix = location.removeprefix(S3).partition("/")
     return Bucket(bucket, f"{prefix.strip('/')}/".lstrip("/"))
 

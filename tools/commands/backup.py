@@ -51,6 +51,7 @@ from ..history.log_reader import History, open_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
 from ..history.open_files import OpenFile
 from ..history.start_point import snapshot_content
+from ..replicas.lasting_path import lasting_path
 from ..replicas.run_settings import configured_backup_keys
 from ..replicas.temporary_directory import remove_abandoned, temporary_directory
 from ..terminal.option_ranges import Pid
@@ -129,7 +130,7 @@ def backup(
                 "Each backup of a series reaches back to the one before it: omit --from."
             )
         retention = Retention.parse("all" if keep is None else keep, max_age)
-        _series(directory, target, every, retention, split_keys(encrypt_to), json)
+        _series(lasting_path(directory), target, every, retention, split_keys(encrypt_to), json)
         return
     if target == STDOUT and sys.stdout.isatty():
         raise OperatorError(

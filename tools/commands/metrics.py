@@ -15,6 +15,7 @@ from ...runtime.errors import OperatorError
 from ...shm import die_with_parent
 from ..metrics.prometheus import Collector
 from ..replicas.find_cluster import find_cluster
+from ..replicas.lasting_path import lasting_path
 from ..terminal.option_ranges import Pid, Port
 from ..terminal.sigterm import on_sigterm
 
@@ -68,7 +69,7 @@ def metrics(
         raise OperatorError(
             "prometheus-client is not installed: pip install prometheus-client."
         ) from None
-    directory = find_cluster(directory).replica()
+    directory = lasting_path(find_cluster(directory).replica())
     if not directory.is_dir():
         raise OperatorError(
             f"There is no directory {directory}: name a replica's directory, or create it if the "

@@ -27,6 +27,7 @@ from ..backups.remembered_keys import KEYS_NAME, remember_keys, remembered_keys
 from ..history.log_position import parse_command
 from ..replicas.backup_record import RECORD_NAME
 from ..replicas.fix_record import FIX_RECORD_NAME
+from ..replicas.lasting_path import lasting_path
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import misspelled_variables
 from ..replicas.status_file import DEFAULT_DIRECTORY
@@ -288,6 +289,7 @@ def run(
     if end_with is not None:
         die_with_parent(end_with)
     raise_file_limit()
+    directory = lasting_path(directory)
     config_file = SettingsFile.find(config)
     settings, strict = config_file.app_values(), end_with is None
     joins = bool(join) and not is_member(directory)

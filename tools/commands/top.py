@@ -34,6 +34,7 @@ from ..metrics.tables import (
     rings_table,
 )
 from ..replicas.find_cluster import find_cluster
+from ..replicas.lasting_path import lasting_path
 from ..terminal.console import PlainConsole
 from ..terminal.option_ranges import DAY_S, between
 from .status import ask_replica, other_offer
@@ -60,7 +61,7 @@ def top(
     interval
         Seconds between updates. Each update covers that interval.
     """
-    directory = find_cluster(directory).replica()
+    directory = lasting_path(find_cluster(directory).replica())
     before = take_reading(directory)
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise OperatorError(

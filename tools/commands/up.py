@@ -32,6 +32,7 @@ from ...runtime.supervisor.supervisor import read_status
 from ..replicas.configured_app import default_app
 from ..replicas.event_text import messages_of
 from ..replicas.fix_sidecar import fix_sidecar
+from ..replicas.lasting_path import lasting_path
 from ..replicas.local_cluster import (
     CLUSTER_NAME,
     DEFAULT_DIRECTORY,
@@ -117,6 +118,7 @@ def up(
     app = app or default_app("up")
     load_app(app)
     parse_forget_after(forget_after)
+    directory = lasting_path(directory)
     if (directory / CLUSTER_NAME).exists():
         layout = Layout.load(directory)
         running = [str(id) for id, replica in layout.replicas.items() if pids_of(replica)]

@@ -15,6 +15,7 @@ admin_client.py       one connection for an operator's requests
 system_client.py      queries about effects, holds and sources
 operator_client.py    commands whose classes only the cluster has
 find_cluster.py       which cluster a command means
+lasting_path.py       paths that outlive the folder of a release
 find_leader.py        which replica such a request goes to
 member_address.py     addresses that know which member they should lead to
 member_releases.py    the release and the Python of each member

@@ -3,16 +3,8 @@ there is nothing to show.
 """
 
 import contextlib
-import fcntl
 import json
-import os
-import pty
 import re
-import select
-import struct
-import subprocess
-import sys
-import termios
 import threading
 from array import array
 from collections.abc import Generator
@@ -23,6 +15,7 @@ import pytest
 from hdrh.histogram import HdrHistogram
 from hdrh.log import HistogramLogReader
 from processes.replica import DEADLINE_S, RunningReplica, replica, wait_until
+from processes.terminal import Terminal
 from rich.console import Console
 from shaky_bank import Deposit
 
@@ -37,9 +30,7 @@ from leftfold.tools.commands.top import TABLES, render
 from leftfold.tools.metrics.sample import Reading, Window, take_reading
 
 LEDGER = "leftfold.actors.ledger:app"
-ROWS, COLUMNS = 70, 160
 HOPS = ("sequenced", "journalled", "committed", "applied")
-ESCAPE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
 
 @contextlib.contextmanager
@@ -69,56 +60,6 @@ def stat_of(directory: Path, capsys: pytest.CaptureFixture[str], *options: str) 
     assert call(["stat", str(directory), "--json", *options]) == 0
     stats: dict[str, Any] = json.loads(capsys.readouterr().out)
     return stats
-
-
-class Terminal:
-    """A command in a pseudo-terminal, and the screen that it draws."""
-
-    def __init__(self, *arguments: str) -> None:
-        self.master, slave = pty.openpty()
-        fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", ROWS, COLUMNS, 0, 0))
-        self.process = subprocess.Popen(
-            [sys.executable, "-m", "leftfold.tools", *arguments],
-            stdin=slave,
-            stdout=slave,
-            stderr=slave,
-            env=os.environ | {"TERM": "xterm-256color", "COLUMNS": "", "LINES": ""},
-            start_new_session=True,
-        )
-        os.close(slave)
-        self.received = ""
-
-    def read(self) -> None:
-        """Read all available output."""
-        while select.select([self.master], [], [], 0.05)[0]:
-            try:
-                piece = os.read(self.master, 65536)
-            except OSError:  # The other side is closed.
-                return
-            if not piece:
-                return
-            self.received += piece.decode(errors="replace")
-
-    def frame(self) -> str:
-        """The last complete frame, without colors. Each frame begins at the top left corner."""
-        self.read()
-        frames = self.received.split("\x1b[H")
-        return ESCAPE.sub("", frames[-2] if len(frames) > 2 else "")
-
-    def press(self, key: bytes) -> None:
-        """Press a key."""
-        os.write(self.master, key)
-
-    def end(self) -> int:
-        """Wait for the command to exit, and return its exit code."""
-
-        def ended() -> bool:
-            self.read()
-            return self.process.poll() is not None
-
-        wait_until(ended, "top exits")
-        os.close(self.master)
-        return self.process.returncode
 
 
 def has_slept_twice(process: dict[str, Any]) -> bool:

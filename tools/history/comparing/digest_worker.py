@@ -68,6 +68,7 @@ def digest_log(directory: Path, index: int | None = None) -> LogDigest:
             [*arguments, *([] if index is None else [str(index)])],
             env=environment_of(identity) | {WATCH_VARIABLE: f"{STUCK_S} {position.fileno()}"},
             pass_fds=[position.fileno()],
+            cwd=directory if _is_working_directory_gone() else None,
             capture_output=True,
             check=False,
         )
@@ -80,6 +81,16 @@ def digest_log(directory: Path, index: int | None = None) -> LogDigest:
     if result.returncode:
         raise OperatorError(f"The log cannot be replayed: {result.stderr.decode().strip()}")
     return LogDigest(**json.loads(result.stdout))
+
+
+def _is_working_directory_gone() -> bool:
+    """A schedule of backups may outlive the folder of its release. The replay then needs another
+    place to run in, and takes the app from the log."""
+    try:
+        Path.cwd()
+    except FileNotFoundError:
+        return True
+    return False
 
 
 def main() -> int:
