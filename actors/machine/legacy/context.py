@@ -11,6 +11,7 @@ from typing import Any
 
 from ... import context
 from ...context import CancelTimer, Emit
+from ...effect import Effect
 from ...errors import ContextMisuse
 
 
@@ -90,6 +91,11 @@ class Context(context.Context):
         assert self._actor is not None
         # An effect's key cancels nothing, but counts as an output.
         self._put(CancelTimer(0 if isinstance(id, str) else id, self._actor.id, self._key))
+
+    def start(self, effect: Effect[Any], *, key: str | None = None) -> str:
+        if key is not None:
+            raise _unexpected("start", "key")
+        return super().start(effect)
 
     def cancel_effect(self, key: str) -> None:
         self._check_handler("cancel_effect")
