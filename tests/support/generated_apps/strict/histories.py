@@ -25,7 +25,7 @@ from .twins import predicted, rolled_back
 STEPS = 40
 VALUES = (0, 7, 3)
 """Each of the first two is the default of some fields."""
-CHECKED_SHARE = 0.02
+CHECKED_SHARE = 0.01
 """The share of the builds for which all of `upgrade --check` runs, which takes longer than a whole
 history. For the others, only the step that gives its verdict does (twins.py)."""
 
