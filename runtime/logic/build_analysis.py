@@ -27,7 +27,7 @@ def analyze_app(app: App) -> None:
 
 
 def analyze_release(machine: Machine, offered: BuildRecord) -> None:
-    """Import the judges of the release and of its rollback, and let them compare the two builds."""
+    """Compare the offered build with the active one, for the release and for its rollback."""
     active = machine.build
     if machine.load is None or active is None or offered.is_called(active.name):
         return

@@ -19,6 +19,7 @@ from attrs import define, evolve, field
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.converting.build_change import Indexes
 from ...actors.machine.upgrade.converting.preparation import Leftovers, Preparation
+from ...actors.machine.upgrade.predicting.screening import objection_to
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
 from ..errors import OperatorError
@@ -98,9 +99,6 @@ class Preparer:
         if not (is_other_code and Build.read(self.offered.names).needs_screening):
             return ""
         if self._screened_after != machine.state.build:
-            # It needs both judges, which most restarts do not import.
-            from ...actors.machine.upgrade.predicting.screening import objection_to
-
             self._screened_after = machine.state.build
             self._objection = "one of its upcasters hangs or crashes"
             if self.phase is not Phase.STOPPED:

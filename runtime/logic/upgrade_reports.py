@@ -1,22 +1,19 @@
-"""Tells operators what a change of the build has done to the data and to older clients.
-
-Most restarts change no build, so whatever needs a judge is imported on first use.
-"""
+"""Tells operators what a change of the build has done to the data and to older clients."""
 
 from collections.abc import Callable, Iterator
 from typing import Any
 
 from ...actors.app import App
+from ...actors.machine.legacy.releases.migration_history import MigrationHistory
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.activation import ABORTED
+from ...actors.machine.upgrade.predicting import advice
 from ..replica.reporting import reporting
 
 
 def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]], None]) -> None:
     """The machine has just switched from `old` to another App."""
     with reporting("The report of an upgrade"):
-        from ...actors.machine.upgrade.predicting import advice
-
         advice.warn_of_broken_methods(old, machine.app)
         for name in machine.migrated:
             report({"notice": f"The migration {name} has run."})
@@ -66,8 +63,6 @@ def describe_withdrawn_build(machine: Machine) -> str:
 
 def _of_rollback(old: App, machine: Machine) -> Iterator[str]:
     """Say what the next build has to do about the migrations that were rolled back."""
-    from ...actors.machine.legacy.releases.migration_history import MigrationHistory
-
     history = MigrationHistory(old, machine.app, machine.state)
     for name, route in old.migrations.items():
         if route.message_id in machine.app.messages:

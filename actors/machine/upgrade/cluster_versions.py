@@ -19,6 +19,7 @@ from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import Rules
 from .. import adoption, lifetimes, quarantines
+from ..legacy.releases.migration_code import applied_by
 from .converting.stored_messages import UNREADABLE_VERSION
 
 
@@ -111,8 +112,6 @@ def _remember_migrations(switch: Switch) -> None:
     # This runs for the same App too, because another replica may have imported it anew.
     # Only the frozen rules ask what a migration's code reads.
     if switch.old_build and not switch.app.is_strict_under(switch.rules):
-        from ..legacy.releases.migration_code import applied_by  # See judges.py.
-
         switch.state.migrations = applied_by(switch.old_app, switch.old_state)
 
 

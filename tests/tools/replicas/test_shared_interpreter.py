@@ -57,7 +57,7 @@ def load(spec, original=sys.modules["_frozen_importlib"]._load_unlocked):
 
 sys.modules["_frozen_importlib"]._load_unlocked = load
 """
-OWN_MODULES_MAX = 480
+OWN_MODULES_MAX = 530
 """A little more than a restart needs. Each costs it about half a millisecond."""
 SCRIPT = Path(sys.executable).with_name("leftfold")
 
@@ -222,4 +222,5 @@ def test_a_restart_imports_little_and_nothing_costly_twice(tmp_path):
     assert [counts[name] for name in ("shop", "attr", "msgspec", "cyclopts")] == [1] * 4
     unneeded = ("ssl", "asyncio", "rich", "tomllib", "cyclopts.completion")
     assert counts.keys().isdisjoint((*unneeded, "leftfold.runtime.client"))
-    assert not [name for name in own if name.endswith((".judging", ".legacy.releases"))]
+    needed_by_a_rollback = {"strict_judge", "version_9", "screening"}
+    assert needed_by_a_rollback <= {name.rpartition(".")[2] for name in own}
