@@ -202,7 +202,7 @@ class TarFile:
     def create(cls, path: Path) -> "TarFile":
         """Create the file. Raises OperatorError."""
         if path.exists():
-            raise OperatorError(f"{path} exists already: choose a new name for the backup.")
+            raise OperatorError(f"{path} exists already: name a target that does not exist yet.")
         try:
             temporary, file = sibling_file(path)
         except OSError as error:

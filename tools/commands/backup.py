@@ -173,7 +173,7 @@ def _write_encrypted(
     """Write a single backup. In a directory, it is one file."""
     path, is_file = Path(target), target.endswith((".tar", SUFFIX))
     if target != STDOUT and path.exists() and (is_file or path.is_file() or contents_of(path)):
-        raise OperatorError(f"{path} exists already: choose a new name for the backup.")
+        raise OperatorError(f"{path} exists already: name a target that does not exist yet.")
     with _scratch_directory() as scratch:
         with open_target(str(scratch / "backup.tar")) as destination:
             manifest = write_backup(history, destination, first)

@@ -202,7 +202,7 @@ def test_a_non_empty_target_is_refused(
     code = call(["backup", str(log.directory), str(tmp_path / target)])
 
     assert code == 1
-    assert "choose a new name" in capsys.readouterr().err
+    assert "name a target that does not" in capsys.readouterr().err
     assert files(tmp_path) == before
 
 

@@ -125,7 +125,9 @@ def test_an_expression_that_always_fails_is_distinguished_from_one_that_never_ho
 ) -> None:
     with pytest.raises(OperatorError, match=r"could not be evaluated.*AttributeError at 3\.0"):
         search_for(directory, "Account['alice'].cent == 1", first=(3, 0))
-    with pytest.raises(OperatorError, match=r"could not be evaluated at 2 of them; first Attr"):
+    with pytest.raises(
+        OperatorError, match=r"could not be evaluated at 2 of them; the first failure was Attr"
+    ):
         search_for(directory, "message.cents == 99", first=(2, 0))
     with pytest.raises(OperatorError, match="the key must be str"):
         search_for(directory, "Account[5].cents == 99")
