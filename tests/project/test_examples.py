@@ -79,6 +79,7 @@ NOT_RUN = {
     r"inspection: The median of": "sample output, which is made of timings",
     r"README: make test": "it is this suite",
     r"CONTRIBUTING: make (sanitize|fuzz)": "each compiles all of the C; .ci/run runs the first",
+    r"CONTRIBUTING: make long": "it runs this suite's slowest tests, for an hour or more",
 }
 """Blocks that no test runs, and why."""
 
