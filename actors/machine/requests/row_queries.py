@@ -117,7 +117,7 @@ def _check_keeps_dicts(current: object, value: object, name: str) -> None:
         old, new = getattr(current, field), getattr(value, field)
         if issubclass(old.__class__, dict | Table) and old and not new:
             raise Rejected(
-                f"the value for {name} lacks its dict {field}, and would empty it: give each "
+                f"the value for {name} lacks a dict, and would empty {name}.{field}: give each "
                 f"field of {name} a column of its own"
             )
         _check_keeps_dicts(old, new, f"{name}.{field}")
