@@ -329,14 +329,18 @@ class Folded:
         self._activate(BuildRecord(str(len(self.offered) - 1), NEWEST).encode(), "upgrade")
         _warn_of_release([*warnings_in(self.machine.release), *advice_for(app)])
 
-    def roll_back(self, *, drop_values: bool = False, drop_actors: Iterable[type] = ()) -> None:
+    def roll_back(
+        self, *, drop_values: bool = False, drop_actors: Iterable[type | str] = ()
+    ) -> None:
         """Return to the App before the last `upgrade`, as `leftfold upgrade --back` does. Raises
         UpgradeRefused if that App cannot read the state, or lacks a field that holds a value, unless
-        `drop_values` allows that. `drop_actors` has the new classes whose actors may be dropped."""
+        `drop_values` allows that. `drop_actors` has the new classes whose actors may be dropped, or
+        their names."""
         if not self.machine.state.previous_build:
             raise UpgradeRefused("the rollback is refused: there is no earlier App")
         body = DROPPING_ROLLBACK if drop_values else b""
-        self._activate(dropping_actors(body, (cls.__qualname__ for cls in drop_actors)), "rollback")
+        names = (each if isinstance(each, str) else each.__qualname__ for each in drop_actors)
+        self._activate(dropping_actors(body, names), "rollback")
 
     def _activate(self, body: bytes, step: str) -> None:
         old = self.machine

@@ -228,7 +228,7 @@ class Scenario(Folded):
         self,
         *,
         drop_values: bool = False,
-        drop_actors: Iterable[type] = (),
+        drop_actors: Iterable[type | str] = (),
         invariants: Iterable[Invariant] = (),
     ) -> None:
         """As in `Folded`, and with these invariants."""

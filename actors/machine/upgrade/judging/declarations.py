@@ -11,6 +11,7 @@ from .inventory import Harm
 from .stored_classes import StoredClass
 
 GONE = "is gone"
+REQUIRED = "is not stored and has no default"
 LOSSES = (Harm.DROPPED, Harm.REPLACED)
 
 

@@ -71,6 +71,8 @@ class Part:
     harms: frozenset[Harm] = frozenset(Harm)
     """The kinds of harm that matter to it."""
     remedy: str = ""
+    rollback_remedy: str = ""
+    """Empty if an operator can only wait."""
     give_up: Callable[[State, Any], None] | None = None
     """Makes sure that nothing decodes this thing again."""
 
@@ -188,6 +190,7 @@ PARTS = (
         items=stored_messages.running_jobs,
         stake=Stake.UNDER_WAY,
         remedy="keep it until you have finished or discarded all such jobs with `leftfold jobs`",
+        rollback_remedy="wait for all such jobs, or stop them with `leftfold jobs --cancel`",
     ),
     Part(
         noun="unfinished job",

@@ -121,7 +121,10 @@ class MigrationRules:
         if self._is_past(name):
             return ""
         if not self._is_logged(name):
-            return "which this cluster has not run: first activate the release that brought it"
+            return (
+                "which this cluster has not run: first activate the release that brought it. If "
+                "that migration was wrong, correct it there, or leave its body empty"
+            )
         if self._has(OUTDATED, name):
             return (
                 "whose release was rolled back: first activate a release that has this "
@@ -138,12 +141,26 @@ class MigrationRules:
 
     def _overtaking(self, name: str, backfills: Iterable[StoredJob]) -> Iterator[str]:
         allowed = set(map(self._id_of, self._options(name).overtakes))
-        for id in sorted({job.migration_id for job in backfills} - allowed):
+        # A debt comes after the running jobs, and is named in preference: waiting does not end it.
+        jobs = {job.migration_id: job for job in backfills if job.migration_id not in allowed}
+        for id, job in sorted(jobs.items()):
+            if id == self._id_of(name):
+                yield (
+                    f"the migration {name} would run again, but its earlier backfill is unfinished: "
+                    f"first finish or discard job {job.id} with `leftfold jobs`"
+                )
+                continue
             other = self._name_of(id)
+            remedy = "wait until `leftfold jobs` shows that it is"
+            if job.id in self._state.jobs.debts:
+                remedy = (
+                    f"job {job.id} has missed actors, so finish or discard it with `leftfold jobs`, "
+                    f"and release any fix for it without {name}"
+                )
             yield (
-                f"the migration {name} would run before the backfill of {other} is finished: wait "
-                f"until `leftfold jobs` shows that it is. If {name} does not depend on the "
-                f'backfill, write @migration(overtakes=["{other}"])'
+                f"the migration {name} would run before the backfill of {other} is finished: "
+                f"{remedy}. If {name} does not depend on the backfill, write "
+                f'@migration(overtakes=["{other}"])'
             )
 
     def _is_logged(self, name: str) -> bool:

@@ -10,7 +10,7 @@ from ....schema.routes import ActorType
 from ..converting.findings import Instances
 from ..report import counted
 from .class_change import LEFT_OUT
-from .declarations import GONE, Problem
+from .declarations import GONE, REQUIRED, Problem
 from .inventory import Harm
 
 KEYS_SHOWN_MAX = 5
@@ -43,6 +43,8 @@ def holding(problem: Problem, count: int, noun: str) -> str:
     """Say how many things have a problem."""
     if not problem.name:  # It is about a whole message.
         return f"{problem}, and has {counted(count, noun)}"
+    if problem.change == REQUIRED:
+        return f"{problem}, which affects {counted(count, noun)}"
     verb = "holds" if count == 1 else "hold"
     if problem.change in (GONE, LEFT_OUT):
         return f"{problem}, and {counted(count, noun)} {verb} a value in it"
@@ -82,10 +84,22 @@ def declaring(problem: Problem) -> str:
 
 def upcasting(problem: Problem, class_name: str, version: int) -> str:
     """The remedy for a value that a class of this version cannot read as it was meant."""
+    if problem.change == REQUIRED:
+        return defaulting(problem)
     naming = f', reinterprets=["{problem.subject}"]' if problem.harm is Harm.MISREAD else ""
+    is_about_enum = problem.harm in (Harm.MISREAD, Harm.RETIRED)
+    alias = " (a renamed member of an enum needs an alias, OLD = NEW)" if is_about_enum else ""
     return (
-        "keep it as it was (a renamed member of an enum needs an alias, OLD = NEW), or give "
-        f"{class_name} version={version + 1} and an @upcast(from_version={version}{naming})"
+        f"keep it as it was{alias}, or give {class_name} version={version + 1} and an "
+        f"@upcast(from_version={version}{naming})"
+    )
+
+
+def defaulting(problem: Problem) -> str:
+    """The remedy for a field that stored values lack."""
+    return (
+        f'if {problem.name} was renamed, annotate it with Was("its_old_name"); if it is new, give '
+        "it a default"
     )
 
 

@@ -30,7 +30,7 @@ from ..report import Drop, ReleaseReport, counted
 from .actor_check import ActorCheck
 from .audit import drops_of_actors, drops_of_messages
 from .build_pair import BuildPair
-from .declarations import GONE, Problem, removal_of
+from .declarations import GONE, REQUIRED, Problem, removal_of
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Findings
 from .former_events import FormerEvents
@@ -41,6 +41,7 @@ from .migration_rules import MigrationRules
 from .refusals import (
     Obstacle,
     declaring,
+    defaulting,
     holding,
     refusal_for,
     removing_class,
@@ -262,9 +263,15 @@ class StrictJudge:
         for waiting in sorted(gone & counts.keys()):
             route = self.old.results[waiting]
             effects = counted(counts[waiting], "pending effect")
+            name = route.message.__qualname__
+            remedy = "keep the class and the method until `leftfold effects` lists none"
+            if self._is_rollback:
+                remedy = "wait until `leftfold effects` lists none"
+            elif route.message_id not in self.new.messages:
+                remedy = f"if it was renamed, declare that with `was=`; otherwise {remedy}"
             yield (
-                f"{route.actor.name} has {effects} of the class {route.message.__qualname__}, and no "
-                "method for it: keep the class and the method until `leftfold effects` lists none"
+                f"{route.actor.name} has {effects} of the class {name}, and no method for it: "
+                f"{remedy}"
             )
 
     # Actors
@@ -344,7 +351,9 @@ class StrictJudge:
         counts = Counter(problem for _, problems in harmed for problem in problems)
         for problem, count in sorted(counts.items()):
             if self._is_rollback:
-                remedy = f"wait until no such {part.noun} is left"
+                remedy = part.rollback_remedy or f"wait until no such {part.noun} is left"
+            elif problem.change == REQUIRED:
+                remedy = defaulting(problem)
             else:
                 remedy = declaring(problem) if _can_name(problem, part) else part.remedy
             can_be_dropped = problem.is_loss or part.stake is not Stake.UNDER_WAY

@@ -24,7 +24,7 @@ from ....schema.field_compatibility import (
     within,
 )
 from ....schema.schema import Type, split_type, text_of
-from .declarations import GONE, Consent, Declarations, Place, Problem
+from .declarations import GONE, REQUIRED, Consent, Declarations, Place, Problem
 from .inventory import Harm
 from .stored_classes import StoredClass
 
@@ -137,8 +137,7 @@ class TypeChanges:
 
     def _note_if_required(self, record: Record, field: Schema) -> None:
         if not field["default"]:
-            change = "is not stored and has no default"
-            problem = Problem(record.new.name, field["name"], change, Harm.UNREADABLE)
+            problem = Problem(record.new.name, field["name"], REQUIRED, Harm.UNREADABLE)
             record.required.append(self._risk(problem))
 
     def _kept_field(self, was: Schema, now: Schema, where: Place) -> Field:
