@@ -106,6 +106,8 @@ class Switch:
         match step.kind:
             case "rename":
                 fields[step.target] = value
+                if self._is_invented(step.owner, step.field):
+                    self.faults.append(step.field)  # A skipped release would have stored it.
             case "multiply":
                 fields[step.field] = 10 * value
                 if value:
@@ -133,9 +135,15 @@ class Switch:
                 fields[name] = value
             elif heir := self._heir(owner, name):
                 fields[heir] = value
-            elif name not in self.old.classes[owner] and f"{owner}.{name}" not in self.named:
-                self.faults.append(name)  # An upcaster has written it, and nothing would keep it.
+            elif self._is_invented(owner, name):
+                self.faults.append(name)
         return fields
+
+    def _is_invented(self, owner, name):
+        """Whether an upcaster has written this top-level field, and the build does not name it. The
+        rules do not look inside a result: there, naming the field that was read is enough."""
+        is_new = name not in self.old.classes[owner]
+        return owner != NOTE and is_new and f"{owner}.{name}" not in self.named
 
     def _migrate(self):
         known = known_to(self.old)
