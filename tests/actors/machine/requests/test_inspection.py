@@ -136,7 +136,7 @@ def test_an_actor_too_large_for_a_reply_is_refused_up_front() -> None:
     status, reason = inspect(machine, "Ledger", b"all")
 
     assert status == Status.REPLY_TOO_LARGE
-    assert reason.startswith(f"Ledger 'all' holds {count} items in accounts: too much")
+    assert reason.startswith(f"Ledger 'all' holds {count} items in accounts: it is too large")
     small = Machine(ledger_app, Limits(reply_bytes_max=600), 1)
     small.state.actors[2][b"all"] = Ledger({f"a{n}": n for n in range(100)})
     status, reason = inspect(small, "Ledger", b"all")
