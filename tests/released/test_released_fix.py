@@ -35,18 +35,22 @@ def test_a_stored_harbor_keeps_working(release: str, end: str, tmp_path: Path) -
 
 @pytest.mark.parametrize("release", releases_with("venue"))
 def test_the_members_of_a_stored_venue_trade_on(release: str, end: str, tmp_path: Path) -> None:
+    """The stored trading day may have ended by now, so the members reset their numbers. The harbor,
+    whose day never ends, shows that those carry on."""
     wait_for_open_venue()
     unpack(HERE / release, "venue", end, tmp_path / "replica")
     with (
         serving("venue", tmp_path / "replica") as (_, client),
         accepting(VENUE, client) as port,
-        SocketPeer(port, name="ANN", number=3) as ann,
-        SocketPeer(port, name="BOB", number=3) as bob,
+        SocketPeer(port, name="ANN") as ann,
+        SocketPeer(port, name="BOB") as bob,
     ):
         for side, member in enumerate((ann, bob), 1):
-            assert member.log_on()[34] == "4"
-            member.send("2", "7=3|16=3|")
-            assert member.next(34, 11, 39, 43) == ("3", "first", "2", "Y")
+            assert member.log_on("141=Y|")[34] == "1"
+            member.send("H", f"11=first|55=EUR/USD|54={side}|")
+            while (report := member.receive()).get(97) == "Y":  # Unconfirmed on the stored day.
+                assert report[11] == "first"
+            assert [report[tag] for tag in (150, 11, 39, 14)] == ["I", "first", "2", "1000"]
             member.send("D", ORDER.format(id="second", side=side))
             assert member.next(11, 39) == ("second", "0")
         assert ann.next(11, 39) == bob.next(11, 39) == ("second", "2")
