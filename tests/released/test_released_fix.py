@@ -47,10 +47,8 @@ def test_the_members_of_a_stored_venue_trade_on(release: str, end: str, tmp_path
     ):
         for side, member in enumerate((ann, bob), 1):
             assert member.log_on("141=Y|")[34] == "1"
-            member.send("H", f"11=first|55=EUR/USD|54={side}|")
-            while (report := member.receive()).get(97) == "Y":  # Unconfirmed on the stored day.
-                assert report[11] == "first"
-            assert [report[tag] for tag in (150, 11, 39, 14)] == ["I", "first", "2", "1000"]
+            for status in "0", "2":  # It had confirmed neither report, so it gets both again.
+                assert member.next(11, 39, 97) == ("first", status, "Y")
             member.send("D", ORDER.format(id="second", side=side))
             assert member.next(11, 39) == ("second", "0")
         assert ann.next(11, 39) == bob.next(11, 39) == ("second", "2")
