@@ -81,6 +81,7 @@ def total(running: RunningReplica, command) -> int:
 def test_a_changed_library_stops_a_replica_until_it_is_reverted_or_accepted(tmp_path, buy) -> None:
     data, sources = tmp_path / "replica", install(tmp_path / "app", 119)
     with replica(data, APP, app_directory=sources) as running:
+        wait_until(lambda: running.events("ready"), "its start is logged")
         client = BlockingClient("127.0.0.1", running.port)
         assert client.ask("ann", buy(100)).cents == 119
         running.end()  # No later entry records the digest of this one.

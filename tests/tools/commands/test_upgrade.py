@@ -47,7 +47,8 @@ def count(owner, name):
 
 if "_worker" in " ".join(sys.orig_argv):
     from leftfold.actors.machine import machine
-    from leftfold.tools.history import actor_digests, fold
+    from leftfold.tools.history import fold
+    from leftfold.tools.history.comparing import actor_digests
 
     count(fold, "restore_nearest")
     count(actor_digests, "encode")

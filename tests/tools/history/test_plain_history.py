@@ -329,7 +329,7 @@ def test_the_frozen_schema_follows_names(
     assert schema("check", RENAMED) == (0, "App 'app' can read all stored data.\n")
     code, output = schema("check", RENAMED.replace("-> str", "-> bool"))
     assert code == 1
-    assert output.startswith(f"error: The reply of Wallet.{FIRST}: ")
+    assert output.startswith(f"error: The reply of Wallet.{FIRST} was ")
     assert ":reply" not in output
     _, listing = schema("show", RENAMED)
     assert "message gift -> list[int], command\n" in listing

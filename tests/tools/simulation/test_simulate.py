@@ -127,6 +127,7 @@ def test_strategies_keys_and_callers_replace_the_generated_ones():
     with pytest.raises(SimulationFailed) as raised:
         simulate(
             App(actors=[rounding.Account]),
+            invariants=[rounding.money_is_conserved],
             strategies={rounding.Split: split},
             keys={rounding.Account: ["alice"]},
             callers=["ann"],
