@@ -198,10 +198,8 @@ class Raft:
         self._is_alone = False
         self._unsettled = False
         self._adopt_membership()
-        if damage is not None and self.membership.electors == frozenset({self.id}):
-            raise StateLost(
-                f"Entry {damage.first} is damaged, and there is no other voter to repair it from."
-            )
+        if self._may_bootstrap and self.membership.electors == frozenset({self.id}):
+            raise StateLost("The log may have been lost, and there is no other voter to ask.")
 
         self._votes: dict[int, bool] = {}
         # The term that the last pre-campaign asked about.

@@ -351,8 +351,9 @@ class Consensus:
     @property
     def _is_alone(self) -> bool:
         """Whether the cluster has no other member. Then clients wait until this replica is ready,
-        and are not refused."""
-        return self.raft.membership.members == frozenset({self.identity.replica_id})
+        and are not refused. A damaged log may lack the entries by which the others joined."""
+        raft = self.raft
+        return raft.membership.members == frozenset({raft.id}) and not raft.is_damaged
 
     @property
     def _is_fit_to_lead(self) -> bool:

@@ -26,6 +26,11 @@ DOUBT = (
     'start it. If it is lost for good, follow "Quorum loss" in the manual, which begins with '
     "`leftfold survivors`."
 )
+UNKNOWN_VOTERS = (
+    "This replica's journal is damaged, and it waits for a leader to send it the lost entries. A "
+    "majority of the voters must be up without it: start the other members. If too few are left, "
+    'follow "Quorum loss" in the manual, which begins with `leftfold survivors`.'
+)
 BEST_SURVIVOR = (
     " Of the replicas {}, the one to restore from is replica {}, whose log ends at entry {}."
 )
@@ -79,6 +84,8 @@ class Standstill:
         raft = self.raft
         if waiting := wait_for_batch(raft, self.linked):
             return waiting
+        if raft.is_damaged and raft.membership.electors == frozenset({raft.id}):
+            return UNKNOWN_VOTERS
         voters = ", ".join(map(str, sorted(raft.membership.electors)))
         return f"{cause} {REMEDY.format(voters)}{_best_survivor(raft, self.linked)}"
 

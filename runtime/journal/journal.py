@@ -554,7 +554,7 @@ class Journal:
         log_index.begin(first.first, first.last_term, first.last_time_ns)
         salvaged = salvage(segments, log_index, self.disk)
         note = self.note if salvaged.note is None else salvaged.note.with_older(self.note)
-        if note is None or not self._has_peers(_newest_members(salvaged.configurations, covered)):
+        if note is None or self._is_alone(salvaged.configurations, covered):
             raise damage
         if salvaged.is_torn and self.note is None:  # Under repair, it has acknowledged nothing.
             self._record_doubt(LogEnd(max(note.term, self._recovered_copy.vote.term), ANY_INDEX))
@@ -575,6 +575,13 @@ class Journal:
         self.current.sync()
         self._roll([])
         self.mark()
+
+    def _is_alone(
+        self, configurations: list[tuple[int, bytes]], covered: SnapshotHeader | None
+    ) -> bool:
+        """Whether no peer can repair this log. A note proves that there are peers, even if the
+        entries by which they joined were dropped with the damage."""
+        return self.note is None and not self._has_peers(_newest_members(configurations, covered))
 
     def _keep_promises(self, note: Note, covered: SnapshotHeader | None) -> None:
         """Write the newest term and vote to the log, before the note that has them is removed."""
@@ -619,7 +626,7 @@ class Journal:
 
     def _drop_torn_end(self, path: Path, scan: Scan, covered: SnapshotHeader | None) -> None:
         """Record that the log ends where the scan has stopped, in case a commit depends on more."""
-        if self._has_peers(_newest_members(self.log_index.configurations, covered)):
+        if not self._is_alone(self.log_index.configurations, covered):
             term = max(self.log_index.term, self._recovered_copy.vote.term)
             if end := dropped_batch.doubted_end(scan, term):
                 self._record_doubt(end)
@@ -695,8 +702,8 @@ class Journal:
                 f"the log ends here with entry {last}, but this replica took a snapshot of entry "
                 f"{covered.index}: entries that were durable are missing",
             )
-        members = _newest_members(self.log_index.configurations, covered)
-        if not self._has_peers(members) and (proof := self._proof_of_loss(last, rest)):
+        is_alone = self._is_alone(self.log_index.configurations, covered)
+        if is_alone and (proof := self._proof_of_loss(last, rest)):
             reason = f"the log ends here, but the file {vote_copy.FILE_NAME} beside it {proof}"
             raise self._damage(path, scan.bad_offset or scan.length, reason)
         length = path.stat().st_size

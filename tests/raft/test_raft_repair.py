@@ -358,14 +358,21 @@ def test_voters_are_not_removed_while_the_rest_is_being_repaired() -> None:
     assert isinstance(refused, Refused) and "cannot reach a majority" in refused.sentence
 
 
-def test_a_sole_voter_with_a_damaged_log_cannot_start() -> None:
-    with pytest.raises(StateLost, match="Entry 3 is damaged, and there is no other voter"):
-        Raft(
-            Config(id=1, voters=[1]),
-            HardState(1, 1, 0),
-            Log(1, 2, 1, [(1, 1)]),
-            damage=Damage(3, 3, 1),
-        )
+def test_a_damaged_log_that_names_no_other_voter_never_leads() -> None:
+    raft = Raft(
+        Config(id=1, voters=[1]), HardState(1, 1, 0), Log(1, 2, 1, [(1, 1)]), damage=Damage(3, 3, 1)
+    )
+
+    for _ in range(10 * raft.config.election_ticks):
+        raft.tick()
+        take(raft)
+
+    assert (raft.role, raft.term, raft.is_damaged) == (Role.FOLLOWER, 1, True)
+
+
+def test_a_sole_voter_that_may_have_lost_its_disk_cannot_start() -> None:
+    with pytest.raises(StateLost, match="there is no other voter"):
+        Raft(Config(id=1, voters=[1]), HardState(0, 0, 0), Log(1, 0, 0, []), damage=Damage(1))
 
 
 def test_a_term_known_only_from_the_damaged_tail_is_not_reused() -> None:

@@ -189,7 +189,7 @@ class Replica:
             return None
         record = self.rng.choice(records[1 : len(records) // 2])
         offset = self.rng.randrange(record.offset, record.end - 8)
-        self._flip_bit(path, offset)
+        self.flip_bit(path, offset)
         self.note("has a damaged journal")
         self.cluster.checks.emptied(self)
         return path, offset
@@ -198,7 +198,7 @@ class Replica:
         """Kill it, and flip a bit in its newest snapshot."""
         self.kill()
         _, path = max(list_snapshots(self.directory / "snapshots"))
-        self._flip_bit(path, self.rng.randrange(path.stat().st_size))
+        self.flip_bit(path, self.rng.randrange(path.stat().st_size))
         self.note("has a damaged snapshot")
 
     def damage_last_batch(self, *, in_header=False):
@@ -206,7 +206,7 @@ class Replica:
         self.kill()
         path, records = self._newest_segment()
         batch = [record for record in records if record.body][-1]
-        self._flip_bit(path, batch.offset + 16 if in_header else batch.end - 16)
+        self.flip_bit(path, batch.offset + 16 if in_header else batch.end - 16)
         self.note("has a damaged last batch")
         self.cluster.checks.lost_unnoticed(self)
 
@@ -250,7 +250,7 @@ class Replica:
         content = memoryview(path.read_bytes())
         return path, Scan(content, SegmentHeader.decode(content[:BLOCK_BYTES]).seed, None)
 
-    def _flip_bit(self, path, offset):
+    def flip_bit(self, path, offset):
         content = bytearray(path.read_bytes())
         content[offset] ^= 1 << self.rng.randrange(8)
         path.write_bytes(content)
