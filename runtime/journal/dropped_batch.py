@@ -21,6 +21,7 @@ from .records import (
     decode_record_header,
     is_blank,
 )
+from .segments import read_side_file
 
 FILE_NAME = "dropped.json"
 
@@ -52,10 +53,7 @@ def _is_last_batch(scan: Scan, header: RecordHeader) -> bool:
 
 def read(directory: Path) -> LogEnd | None:
     """Return the recorded end, if there is one."""
-    try:
-        return LogEnd(**json.loads((directory / FILE_NAME).read_bytes()))
-    except FileNotFoundError:
-        return None
+    return read_side_file(directory / FILE_NAME, LogEnd)
 
 
 def write(directory: Path, end: LogEnd) -> None:

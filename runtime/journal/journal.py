@@ -16,6 +16,7 @@ Recovery depends on how the previous process exited:
     Data that was synced is damaged or unreadable.
         `open` raises CorruptJournal with file and offset, and changes nothing. But if the replica
         has peers, it keeps the log up to the damage, and gets the rest from them (salvage.py).
+        Without peers, an end counts as damage if another file shows that the log was longer.
 
 The log must be consistent with the newest snapshot:
 
@@ -43,9 +44,10 @@ from typing import Protocol
 from attrs import define, evolve, field, frozen
 
 from ...raft.doubt import ANY_INDEX, LogEnd
-from ..errors import OTHER_FAILURE, CorruptJournal, LostJournal, OperatorError
+from ..errors import OTHER_FAILURE, CorruptJournal, LostJournal
 from ..protocol import slots
 from ..protocol.snapshot_file import SnapshotHeader
+from ..replica.acknowledged import Acknowledged
 from ..replica.durable_files import create_directory
 from . import dropped_batch, vote_copy
 from .direct_io import BlockBuffer
@@ -79,6 +81,7 @@ from .segments import (
     read_header,
     read_segment,
     segment_name,
+    unusable,
 )
 from .vote_copy import Copy, Vote
 
@@ -129,6 +132,7 @@ class Journal:
     _read_error: OSError | None = field(default=None, init=False)
     """Why a block of the last segment that recovery has scanned was unreadable."""
     _has_peers: Callable[[bytes], bool] = field(default=lambda members: False, init=False)
+    _acknowledged: Acknowledged = field(factory=Acknowledged, init=False)
     _first_entry_ns: int = field(default=0, init=False)
     _unsynced: bool = field(default=False, init=False)
     _marked: bool = field(default=True, init=False)
@@ -144,6 +148,7 @@ class Journal:
         disk: Disk | None = None,
         has_peers: Callable[[bytes], bool] | None = None,
         founding: bool = False,
+        acknowledged: Acknowledged | None = None,
     ) -> "Journal":
         """Open or create the journal in `directory`. On return everything in it is durable.
 
@@ -152,6 +157,7 @@ class Journal:
         cluster's creation. It returns whether there are peers that can repair this replica.
         `founding` means that this is one of several initial members, so that an empty directory may
         also be one whose journal was deleted (salvage.py).
+        `acknowledged` names an entry that was applied, which a log without peers must still have.
 
         Raises OperatorError (CorruptJournal, LostJournal, ForeignJournal, NewerFormat) and
         JournalFailed.
@@ -159,6 +165,8 @@ class Journal:
         journal = cls(directory, owner, segment_bytes, disk or Disk())
         if has_peers is not None:
             journal._has_peers = has_peers
+        if acknowledged is not None:
+            journal._acknowledged = acknowledged
         return journal._opening(lambda: journal._open(covered, founding=founding))
 
     @classmethod
@@ -186,11 +194,7 @@ class Journal:
             step()
             self._opened = True
         except OSError as error:
-            raise OperatorError(
-                f"Cannot use the journal in {directory}: {error.strerror} "
-                f"({error.filename or 'reading'}). "
-                "This user must be able to read and write it, and the disk must work."
-            ) from error
+            raise unusable(directory, error) from error
         finally:
             if not self._opened:
                 self.abandon()
@@ -703,8 +707,8 @@ class Journal:
                 f"{covered.index}: entries that were durable are missing",
             )
         is_alone = self._is_alone(self.log_index.configurations, covered)
-        if is_alone and (proof := self._proof_of_loss(last, rest)):
-            reason = f"the log ends here, but the file {vote_copy.FILE_NAME} beside it {proof}"
+        if is_alone and (proof := self._proof_of_loss(last, rest, covered)):
+            reason = f"the log ends here, but {proof}"
             raise self._damage(path, scan.bad_offset or scan.length, reason)
         length = path.stat().st_size
         if length % BLOCK_BYTES and length == (rest[-1].end if rest else scan.synced):
@@ -727,14 +731,19 @@ class Journal:
             current.sync()
             current.write_directly(self._buffer)
 
-    def _proof_of_loss(self, last: int, unmarked: list[Record]) -> str:
-        """Return what the copy of the vote knows and the log does not; empty if there is nothing."""
-        copy = self._recovered_copy
+    def _proof_of_loss(
+        self, last: int, unmarked: list[Record], covered: SnapshotHeader | None
+    ) -> str:
+        """Return what another file knows and the log does not; empty if there is nothing."""
+        copy, copy_name = self._recovered_copy, f"the file {vote_copy.FILE_NAME} beside it"
         if last < copy.members_index:
-            return "records a later change of members"
+            return f"{copy_name} records a later change of members"
         votes = [vote for record in unmarked for vote in vote_copy.votes_in(record.body)]
         if copy.vote > max([self._vote, *votes]):
-            return f"records a later vote, in term {copy.vote.term}"
+            return f"{copy_name} records a later vote, in term {copy.vote.term}"
+        newest = max(last, covered.index if covered else 0)
+        if self._acknowledged.reaches(newest + 1):
+            return f"the file `acknowledged` shows that entries after {newest} were applied"
         return ""
 
     def _scan(

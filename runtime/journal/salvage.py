@@ -24,7 +24,6 @@ directory could also be empty as a result of someone deleting the journal.
 import json
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 from attrs import Factory, asdict, define, evolve, frozen
 
@@ -33,7 +32,7 @@ from ..protocol import slots
 from ..replica.durable_files import replace
 from .log_index import Inconsistent, LogIndex
 from .records import BLOCK_BYTES, Record, Scan, SegmentHeader, is_blank, records_after
-from .segments import Disk, read_segment
+from .segments import Disk, read_segment, read_side_file
 from .vote_copy import Vote, votes_in
 
 NOTE_NAME = "damaged.json"
@@ -53,11 +52,7 @@ class Note:
     @classmethod
     def read(cls, directory: Path) -> "Note | None":
         """Read the note next to the segments, if there is one."""
-        try:
-            fields: dict[str, Any] = json.loads((directory / NOTE_NAME).read_bytes())
-        except FileNotFoundError:
-            return None
-        return cls(**fields)
+        return read_side_file(directory / NOTE_NAME, cls)
 
     def write(self, directory: Path) -> None:
         """Write the note durably. It replaces an older one."""

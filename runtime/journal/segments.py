@@ -17,6 +17,7 @@ Every system call that changes the disk goes through `Disk`, which turns an erro
 """
 
 import errno
+import json
 import os
 from collections.abc import Callable, Sequence
 from itertools import pairwise
@@ -33,6 +34,7 @@ from ..errors import (
     ForeignJournal,
     JournalFailed,
     NewerFormat,
+    OperatorError,
 )
 from .direct_io import ZEROS, BlockBuffer, huge_pages, whole_blocks
 from .records import BLOCK_BYTES, BadHeader, Buffer, LaterVersion, SegmentHeader
@@ -322,16 +324,45 @@ def segment_name(segment_id: int) -> str:
     return f"{segment_id:08d}.log"
 
 
+def unusable(directory: Path, error: OSError) -> OperatorError:
+    """Return the error for a journal that cannot be opened."""
+    return OperatorError(
+        f"Cannot use the journal in {directory}: {error.strerror} "
+        f"({error.filename or 'reading'}). "
+        "This user must be able to read and write it, and the disk must work."
+    )
+
+
 def list_segments(directory: Path) -> list[tuple[int, Path]]:
-    """Return (id, path) of the segments, in order. Raises CorruptJournal if one is missing."""
+    """Return (id, path) of the segments, in order. Raises CorruptJournal if one is missing, and
+    OperatorError if the directory cannot be read."""
+    try:
+        paths = list(directory.iterdir())  # `glob` would find nothing without permission.
+    except (FileNotFoundError, NotADirectoryError):
+        return []
+    except OSError as error:
+        raise unusable(directory, error) from error
     segments = sorted(
-        (int(path.stem), path) for path in directory.glob("*.log") if path.stem.isdecimal()
+        (int(path.stem), path) for path in paths if path.suffix == ".log" and path.stem.isdecimal()
     )
     for (before, _), (segment_id, path) in pairwise(segments):
         if segment_id != before + 1:
             missing = directory / segment_name(before + 1)
             raise CorruptJournal(missing, 0, f"the segment is missing, but {path.name} follows it")
     return segments
+
+
+def read_side_file(path: Path, kind: Callable[..., _Result]) -> _Result | None:
+    """Return the record in a JSON file next to the segments, or None if there is no such file.
+
+    It holds promises to the peers, so damage to it raises CorruptJournal.
+    """
+    try:
+        return kind(**json.loads(path.read_bytes()))
+    except FileNotFoundError:
+        return None
+    except (TypeError, ValueError):
+        raise CorruptJournal(path, 0, "it does not hold what the replica wrote") from None
 
 
 def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:

@@ -5,6 +5,7 @@ import socket
 
 from ...raft import Membership
 from ..errors import OperatorError
+from ..replica.acknowledged import Acknowledged
 from ..replica.config import NS_PER_S
 from ..replica.identity import Identity, mark_begun, refuse_lost_journal
 from ..replica.wiring import Wiring
@@ -41,6 +42,7 @@ def start_journal(
         disk=disk,
         has_peers=lambda members: _has_peers(identity, members),
         founding=not identity.joining and _has_peers(identity, b""),
+        acknowledged=Acknowledged.read(config.directory),
     )
     mark_begun(config.directory)
     note = journal.note

@@ -6,6 +6,9 @@ word in it before an entry's replies leave, and the next replay checks that word
 (runtime/logic/replay_digests.py). The file is mapped, so the word survives `kill -9` at once. It
 survives a power failure once the supervisor has synced it, about a second after the last command. A
 stale word is still correct, and a missing file only means that less is checked.
+
+An applied entry was durable, so the word also shows when a sole replica's log has lost its end
+(runtime/journal/journal.py).
 """
 
 import contextlib

@@ -209,6 +209,16 @@ def test_a_founder_that_has_lost_the_joining_of_others_does_not_lead_alone():
         assert "a later change of members" in founder.failure
 
 
+def test_a_sole_replica_does_not_serve_without_a_batch_that_it_has_applied():
+    with Cluster("counting:app", size=1, idle_digest_ms=0) as cluster:
+        (replica,) = cluster
+        cluster.ask("a", Add(1))
+        assert not damage_last_batch(replica)
+        replica.start()
+        cluster.run_until(lambda: replica.state == "failed", "it refuses to start")
+        assert "were applied" in replica.failure
+
+
 def test_a_member_that_has_the_batch_is_elected_while_the_leader_is_down():
     with Cluster("counting:app", idle_digest_ms=0) as cluster:
         leader = cluster.leader()

@@ -2,6 +2,7 @@
 may have reached."""
 
 import errno
+import os
 import random
 import shutil
 from collections import Counter
@@ -16,16 +17,17 @@ from leftfold.runtime.errors import CorruptJournal, OperatorError
 from leftfold.runtime.journal import vote_copy
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.records import BLOCK_BYTES, RECORD_HEADER_BYTES
-from leftfold.runtime.journal.segments import Disk
+from leftfold.runtime.journal.segments import Disk, list_segments
 from leftfold.runtime.protocol import slots
+from leftfold.runtime.replica.acknowledged import Acknowledged
 
 DISK = Disk(sync=lambda _: None, sync_all=lambda _: None, read=preadv)
 
 
-def opened(directory, *, has_peers=True, disk=DISK, blocks=3):
+def opened(directory, *, has_peers=True, disk=DISK, blocks=3, **options):
     size = blocks * BLOCK_BYTES
     return Journal.open(
-        directory, OWNER, segment_bytes=size, disk=disk, has_peers=lambda _: has_peers
+        directory, OWNER, segment_bytes=size, disk=disk, has_peers=lambda _: has_peers, **options
     )
 
 
@@ -125,6 +127,38 @@ def test_a_sole_member_starts_if_its_newest_vote_is_in_an_unmarked_batch(tmp_pat
     written(tmp_path, 7, has_peers=False)
     journal = recovered(tmp_path, has_peers=False)
     assert (journal.log_index.last, journal.log_index.term, journal.doubt) == (7, 2, None)
+
+
+@pytest.mark.parametrize("damage", [bytes(BLOCK_BYTES), b"?" * BLOCK_BYTES], ids=["zeros", "noise"])
+def test_a_sole_replica_refuses_a_log_that_ends_before_an_applied_entry(tmp_path, damage):
+    def applied(index):
+        return {"has_peers": False, "acknowledged": Acknowledged(Acknowledged.pack(index, 1))}
+
+    journal, offsets = written(tmp_path, 6, has_peers=False)
+    overwrite(journal.current.path, offsets[3], damage)
+    with pytest.raises(CorruptJournal, match="entries after 3 were applied"):
+        opened(tmp_path, **applied(4))
+    assert recovered(tmp_path, **applied(3)).log_index.last == 3
+
+
+@pytest.mark.parametrize("content", [b"", b"{}", b"\xff" * 64])
+@pytest.mark.parametrize("name", ["damaged.json", "dropped.json"])
+def test_a_damaged_record_of_damage_is_named(tmp_path, name, content):
+    written(tmp_path, 3)
+    (tmp_path / name).write_bytes(content)
+    with pytest.raises(CorruptJournal, match=name):
+        opened(tmp_path)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can switch to another user")
+def test_a_journal_of_another_user_is_not_taken_for_a_lost_one(tmp_path):
+    written(tmp_path / "journal", 3)
+    os.seteuid(65534)
+    try:
+        with pytest.raises(OperatorError, match="Permission denied"):
+            list_segments(tmp_path / "journal")
+    finally:
+        os.seteuid(0)
 
 
 def test_the_vote_is_copied_as_soon_as_the_disk_has_room_for_it(tmp_path):
