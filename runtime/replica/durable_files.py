@@ -4,11 +4,13 @@ A new name or a rename is durable only after an fsync of the directory, so each 
 that before it returns.
 """
 
+import errno
 import os
 from pathlib import Path
 from typing import BinaryIO
 
 PRIVATE_DIRECTORY, PRIVATE_FILE = 0o700, 0o600
+NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 
 
 def sync_directory(directory: Path) -> None:
@@ -74,9 +76,12 @@ def _write_synced(path: Path, content: bytes, mode: int = 0o644) -> None:
 
 
 def file_stamp(path: Path) -> tuple[int, int, int]:
-    """A value that changes whenever the file is written or replaced."""
+    """A value that changes whenever the file is written or replaced, or gets other permissions.
+
+    The modification time would not do: tools preserve it, and `chown` leaves it alone.
+    """
     try:
         info = path.stat()
     except OSError:
         return 0, 0, 0
-    return info.st_ino, info.st_size, info.st_mtime_ns
+    return info.st_ino, info.st_size, info.st_ctime_ns

@@ -17,6 +17,7 @@ import json
 import os
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +26,7 @@ from attrs import field, frozen
 
 from ..errors import DirectoryInUse, LostJournal, NewerFormat, NotAReplica, OperatorError
 from .clock import Clock
-from .durable_files import contents_of, create_directory, replace, write_new
+from .durable_files import NO_SPACE, contents_of, create_directory, replace, write_new
 
 FORMAT = 1
 IDENTITY_NAME = "identity.json"
@@ -261,6 +262,11 @@ def _refuse_other_content(directory: Path) -> None:
 
 
 def _unusable(directory: Path, error: OSError) -> OperatorError:
+    if error.errno in NO_SPACE:
+        return OperatorError(
+            f"Cannot use {directory}: {error.strerror}. Delete other programs' files or enlarge the "
+            "disk, then start the replica again."
+        )
     return OperatorError(
         f"Cannot use {directory}: {error.strerror} ({error.filename}). "
         "Choose a directory that this user can read and write."
@@ -296,7 +302,8 @@ def lock_directory(directory: Path, wait_s: float = LOCK_WAIT_S) -> int:
                     "or choose another directory."
                 ) from None
             time.sleep(LOCK_POLL_S)
-    os.ftruncate(file, 0)
-    os.pwrite(file, f"{os.getpid()}\n".encode(), 0)
+    with suppress(OSError):  # The disk may be full, and the pid only improves a message.
+        os.ftruncate(file, 0)
+        os.pwrite(file, f"{os.getpid()}\n".encode(), 0)
     os.set_inheritable(file, True)
     return file

@@ -10,7 +10,7 @@ and is not restarted. If the same command crashes logic three times, the replica
 (crash_counter.py). Consensus may ask for a restart, after a skip or a repair. What the four print,
 such as tracebacks, reaches the supervisor through a pipe and is passed on as events, so no outside
 reader can block them. The supervisor publishes the replica's status in `replica.json`, which it
-replaces atomically.
+replaces atomically unless the disk is full.
 
 A graceful shutdown drains the replica: it answers the commands that it has accepted, takes a
 snapshot so that the next start replays nothing, and has the journal mark its end. A second signal
@@ -43,6 +43,7 @@ from ..protocol import log_line
 from ..protocol.release import Release
 from ..replica import acknowledged, start_options
 from ..replica.config import ReplicaConfig
+from ..replica.durable_files import NO_SPACE
 from ..replica.environment import clean_environment, environment_warnings
 from ..replica.identity import IDENTITY_NAME, Identity, lock_directory, new_identity, open_identity
 from ..replica.member_key_file import save_member_keys
@@ -244,7 +245,7 @@ class Supervisor:
             self.stalls = Stalls(self.config, self.running_command, self.observer)
             remove_leftovers(directory)
             acknowledged.create(directory)
-            Counters.create(directory / "counters", metrics.schema())
+            _create_counters(directory / "counters")
             start_options.save(self.config)
         except OSError as error:
             raise OperatorError(
@@ -665,11 +666,9 @@ class Supervisor:
             **self.details,
         }
         path = self.config.directory / "replica.json"
-        temporary = path.with_suffix(".new")
         with reporting(f"An update of {path}", self._warn):
             try:
-                temporary.write_text(json.dumps(record))
-                temporary.replace(path)
+                _write_status(path, json.dumps(record).encode())
             except OSError as error:  # Even on a full disk, the supervisor must end its children.
                 self._warn(f"Cannot write {path}: {error.strerror}.")
 
@@ -711,6 +710,31 @@ class Supervisor:
             self.selector.unregister(read_end)
             os.close(read_end)
             os.close(write_end)
+
+
+def _create_counters(path: Path) -> None:
+    """On a full disk, the new counters get the space of the old ones. Raises OSError."""
+    try:
+        Counters.create(path, metrics.schema())
+    except OSError as error:
+        if error.errno not in NO_SPACE:
+            raise
+        path.unlink(missing_ok=True)
+        Counters.create(path, metrics.schema())
+
+
+def _write_status(path: Path, content: bytes) -> None:
+    """Replace the file atomically, or on a full disk overwrite it. Raises OSError."""
+    temporary = path.with_suffix(".new")
+    try:
+        temporary.write_bytes(content)
+        temporary.replace(path)
+    except OSError as error:
+        if error.errno not in NO_SPACE or not path.exists():
+            raise
+        with path.open("r+b") as file:
+            file.write(content)
+            file.truncate()
 
 
 def _leave_closed_terminal() -> None:

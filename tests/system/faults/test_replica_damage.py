@@ -443,14 +443,32 @@ def test_nothing_is_lost_when_the_disk_has_no_space_for_the_next_segment(small_d
             assert running.stop() == 0
 
 
-def test_a_start_on_a_full_disk_prints_one_line_and_loses_nothing(
-    small_disk: Path, killed: KilledReplica
-) -> None:
-    shutil.copytree(killed.directory, small_disk, dirs_exist_ok=True)
-    filler = fill(small_disk)
+def fill_completely(disk: Path) -> Path:
+    filler = fill(disk)
     with filler.open("ab", buffering=0) as file, contextlib.suppress(OSError):
         while True:
             file.write(bytes(512))
+    return filler
+
+
+@pytest.mark.campaign
+def test_a_replica_starts_again_on_a_full_disk(small_disk: Path, killed: KilledReplica) -> None:
+    shutil.copytree(killed.directory, small_disk, dirs_exist_ok=True)
+    with replica(small_disk, limits=SMALL) as running:
+        assert running.stop() == 0
+    fill_completely(small_disk)
+
+    with replica(small_disk, limits=SMALL) as running, connected(running, killed.session) as client:
+        assert client.read()["value"] == killed.value
+        wait_until(lambda: "disk is nearly full" in running.output(), "a warning", running.output)
+
+
+def test_a_start_that_needs_space_on_a_full_disk_prints_one_line_and_loses_nothing(
+    small_disk: Path, killed: KilledReplica
+) -> None:
+    shutil.copytree(killed.directory, small_disk, dirs_exist_ok=True)
+    (small_disk / "counters").unlink()
+    filler = fill_completely(small_disk)
 
     message = refusal(small_disk, limits=SMALL)
 
