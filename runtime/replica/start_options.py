@@ -6,12 +6,14 @@ tokens. Removing the file makes the replica forget these options.
 """
 
 import json
+import os
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import attrs
 from attrs import frozen
 
+from ..errors import OperatorError
 from .config import ELECTION_MS, ReplicaConfig
 from .durable_files import replace
 
@@ -39,13 +41,29 @@ class StartOptions:
 
     @classmethod
     def load(cls, directory: Path) -> "StartOptions":
-        """Read the options of the last start; all None if there was none, or for a non-member."""
+        """Like `read`, but all are None if the file is unusable. A start must not rely on this,
+        since it would forget that clients need a token."""
         try:
-            fields = json.loads((directory / START_NAME).read_text())
-        except (OSError, ValueError):
+            return cls.read(directory)
+        except OperatorError:
             return cls()
+
+    @classmethod
+    def read(cls, directory: Path) -> "StartOptions":
+        """Read the options of the last start; all None if there was none, or for a non-member.
+        Raises OperatorError."""
+        path = directory / START_NAME
+        if not os.path.exists(path):
+            return cls()
+        try:
+            stored: dict[str, Any] = {**json.loads(path.read_text())}
+        except (OSError, TypeError, ValueError) as error:
+            reason = error.strerror if isinstance(error, OSError) else "it is damaged"
+            raise OperatorError(
+                f"Cannot read the options of the last start in {path}: {reason}. Remove the file, "
+                "and give the replica's addresses, certificates and tokens again."
+            ) from None
         known = {field.name for field in attrs.fields(cls)}
-        stored = cast(dict[str, Any], fields) if isinstance(fields, dict) else {}
         stored["election_ms"] = chosen_election_ms(stored) or None
         return cls(**{name: value for name, value in stored.items() if name in known})
 

@@ -27,7 +27,7 @@ from ..backups.remembered_keys import KEYS_NAME, remember_keys, remembered_keys
 from ..history.log_position import parse_command
 from ..replicas.backup_record import RECORD_NAME
 from ..replicas.fix_record import FIX_RECORD_NAME
-from ..replicas.lasting_path import lasting_path
+from ..replicas.lasting_path import lasting_path, renewable_path
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import misspelled_variables
 from ..replicas.status_file import DEFAULT_DIRECTORY
@@ -311,7 +311,7 @@ def run(
 
         loaded = _checked_app(app, config_file, strict)
         report_differences(directory, app, loaded, old_sources, json=json)
-    last_start = StartOptions.load(directory)
+    last_start = StartOptions.read(directory)
     tokens, file_tokens, from_file = find_tokens(token, token_file, last_start)
     options = StartOptions(
         host=host,
@@ -362,11 +362,11 @@ def run(
         priority=options.priority or 0,
         raft_trace=raft_trace,
         fast_path=fast_path,
-        tls_certificate=options.tls_certificate or "",
-        tls_key=options.tls_key or "",
-        tls_authority=options.tls_authority or "",
+        tls_certificate=renewable_path(options.tls_certificate),
+        tls_key=renewable_path(options.tls_key),
+        tls_authority=renewable_path(options.tls_authority),
         tokens=tokens,
-        token_file=from_file,
+        token_file=renewable_path(from_file),
         file_tokens=file_tokens,
         insecure=bool(options.insecure),
     )

@@ -1,11 +1,12 @@
 """Paths that a long-running command can still use after its working directory is deleted.
 
 Deployment tools keep the data outside of a release's folder, link it from there, and later delete the
-folder. Use this for data, and never for a token file or a certificate: those are renewed by replacing
-a link.
+folder, or put another one in its place. Data must stay the same, so its links are followed once. A
+token file or a certificate is renewed by replacing a link, so its links are followed at each reload.
 """
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 
@@ -16,3 +17,19 @@ def lasting_path(path: Path) -> Path:
         return path
     real = Path(os.path.realpath(path))
     return path if real == path.absolute() else real
+
+
+def renewable_path(path: str | None) -> str:
+    """Return the absolute path of a file that is reloaded, with its links; empty for no file."""
+    if not path or os.path.isabs(path):
+        return path or ""
+    return str(_working_directory() / path)
+
+
+def _working_directory() -> Path:
+    """The name by which the shell has entered it, which may be a link to the current release."""
+    named = Path(os.environ.get("PWD", ""))
+    with suppress(OSError):
+        if named.is_absolute() and named.samefile("."):
+            return named
+    return Path.cwd()

@@ -2,6 +2,10 @@
 
 from pathlib import Path
 
+import pytest
+from paths import APPS
+from processes.command import leftfold
+
 from leftfold.runtime.replica.config import ReplicaConfig
 from leftfold.runtime.replica.start_options import START_NAME, StartOptions, save
 
@@ -36,6 +40,18 @@ def test_a_standalone_replica_saves_nothing_and_any_file_can_be_loaded(tmp_path:
     for text in ("", "[1]", "{", '{"port": 7, "of a later leftfold": 1}'):
         (tmp_path / START_NAME).write_text(text)
         assert StartOptions.load(tmp_path) in (StartOptions(), StartOptions(port=7))
+
+
+@pytest.mark.parametrize("content", [b"", b"[1]", b"{", b"\xff" * 64])
+def test_a_start_does_not_forget_its_tokens_with_a_damaged_file(
+    tmp_path: Path, content: bytes
+) -> None:
+    (tmp_path / START_NAME).write_bytes(content)
+
+    result = leftfold("run", APP, "--dir", tmp_path, "--port", 0, cwd=APPS)
+
+    assert result.returncode == 1
+    assert "it is damaged. Remove the file, and give" in result.stderr
 
 
 def test_only_an_election_timeout_that_was_set_is_remembered(tmp_path: Path) -> None:

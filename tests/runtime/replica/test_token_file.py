@@ -1,12 +1,15 @@
 """A token file is read however an editor saved it, and no error reveals a secret."""
 
 import base64
+import os
 import random
 
 import pytest
+from processes.replica import wait_until
 
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway.tokens import Tokens
+from leftfold.runtime.replica.durable_files import file_stamp
 from leftfold.runtime.replica.token_file import Token, read_token_file, secret_for
 
 TEXT = """first secret\r
@@ -101,3 +104,20 @@ def test_the_gateway_reports_such_a_line_when_it_starts(tmp_path):
 
     assert Tokens((), (), path, reports.append).active == (Token("SECRET", "line-2"),)
     assert ["line 1" in report["warning"] for report in reports] == [True]
+
+
+def test_a_change_is_noticed_although_the_file_keeps_its_size_and_time(tmp_path):
+    def is_noticed(change):
+        before = file_stamp(path)
+        # The kernel's file times advance only every few milliseconds.
+        return wait_until(lambda: change() or file_stamp(path) != before, "another stamp")
+
+    def write():
+        path.write_text("SECRET\n")
+        os.utime(path, (1, 1))
+
+    path = tmp_path / "tokens"
+    write()
+
+    assert is_noticed(write)
+    assert is_noticed(lambda: path.chmod(0o640))
