@@ -9,6 +9,7 @@ message_json.py  their messages as JSON
 names.py         names that DuckDB can tell apart
 columns.py       Python values as Arrow arrays
 numbers.py       the same for integers and Decimals, whose type depends on their size
+stored_places.py keeps the places of the Decimals that a statement only lists
 text_table.py    a result as a table for people
 formats.py       a result as JSON or CSV
 formulas.py      the strings that a spreadsheet would run

@@ -29,7 +29,9 @@ from ...actors.fields.constraints import all_members
 from ...actors.table import Table, table_hint
 from .names import Names
 from .numbers import DIGITS_MAX, Array, exact_decimals, floats, integers, pa, rounded_decimals
+from .runner import Column
 from .statement import EVERYTHING, Needs
+from .stored_places import marked, places_differ
 
 NUMBERS = frozenset((int, float, Decimal))
 JSON = info.AnyType()
@@ -135,6 +137,10 @@ class Converter:
     notes: list[str] = field(factory=list[str])
     is_computed: bool = True
     """Whether the statement may do more with these values than list them."""
+    keeps_places: bool = False
+    """Whether a Decimal should reach the result with its own number of places."""
+    padded: list[str] = field(factory=list[str])
+    """The columns that should have kept their places, but that the statement computes with."""
 
     def column(self, name: str, kind: info.Type, values: Sequence[Any], label: str) -> Array:
         """A column of a table."""
@@ -180,7 +186,9 @@ class Converter:
                 inside = (member.info for member in all_members(kind.key_type))
                 is_named = any(isinstance(part, NamedTupleType) for part in inside)
                 key_type = JSON if is_named else kind.key_type
-                keys = evolve(self, is_computed=False).array(key_type, flat_keys, label, outer)
+                keeps_places = self.keeps_places and not self.is_computed
+                of_keys = evolve(self, is_computed=False, keeps_places=keeps_places)
+                keys = of_keys.array(key_type, flat_keys, label, outer)
                 items = self.array(kind.value_type, flat_values, label, outer)
                 if not keys.null_count and not _has_nan(keys):
                     return pa.MapArray.from_arrays(_offsets(dicts), keys, items, mask=_nulls(dicts))
@@ -213,8 +221,23 @@ class Converter:
                 "::bigint or ::double."
             )
 
+    def check_padded(self, result: Sequence[Column]) -> None:
+        """Warn if `leftfold set` could take padded Decimals from a result with these columns."""
+        has_key = any(column.name in ("key", "_key") for column in result)
+        if has_key and any("DECIMAL(" in column.type for column in result):
+            self.notes += (
+                f"This statement sees all values of {label} with the same number of places, and "
+                "`leftfold set` would store them so. To keep each value's own, select the column "
+                "from its table alone, and neither filter nor sort by it."
+                for label in self.padded
+            )
+
     def _decimals(self, values: Sequence[Decimal | None], label: str) -> Array:
         if (exact := exact_decimals(values)) is not None:
+            if self.keeps_places and places_differ(values):
+                if not self.is_computed:
+                    return marked(values)
+                self.padded.append(label)
             return exact
         cause = f"{label} holds values that do not fit in one DECIMAL of {DIGITS_MAX} digits"
         if not self.is_computed:

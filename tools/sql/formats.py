@@ -19,9 +19,12 @@ from ...actors.protocol.plain_text import json_for_terminals
 from .formulas import escape_formula
 from .nested_types import mapped
 from .runner import Column
+from .stored_places import MARK, MARKED_TYPE, unmarked
 
 BATCH_ROWS = 16_384
-NUMBER = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|BIGNUM|FLOAT|DOUBLE|DECIMAL\([\d, ]*\)")
+NUMBER = re.compile(
+    r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|BIGNUM|FLOAT|DOUBLE|DECIMAL(\([\d, ]*\))?"
+)
 NESTED = re.compile(r"(STRUCT|MAP|UNION|TUPLE)\b.*|.*\]|JSON|VARIANT", re.DOTALL)
 NEEDS_QUOTES = re.compile(r'[",\r\n]|\A(\\\.)?\Z')
 """Also the empty string, which is not NULL, and the line with which PostgreSQL's COPY ends."""
@@ -35,7 +38,8 @@ def columns_of(relation: DuckDBPyRelation) -> list[Column]:
     for name, kind in zip(relation.columns, map(str, relation.types), strict=True):
         while name in columns:
             name += "_"
-        columns[name] = Column(name, kind, NUMBER.fullmatch(kind) is not None)
+        shown = kind.replace(MARKED_TYPE, "DECIMAL")
+        columns[name] = Column(name, shown, NUMBER.fullmatch(shown) is not None)
     return list(columns.values())
 
 
@@ -48,8 +52,9 @@ def as_strings(relation: DuckDBPyRelation, columns: list[Column]) -> DuckDBPyRel
     for number, (column, kind) in enumerate(zip(columns, relation.types, strict=True), 1):
         value = mapped(f"#{number}", kind, _in_hexadecimal, json_keys=True)
         # A cast omits the zero before the point if the type has no digits there.
-        as_json = NESTED.fullmatch(column.type) or kind.id == "decimal"
-        expressions.append(f"to_json({value})::varchar" if as_json else f"{value}::varchar")
+        as_json = NESTED.fullmatch(column.type) or column.type.startswith("DECIMAL")
+        text = f"to_json({value})::varchar" if as_json else f"{value}::varchar"
+        expressions.append(unmarked(text) if MARK in str(kind) else text)
     return relation.project(", ".join(expressions))
 
 

@@ -109,6 +109,11 @@ def _computed(query: Node) -> frozenset[str] | None:
         return None
     if any(node.get("type") == "DISTINCT_MODIFIER" for node in rest):
         return None
+    table = query["from_table"]
+    whole_rows = _lower([table["table_name"], table["alias"]])
+    references = (node for node in rest if node.get("class") == "COLUMN_REF")
+    if any(node["column_names"][-1].lower() in whole_rows for node in references):
+        return None
     names = _lower(_column_names(rest))
     aliased = [item for item in listed if item["alias"].lower() in names]
     return names | _lower(_column_names(aliased))

@@ -93,7 +93,8 @@ def execute(job: Job) -> Result:
     needs = Needs(frozenset(), None) if job.statement is None else analyze(database, job.statement)
     history = open_history(Path(job.directory))
     loader = Loader(job, history, needs, *_position(history, job.at))
-    for name, table in loader.tables().items():
+    converter = Converter(needs, loader.notes, keeps_places=job.format in ("json", "csv"))
+    for name, table in loader.tables(converter).items():
         database.register(name, table)
 
     _report(job, Report("executing", resident_bytes(os.getpid())))
@@ -101,6 +102,7 @@ def execute(job: Job) -> Result:
     if relation is None:  # pyright: ignore[reportUnnecessaryComparison]
         raise OperatorError("The statement has no result: write a SELECT.")
     columns, types = formats.columns_of(relation), relation.types
+    converter.check_padded(columns)
     is_parquet = job.format == "parquet"
     relation = parquet.storable(relation) if is_parquet else formats.as_strings(relation, columns)
     if job.rows_max is not None:
@@ -135,10 +137,9 @@ class Loader:
     ordinal: int | None
     notes: list[str] = field(factory=list[str])
 
-    def tables(self) -> dict[str, Any]:
+    def tables(self, converter: Converter) -> dict[str, Any]:
         """All tables, by name."""
         builds, needs = builds_of(self.history, self.job.app), self.needs
-        converter = Converter(needs, self.notes)
         # Which of these names an actor type takes is known only after the replay.
         read = None if needs.tables is None else {name.lstrip("_") for name in needs.tables}
         filled = {

@@ -1,0 +1,107 @@
+"""A Decimal that a statement only lists reaches JSON and CSV with its own number of places."""
+
+import io
+from dataclasses import dataclass
+from decimal import Decimal
+
+import awkward
+import duckdb
+import pyarrow
+import pytest
+from harnesses.sql_in_process import answer_of
+from msgspec import inspect
+from operating import apply_rows, plan_rows
+from processes.console_server import save_log
+
+from leftfold.testing import Folded
+from leftfold.tools.corrections.row_files import RowFile
+from leftfold.tools.sql import formats
+from leftfold.tools.sql.columns import Converter
+
+BALANCES = {"a": "9.5", "b": "-0.125", "c": "25", "d": "25.00", "e": "0.0000001"}
+
+
+@dataclass
+class Line:
+    amount: Decimal | None
+
+
+def funds(balances):
+    fold = Folded(awkward.app)
+    for key, balance in balances.items():
+        fold.at(awkward.Fund, key).put(Decimal(balance), Decimal(0), 0, 0, 0.0)
+    return fold
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory):
+    return save_log(funds(BALANCES), "awkward:app", tmp_path_factory.mktemp("funds") / "data")
+
+
+@pytest.mark.parametrize("format", ["json", "csv"])
+def test_a_repair_puts_back_the_same_places(directory, format):
+    answer = answer_of(directory, "select key, balance from Fund order by key", format=format)
+    erased = funds(dict.fromkeys(BALANCES, "0"))
+    file = RowFile(directory, answer.output.decode(), is_json=format == "json")
+    apply_rows(plan_rows(erased, "Fund", file, overwrites=True))
+
+    assert {key: f"{erased.actor(awkward.Fund, key).balance:f}" for key in BALANCES} == BALANCES
+    assert answer.notes == []
+
+
+def test_they_stay_numbers_in_json(directory):
+    answer = answer_of(directory, "select balance from Fund where key = 'a'")
+    assert answer.output == b'[\n{"balance":9.5}\n]\n'
+
+
+@pytest.mark.parametrize(
+    ("statement", "warns"),
+    [
+        ("select key, balance from Fund where balance > 9", True),
+        ("select a.key, b.balance from Fund a join Fund b using (key)", True),
+        ("select key from Fund where balance > 9", False),
+        ("select sum(balance) from Fund", False),
+    ],
+)
+def test_padded_values_that_could_be_set_get_a_warning(directory, statement, warns):
+    notes = answer_of(directory, statement).notes
+    assert ["Fund.balance with the same number of places" in note for note in notes] == [
+        True
+    ] * warns
+
+
+def test_a_statement_may_compute_with_whole_rows(directory):
+    ((text,),) = answer_of(directory, "select f::varchar from Fund f where key = 'a'").rows
+    assert "'balance': 9.5" in text
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "written"),
+    [
+        (
+            list[Line],
+            [Line(Decimal("1.50")), Line(None), Line(Decimal(2))],
+            '[{"amount":1.50},{"amount":null},{"amount":2}]',
+        ),
+        (
+            dict[Decimal, Decimal],
+            {Decimal("1.5"): Decimal(1), Decimal(2): Decimal("0.10")},
+            '{"1.5":1,"2":0.10}',
+        ),
+        (
+            dict[tuple[Decimal, ...], int],
+            {(Decimal("1.5"), Decimal(2)): 3},
+            '{"[1.5,2]":3}',
+        ),
+    ],
+)
+def test_nested_ones_keep_their_places_too(hint, value, written):
+    converter = Converter(is_computed=False, keeps_places=True)
+    held = converter.array(inspect.type_info(hint), [value], "held")
+    with duckdb.connect() as database:
+        relation = database.from_arrow(pyarrow.table({"held": held}))
+        columns = formats.columns_of(relation)
+        table = pyarrow.table(formats.as_strings(relation, columns))
+    formats.write_json(table, columns, output := io.BytesIO())
+
+    assert output.getvalue().decode() == f'[\n{{"held":{written}}}\n]\n'
