@@ -180,6 +180,8 @@ def _plan_lines(bulk: BulkCorrection) -> Iterator[str]:
                 yield f"  {each['key']}  {each['place']} stays {each['before'] or 'absent'}"
             elif outcome is CellOutcome.NO_ACTOR:
                 yield f"  {each['key']}"
+    if bulk.may_lack_zeros:
+        yield "If a spreadsheet has removed leading zeros from the keys, use JSON instead."
     if bulk.planned[CellOutcome.LEFT_ALONE] and not bulk.planned[CellOutcome.SET]:
         yield "To replace values other than defaults, add a column `if PLACE`, or pass --overwrite."
 

@@ -5,6 +5,7 @@ correction for each row, which takes effect only if its places still hold what t
 Nothing is remembered between runs: the next one finds the values that were set, and skips them.
 """
 
+import re
 from collections import Counter
 from typing import Any, NamedTuple
 
@@ -73,16 +74,19 @@ class BulkCorrection:
     def plan(self, *, overwrites: bool) -> None:
         """Find out what the rows would change. Raises OperatorError if any has a mistake."""
         first_rows: dict[str, dict[bytes, int]] = {}
+        mistakes: dict[str, list[int]] = {}
         with progress("checking", self.file.text.count("\n"), "rows") as advance:
             for batch in paced(self.file.rows(), self._row_bytes):
                 for row, prepared in zip(batch, self._prepare(batch, overwrites), strict=True):
                     if mistake := prepared.error or _repetition(row, prepared.key, first_rows):
-                        self._note_problem(row.number, mistake)
+                        mistakes.setdefault(mistake, []).append(row.number)
                     else:
                         self._add(row, prepared)
                 advance(self.rows)
-                if len(self.problems) == PROBLEMS_MAX:
+                if sum(map(len, mistakes.values())) >= PROBLEMS_MAX:
                     break
+        for mistake, (first, *later) in mistakes.items():
+            self._note_problem(first, mistake, is_repeated=bool(later))
         if self.problems:
             raise OperatorError("\n".join(["Nothing was changed.", *self.problems]))
 
@@ -103,6 +107,12 @@ class BulkCorrection:
                     else:
                         self.values_set += correction.values
                 advance(self.values_set + self.values_failed)
+
+    @property
+    def may_lack_zeros(self) -> bool:
+        """Whether keys that name no actor look as if a spreadsheet had made numbers of them."""
+        keys = (example["key"] for example in self.examples[CellOutcome.NO_ACTOR])
+        return not self.file.is_json and any(re.fullmatch(r"[1-9]\d*", key) for key in keys)
 
     def _prepare(self, batch: list[Row], overwrites: bool) -> list[PreparedRow]:
         rows = [(row.key, row.cells) for row in batch]
@@ -147,9 +157,10 @@ class BulkCorrection:
         if len(self.examples[outcome]) < EXAMPLES_MAX:
             self.examples[outcome].append(example)
 
-    def _note_problem(self, number: int, problem: str) -> None:
+    def _note_problem(self, number: int, problem: str, *, is_repeated: bool = False) -> None:
+        where = self.file.where(number) + " and others" * is_repeated
         if len(self.problems) < PROBLEMS_MAX:
-            self.problems.append(one_line(f"{self.file.where(number)}: {problem.rstrip('.')}."))
+            self.problems.append(one_line(f"{where}: {problem.rstrip('.')}."))
 
 
 def _repetition(row: Row, key: bytes, first_rows: dict[str, dict[bytes, int]]) -> str:

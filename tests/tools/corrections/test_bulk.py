@@ -148,6 +148,21 @@ def test_a_mistake_is_named_before_anything_is_set(plan, content, message):
         plan(content)
 
 
+def test_a_mistake_in_a_whole_column_is_named_once(plan):
+    with pytest.raises(OperatorError) as refused:
+        plan("key,gram\na,1\nb,2\nc,3\n")
+    _, mistake = str(refused.value).splitlines()
+    assert "line 2 and others: " in mistake
+
+
+@pytest.mark.parametrize(
+    ("content", "is_suspect"),
+    [("key,note\n7,x\n", True), ("key,note\n007,x\n", False), ('{"key": 7, "note": "x"}', False)],
+)
+def test_keys_that_may_have_lost_their_zeros_are_noticed(plan, content, is_suspect):
+    assert plan(content).may_lack_zeros is is_suspect
+
+
 @pytest.mark.campaign
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
 def test_what_sql_writes_is_read_back(sample, tmp_path):
