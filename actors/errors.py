@@ -201,6 +201,13 @@ class SnapshotRefused(SnapshotError):
     """The chunks are incomplete, corrupt, or written by an App that does not fit."""
 
 
+class ActorDoesNotFit(SnapshotRefused):
+    """A class cannot decode one of its stored actors, which has this `version`."""
+
+    actor = ""
+    version = 0
+
+
 class IndexViolated(ActorsError):
     """A new build declares an index that the data does not fit; the message names the actors."""
 

@@ -162,8 +162,11 @@ def former(actor: object) -> Any:
 
     Each value is a copy, made of the new build's classes of the same names. An object whose class
     is gone, or has lost fields, is a `SimpleNamespace`, and a member of an enum that is gone is its
-    value. A field that the upgrade leaves as it is has the value that the actor holds now. Asking
-    for a value that an upcaster has changed refuses the build, since it would be the unconverted one.
+    value. Asking for a value that an upcaster has changed refuses the build, since it would be the
+    unconverted one.
+
+    There is no copy of a field that the upgrade leaves as it is. Asking for one refuses a strict
+    build, and gives any other the value that the actor holds now.
     """
     return _previous("former").fields_of(actor)
 

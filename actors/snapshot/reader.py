@@ -18,7 +18,7 @@ from attrs import Factory, define, evolve
 
 from ..app import App
 from ..codec.integers import decode_untyped
-from ..errors import SnapshotRefused
+from ..errors import ActorDoesNotFit, SnapshotRefused
 from ..fields.hooks import decoding_other_build
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT, decode_effect
@@ -398,10 +398,12 @@ class Reader:
                 try:
                     codec.decode(version, encode_body([state]))
                 except Exception as first:
-                    raise SnapshotRefused(
+                    misfit = ActorDoesNotFit(
                         f"the snapshot's {named(codec.actor, key)} (version {version}) does not "
                         f"fit the class (version {codec.version}): {first}"
-                    ) from first
+                    )
+                    misfit.actor, misfit.version = codec.actor.name, version
+                    raise misfit from first
             raise SnapshotRefused(f"actors of type {codec.actor.name}: {error}") from error
 
     def _upcast(self) -> None:

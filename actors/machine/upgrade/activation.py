@@ -18,7 +18,7 @@ from attrs import Factory, define, evolve, frozen
 from ...app import App
 from ...clock.schedules import changes_zones, check_zones
 from ...context import Output
-from ...errors import ActorsError
+from ...errors import ActorDoesNotFit, ActorsError
 from ...limits import MIGRATION_OUTPUTS_MAX, Limits
 from ...machine_state.state import State
 from ...machine_state.timers import Timers
@@ -45,6 +45,8 @@ from .converting.preparation import Preparation, Prepared, is_worthwhile
 from .converting.timer_successors import TimerSuccessors
 from .judge_protocol import Judge, MigrationRun
 from .judges import judge_for, try_upcasters
+from .judging.refusals import fitting
+from .judging.strict_judge import StrictJudge
 from .report import ReleaseReport, counted
 
 ABORTED = "an operator has aborted its activation"
@@ -196,7 +198,7 @@ class Activation:
                 self._take_over(app)
         except ActorsError as refused:
             self._reload_old_build()
-            self._refuse(str(refused))
+            self._refuse(self._reason_for(refused))
             return
         indexes = self._new_indexes()
 
@@ -347,6 +349,12 @@ class Activation:
         else:
             machine.renew_executor()
 
+    def _reason_for(self, refused: ActorsError) -> str:
+        """A strict judge leaves some values to the decoder, which knows no remedy."""
+        if isinstance(refused, ActorDoesNotFit) and isinstance(self.judge, StrictJudge):
+            return f"{refused}; {fitting(refused, is_rollback=bool(self.request.withdrawn))}"
+        return str(refused)
+
     def _refuse(self, reason: str) -> None:
         request = self.request
         _note_refusal(self.machine, request.record, reason, is_rollout=not request.withdrawn)
@@ -391,7 +399,7 @@ def _run_migrations(
     former = None
     review = None
     if judge is not None:
-        former = FormerState(judge, successors)
+        former = FormerState(judge, successors, machine.app.is_strict_under(executor.rules))
         review = partial(_review, judge, machine.state, former, successors)
     with serving_former_state(former):
         failure = executor.migrate(routes, review, on_timer_set)

@@ -1,7 +1,8 @@
 """What a migration sees of the previous build: the fields and the timers that its own build removes.
 
 The state of the previous build is only read, and each value is copied. A field that the upgrade does
-not convert may be shared by both states, so it is read from the new one: what a migration sees never
+not convert may be shared by both states, and a migration may have changed it in place. So a strict
+build must not ask for one, and any other gets it from the new state: what a migration sees never
 depends on how a replica has converted its state.
 """
 
@@ -86,6 +87,7 @@ class FormerState:
 
     _judge: Judge
     _successors: TimerSuccessors
+    _is_strict: bool
     seen: defaultdict[int, set[bytes]] = Factory(lambda: defaultdict(set))
     """The keys of the actors that `former` was called for, by actor type."""
     lacked_a_field: bool = False
@@ -112,18 +114,26 @@ class FormerState:
                 self.lacked_a_field = True
                 raise AttributeError(f"{old.name} had no field {name!r} in the previous build")
             if check is not None and key in check.findings.rewritten.get(name, ()):
-                self._refusal = (
+                self._refuse(
                     f"a migration asks `former` for the field {name} of {named(new, key)}, which "
                     "an upcaster has changed, and would get the unconverted value: read it from "
                     "the actor, or first activate a release that has the upcaster and not the "
                     "migration"
                 )
-                self.check_reads()
             is_kept = old.version == new.version and name in new.versions.fields
             is_converted = not is_kept or judge.loses_within(new.id, name)
+            if self._is_strict and not is_converted:
+                self._refuse(
+                    f"a migration asks `former` for {new.name}.{name}, which this release keeps, so "
+                    "there is no copy of its old value: read it from the actor, before you change it"
+                )
             return self._copy(getattr(stored if is_converted else actor, name))
 
         return FormerFields(read)
+
+    def _refuse(self, reason: str) -> None:
+        self._refusal = reason
+        self.check_reads()
 
     def check_reads(self) -> None:
         """Raises BuildRefused if `former` has refused a read, even if the migration has caught that."""

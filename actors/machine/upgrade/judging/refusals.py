@@ -1,10 +1,11 @@
 """The stored values that stand in the way of a build, and the wording of its refusal."""
 
+from collections.abc import Collection
 from heapq import nsmallest
 
 from attrs import frozen
 
-from ....errors import BuildRefused
+from ....errors import ActorDoesNotFit, BuildRefused
 from ....protocol.error_texts import DROPS
 from ....schema.routes import ActorType
 from ..converting.findings import Instances
@@ -27,14 +28,18 @@ class Obstacle:
     """Whether an operator's consent lifts it."""
 
 
-def refusal_for(obstacles: list[Obstacle], *, is_rollback: bool) -> BuildRefused:
-    """The error for these obstacles. It asks for consent only if that would lift them all."""
+def refusal_for(
+    obstacles: list[Obstacle], cautions: list[str], *, is_rollback: bool
+) -> BuildRefused:
+    """The error for these obstacles. It asks for consent only if that would lift them all, and
+    then adds the `cautions`."""
     firm = [each for each in obstacles if not each.can_be_dropped]
     shown = firm or obstacles
     verdict = "it cannot read stored values as they were meant" if firm else DROPS
     problems = "; ".join(each.problem for each in shown)
     remedy = "; ".join(dict.fromkeys(each.remedy for each in shown))
     if is_rollback and not firm:
+        problems = "; ".join([problems, *cautions])
         remedy = ROLLBACK_REMEDY
     return BuildRefused(f"{verdict}: {problems}. {remedy[0].upper()}{remedy[1:]}")
 
@@ -49,6 +54,14 @@ def holding(problem: Problem, count: int, noun: str) -> str:
     if problem.change in (GONE, LEFT_OUT):
         return f"{problem}, and {counted(count, noun)} {verb} a value in it"
     return f"{problem}, and {counted(count, noun)} {verb} such a value"
+
+
+def staying_empty(removed: Collection[str]) -> str:
+    """Say that a rollback does not refill what the release has removed."""
+    return (
+        f"what the release has removed ({', '.join(sorted(removed))}) comes back empty, since a "
+        "rollback moves no values back"
+    )
 
 
 def some_keys(actor: ActorType, keys: Instances) -> str:
@@ -92,6 +105,16 @@ def upcasting(problem: Problem, class_name: str, version: int) -> str:
     return (
         f"keep it as it was{alias}, or give {class_name} version={version + 1} and an "
         f"@upcast(from_version={version}{naming})"
+    )
+
+
+def fitting(misfit: ActorDoesNotFit, *, is_rollback: bool) -> str:
+    """The remedy for a stored actor that its new class cannot decode."""
+    if is_rollback:
+        return "change such actors with commands or `leftfold set`, and try again"
+    return (
+        f"keep the field as it was, or give {misfit.actor} version={misfit.version + 1} and an "
+        f"@upcast(from_version={misfit.version})"
     )
 
 

@@ -46,6 +46,7 @@ from .refusals import (
     refusal_for,
     removing_class,
     some_keys,
+    staying_empty,
     upcasting,
 )
 
@@ -140,6 +141,8 @@ class StrictJudge:
         if not self.pending:
             obstacles += self._unconverted_timers(())
         self.dropped += self._overcome(obstacles)
+        if self.dropped:
+            self.dropped += self._not_restored
         return converted
 
     def judge_code(self) -> None:
@@ -197,7 +200,14 @@ class StrictJudge:
         """Return what the operator's consent drops. Raises if any obstacle remains."""
         if all(self.may_drop and each.can_be_dropped for each in obstacles):
             return [each.problem for each in obstacles]
-        raise refusal_for(obstacles, is_rollback=self._is_rollback)
+        raise refusal_for(obstacles, self._not_restored, is_rollback=self._is_rollback)
+
+    @cached_property
+    def _not_restored(self) -> list[str]:
+        """A caution for a rollback that drops values, if the release has removed anything: its
+        migration may have moved values from there to what is dropped."""
+        removed = self.old.removed - self.new.removed if self._is_rollback else ()
+        return [staying_empty(removed)] if removed else []
 
     # Classes
 
@@ -228,7 +238,8 @@ class StrictJudge:
             if self._is_rollback:
                 remedy = f"to drop them, run `leftfold upgrade --back --drop-actors {actor.name}`"
             actors = counted(len(instances), "actor")
-            return f"it lacks the class {actor.name}, which has {actors}: {remedy}"
+            fault = f"it lacks the class {actor.name}, which has {actors}: {remedy}"
+            return "; ".join([fault, *self._not_restored])
         if heir.key is not actor.key:
             remedy = "" if self._is_rollback else f": {KEY_REMEDY}"
             return f"it changes the type of the keys of {actor.name}{remedy}"

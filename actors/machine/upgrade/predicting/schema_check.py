@@ -22,7 +22,7 @@ from ...legacy.releases.migration_code import described, mark_of, names_used_by
 from ...legacy.releases.upcaster_trials import upcast_samples
 from ..judging.class_change import ClassChange
 from ..judging.declarations import Declarations, Problem, removal_of
-from ..judging.inventory import EFFECTS, EVENTS, TIMERS, Harm
+from ..judging.inventory import EFFECTS, EVENTS, TIMERS, Harm, effect_classes
 from ..judging.key_check import KEY_REMEDY, key_risks
 from ..judging.message_check import name_of_method
 from ..judging.migration_rules import dependencies, returning_fault
@@ -74,10 +74,11 @@ def _by_frozen_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
 
 def _by_strict_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
     changes = list(_changed_types(old, app))
-    yield from changes
+    unnamed = list(_unnamed_problems(old, app))
+    yield from (_with_reinterprets(each, unnamed) for each in changes)
     broken = {(each.kind, each.id) for each in changes if each.breaks}
     stored = TIMERS.classes(old) | EFFECTS.classes(old) | EVENTS.classes(old)
-    for kind, id, problem in _unnamed_problems(old, app):
+    for kind, id, problem in unnamed:
         was = old[f"{kind}s"][str(id)]
         if problem.declaration:
             remedy = declaring(problem)
@@ -110,6 +111,13 @@ def _changed_types(old: Schema, app: App) -> Iterator[Incompatibility]:
         if finding.lost_member:
             remedy = f"If nothing holds it any more, write {removal_of(name, new)}."
             yield evolve(finding, sentence=f"{finding.sentence} {remedy}")
+        elif name and finding.kind == "message" and _is_missing_effect(finding.id, old, app):
+            sentence = (
+                f"{name} is gone, but such effects may be pending. If it was renamed, write "
+                f'@effect(was="{name}"). If `leftfold effects` lists none, write '
+                f"{removal_of(name, new)}."
+            )
+            yield evolve(finding, breaks=True, sentence=sentence)
         elif name and finding.kind == "actor":
             yield evolve(finding, sentence=f"{name} is gone; {removing_class(name)}.")
         elif name:
@@ -121,6 +129,23 @@ def _changed_types(old: Schema, app: App) -> Iterator[Incompatibility]:
             yield finding
 
 
+def _with_reinterprets(
+    finding: Incompatibility, unnamed: list[tuple[str, int, Problem]]
+) -> Incompatibility:
+    """Complete the advice to add an upcaster, if that will have to name fields."""
+    misread = {
+        f'"{problem.subject}"'
+        for kind, id, problem in unnamed
+        if (kind, id) == (finding.kind, finding.id)
+        and problem.harm is Harm.MISREAD
+        and not problem.is_upcast
+    }
+    if not misread or "@upcast(" not in finding.sentence:
+        return finding
+    advice = f"The upcaster needs reinterprets=[{', '.join(sorted(misread))}]."
+    return evolve(finding, sentence=f"{finding.sentence} {advice}")
+
+
 def _missing_name(finding: Incompatibility, old: Schema, app: App) -> str:
     """The name in `removed` for the class, method or member whose absence this finding reports."""
     was = old[f"{finding.kind}s"].get(str(finding.id))
@@ -128,10 +153,17 @@ def _missing_name(finding: Incompatibility, old: Schema, app: App) -> str:
         return finding.lost_member
     if finding.kind == "actor":
         return "" if finding.id in app.actor_types else was["name"]
+    if _is_missing_effect(finding.id, old, app):
+        return was["name"]
     new = app.shared_schema()
     if "taken" not in was or "taken" in new["messages"].get(str(finding.id), ()):
         return ""
     return name_of_method(was["taken"], old, new, app.removed)
+
+
+def _is_missing_effect(id: int, old: Schema, app: App) -> bool:
+    is_missing = id not in app.messages and id in effect_classes(old)
+    return is_missing and "taken" not in old["messages"][str(id)]  # That is a posted command.
 
 
 def _unnamed_problems(old: Schema, app: App) -> Iterator[tuple[str, int, Problem]]:

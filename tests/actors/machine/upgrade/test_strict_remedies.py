@@ -1,9 +1,10 @@
 """A refusal of a strict release names the remedy that fits its cause, and that remedy works."""
 
 import pytest
-from samples.accounts import account, migration, refusal, started
+from samples.accounts import account, errors, migration, refusal, started, upcaster
 from samples.releases import release, strict  # noqa: F401 (fixtures)
 
+from leftfold.actors.protocol.error_texts import values_dropped
 from leftfold.testing import CommandFailed, UpgradeRefused
 
 # ruff: noqa: F811 (tests take those fixtures)
@@ -100,3 +101,90 @@ def test_a_test_may_name_the_class_to_drop_as_the_refusal_does(strict):
         fold.roll_back()
     fold.roll_back(drop_actors=["Note"])
     assert fold.actor(old.Account, "a").cents == 1
+
+
+@pytest.mark.parametrize(
+    ("hint", "first", "second"), [("int = 0", 1, 2), ("list[int] = []", [1], [2])]
+)
+def test_former_never_shows_what_a_migration_has_written(strict, hint, first, second):
+    source = account(f"a: {hint}\n    b: {hint}")
+    fold = started(strict(source), x=f"self.a, self.b = {first}, {second}")
+    swap = migration("swap", "each.a = former(each).b; each.b = former(each).a")
+    assert "read it from the actor" in refusal(fold, strict(source + swap))
+    new = strict(source + migration("swap", "each.a, each.b = each.b, each.a"))
+    fold.upgrade(new.app)
+    swapped = fold.actor(new.Account, "x")
+    assert (swapped.a, swapped.b) == (second, first)
+
+
+def test_former_has_the_old_value_of_a_renamed_field(strict):
+    fold = started(strict(account("tags: list[str] = []")), a="self.tags.append('x')")
+    count = migration("count", "each.labels.append('y'); each.cents = len(former(each).tags)")
+    new = strict(account("labels: Annotated[list[str], Was('tags')] = []") + count)
+    fold.upgrade(new.app)
+    assert fold.actor(new.Account, "a").cents == 1
+
+
+def test_a_rollback_names_both_ends_of_a_move(strict):
+    fold = started(strict(account("note: str = ''")), a="self.note = 'x'")
+    source = account("remark: str = ''", options=", removed=['note']")
+    fold.upgrade(strict(source + migration("move", "each.remark = former(each).note")).app)
+    with pytest.raises(UpgradeRefused) as refused:
+        fold.roll_back()
+    fold.roll_back(drop_values=True)
+    for text in values_dropped(str(refused.value)), "; ".join(fold.machine.dropped_values):
+        assert "Account.remark is gone" in text
+        assert "(Account.note) comes back empty" in text
+
+
+def test_a_rollback_names_what_was_moved_to_a_class_that_it_drops(strict):
+    fold = started(strict(account("note: str = ''")), a="self.note = 'x'")
+    source = account(options=", removed=['note']") + "class Note(Actor[str]):\n    text: str = ''\n"
+    source += migration("split", "Note.at(each.key).text = former(each).note")
+    fold.upgrade(strict(source, "Account, Note").app)
+    with pytest.raises(UpgradeRefused, match=r"\(Account.note\) comes back empty"):
+        fold.roll_back()
+
+
+@pytest.mark.parametrize(
+    ("old", "value", "new"),
+    [
+        ("date", "self.context.now.date()", "datetime"),
+        ("datetime", "self.context.now", "date"),
+        ("str", "'soon'", "date"),
+    ],
+)
+def test_a_value_that_only_the_decoder_refuses_is_pointed_to_an_upcaster(strict, old, value, new):
+    def with_due(hint, body="", options=""):
+        source = account(f"due: {hint} | None = None", body, options)
+        return strict(f"from datetime import date, datetime\n{source}")
+
+    fold = started(with_due(old), a=f"self.due = {value}")
+    assert "give Account version=1 and an @upcast(from_version=0)" in refusal(fold, with_due(new))
+    fold.upgrade(with_due(new, upcaster("fields['due'] = None"), ", version=1").app)
+
+
+def test_the_schema_check_names_all_that_an_upcaster_of_an_enum_needs(strict):
+    def with_members(members, body="", options=""):
+        source = account("tier: Tier | None = None", body, options)
+        return strict(f"Tier = Enum('Tier', {members!r})\n{source}")
+
+    old = with_members("LOW HIGH")
+    naming = 'reinterprets=["Account.tier"]'
+    assert naming in errors(old, with_members("LOW MIDDLE HIGH"))
+    converting = upcaster("fields['tier'] = {1: 1, 2: 3}.get(fields['tier'])", 0, f", {naming}")
+    assert errors(old, with_members("LOW MIDDLE HIGH", converting, ", version=1")) == ""
+
+
+@pytest.mark.parametrize("method", [SENT.format("Notice"), ""])
+def test_the_schema_check_takes_a_missing_effect_for_pending(strict, method):
+    start = "    @command\n    def tell(self) -> None:\n        self.context.start(Notice('a'))\n"
+    source = MAIL.format("", "Notice") + account(body=start + method)
+    old = strict(source)
+    renamed = source.replace("Notice", "Mail")
+    assert '@effect(was="Notice")' in errors(old, strict(renamed))
+    assert errors(old, strict(renamed.replace("@effect", "@effect(was='Notice')"))) == ""
+    removed = strict(renamed, options="removed=['Notice']")
+    assert errors(old, removed) == ""
+    assert "1 pending effect" in refusal(started(old, a="self.tell()"), removed)
+    started(old, a="self.cents = 1").upgrade(removed.app)
