@@ -10,7 +10,7 @@ from ...actors.app import App
 from ...actors.errors import DefinitionError
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.converting.build_change import ids_with
-from ...actors.machine.upgrade.judges import judge_for
+from ...actors.machine.upgrade.judges import cache_changed_classes
 from ...actors.machine.warnings.declaration_warnings import analyze_declarations
 from ...actors.machine.warnings.hidden_state import HiddenState
 from ...actors.protocol.build_record import BuildRecord
@@ -37,7 +37,7 @@ def analyze_release(machine: Machine, offered: BuildRecord) -> None:
         with suppress(DefinitionError):  # The entry refuses the build for it.
             new = machine.load(offered)
             new = new.numbered(ids_with(new, old, machine.state))
-            _ = judge_for(old, new, machine.state).changed
-            _ = judge_for(new, old, machine.state).changed
+            cache_changed_classes(old, new)
+            cache_changed_classes(new, old)
     finally:
         machine.load(active)

@@ -87,11 +87,6 @@ class Judge(Protocol):
         """Whether the new build must read all that the old types allow, and not only what is stored."""
         ...
 
-    @property
-    def changed(self) -> Mapping[str, frozenset[int]]:
-        """The ids of the classes that differ, under "actor" and "message". It is cached across judges."""
-        ...
-
     @cached_property
     def checks(self) -> Mapping[int, Check]:
         """The checks of the actor types whose values could be harmed, by id."""

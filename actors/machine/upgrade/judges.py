@@ -13,6 +13,7 @@ from collections.abc import Collection
 from ...app import App
 from ...machine_state.state import State
 from ...protocol.rules import NEWEST, Rules
+from ..legacy.releases import stored_classes as frozen_classes
 from ..legacy.releases import upcaster_trials
 from ..legacy.releases.auditing import GuardedAudit
 from ..legacy.releases.version_8 import Version8Handover
@@ -21,6 +22,7 @@ from .converting.build_change import rules_of
 from .judge_protocol import Judge
 from .judging.audit import Audit
 from .judging.build_pair import BuildPair
+from .judging.stored_classes import changed_classes
 from .judging.strict_judge import StrictJudge
 
 NEWEST_RULES = Rules(NEWEST)
@@ -47,6 +49,13 @@ def judge_for(
         builds = BuildPair(old, new, rules, is_rollback=is_rollback)
         judge.audit = GuardedAudit(Audit(builds, state))
     return judge
+
+
+def cache_changed_classes(old: App, new: App) -> None:
+    """Find the classes that differ, so that no client waits while the judge of `new` does."""
+    changed_classes(old, new)
+    if not new.is_strict_under(NEWEST_RULES):
+        frozen_classes.changed_classes(old, new)
 
 
 def try_upcasters(old: App, new: App, rules: Rules) -> None:

@@ -13,7 +13,9 @@ inventory.py        every part of the state that holds an app's values
 declarations.py     the fields that a build names, and the problems that a field can have
 type_changes.py     what could go wrong with a class, judged by two schemas
 class_change.py     what does go wrong with one stored object
-actor_check.py      applies that to actors
+nested_losses.py    what the records inside an upcaster's result lose
+nested_records.py   finds those records
+actor_check.py      applies class_change.py to actors
 findings.py         what it has found in them
 key_check.py        applies it to their keys
 event_keys.py       applies it to the keys of retained events

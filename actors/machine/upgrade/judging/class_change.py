@@ -1,7 +1,8 @@
 """What a release does to one stored object of an actor or message class.
 
 Which fields are gone, and which values mean something else, follows from the schemas and the stored
-object, whatever an upcaster makes of it. Of an upcaster's result, only the top-level fields count.
+object, whatever an upcaster makes of it. What an upcaster's result loses is found here for the
+top-level fields, and by nested_losses.py for the others.
 """
 
 from collections.abc import Iterator
@@ -12,11 +13,11 @@ from ....codec.unions import TAG
 from ....schema.field_compatibility import names_of
 from ....versions import Fields
 from ..converting.rewritten_fields import as_stored, is_same
-from .declarations import GONE, Consent, Place, Problem
+from .declarations import GONE, LEFT_OUT, Consent, Place, Problem
 from .inventory import Harm
+from .nested_losses import NestedLosses
 from .type_changes import Choice, Field, Record, TypeChanges
 
-LEFT_OUT = "is left out by an upcaster"
 DECODER_HARMS = (Harm.UNREADABLE, Harm.RETIRED)
 """An upcaster may repair these without naming the field, because the decoder notices if it does not."""
 
@@ -36,7 +37,19 @@ class ClassChange(TypeChanges):
         """The same, given each upcaster's result, and that the new class has decoded the last."""
         problems = {each for each in self.problems(stored) if each.harm not in DECODER_HARMS}
         problems.update(self._left_out(stored, results))
+        problems.update(self._moved_to_gone_fields(results[-1]))
+        problems.update(self._nested_losses.of(stored, results[-1]))
         return problems
+
+    @cached_property
+    def _nested_losses(self) -> NestedLosses:
+        return NestedLosses(self)
+
+    def _moved_to_gone_fields(self, result: Fields) -> Iterator[Problem]:
+        for name in result.keys() - self._new_names.keys():
+            field = self.root.fields.get(name)
+            if field and not self.root.old.is_default(field.place.name, as_stored(result[name])):
+                yield field.loss
 
     def _left_out(self, stored: Fields, results: list[Fields]) -> Iterator[Problem]:
         *earlier, last = results

@@ -11,6 +11,8 @@ from .inventory import Harm
 from .stored_classes import StoredClass
 
 GONE = "is gone"
+LEFT_OUT = "is left out by an upcaster"
+UNKNOWN = "is not a field, but an upcaster writes it"
 REQUIRED = "is not stored and has no default"
 LOSSES = (Harm.DROPPED, Harm.REPLACED)
 

@@ -10,8 +10,7 @@ from ....protocol.error_texts import DROPS
 from ....schema.routes import ActorType
 from ..converting.findings import Instances
 from ..report import counted
-from .class_change import LEFT_OUT
-from .declarations import GONE, REQUIRED, Problem
+from .declarations import GONE, LEFT_OUT, REQUIRED, UNKNOWN, Problem
 from .inventory import Harm
 
 KEYS_SHOWN_MAX = 5
@@ -48,7 +47,7 @@ def holding(problem: Problem, count: int, noun: str) -> str:
     """Say how many things have a problem."""
     if not problem.name:  # It is about a whole message.
         return f"{problem}, and has {counted(count, noun)}"
-    if problem.change == REQUIRED:
+    if problem.change in (REQUIRED, UNKNOWN):
         return f"{problem}, which affects {counted(count, noun)}"
     verb = "holds" if count == 1 else "hold"
     if problem.change in (GONE, LEFT_OUT):
@@ -89,6 +88,9 @@ def declaring(problem: Problem) -> str:
     if not problem.name:
         method = problem.owner.rpartition(".")[2]
         return f'if {method} was renamed, give the new method was="{method}"; {dropping}'
+    if problem.change == UNKNOWN:
+        renaming = f'annotate the field that takes its values with Was("{problem.name}")'
+        return f"correct the name in the upcaster, or {renaming}; {dropping}"
     if problem.change != GONE:
         return f'to keep it, return it from the upcaster as "{problem.name}"; {dropping}'
     name = problem.name

@@ -87,10 +87,6 @@ class StrictJudge:
     def compares_types(self) -> bool:
         return False
 
-    @property
-    def changed(self) -> Mapping[str, frozenset[int]]:
-        return self._builds.changed
-
     @cached_property
     def checks(self) -> dict[int, ActorCheck]:
         checks: dict[int, ActorCheck] = {}
@@ -98,7 +94,7 @@ class StrictJudge:
             before = self.old.actor_types[id]
             after = self.new.actor_types[id]
             keys = KeyCheck.between(before, after)
-            if id in self.changed["actor"] or keys:
+            if id in self._builds.changed["actor"] or keys:
                 change = self._builds.actor_change(id)
                 rewritten = RewrittenFields(change.root.new.body) if self.pending else None
                 check = ActorCheck(before, after, self.new, change, keys, rewritten)

@@ -109,7 +109,12 @@ class TypeChanges:
     @property
     def class_pairs(self) -> list[tuple[StoredClass, StoredClass]]:
         """The old class and each one inside it, with the new class that reads its objects."""
-        return [(record.old, record.new) for record in (self.root, *self._records.values())]
+        return [(record.old, record.new) for record in (self.root, *self.nested)]
+
+    @property
+    def nested(self) -> list[Record]:
+        """The comparisons of the classes inside it."""
+        return [*self._records.values()]
 
     def _risk(self, problem: Problem) -> Problem:
         self.risks.add(problem)

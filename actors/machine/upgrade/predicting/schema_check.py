@@ -21,7 +21,7 @@ from ...legacy.releases.frozen_schema import applied_migrations, classes_of
 from ...legacy.releases.migration_code import described, mark_of, names_used_by
 from ...legacy.releases.upcaster_trials import upcast_samples
 from ..judging.class_change import ClassChange
-from ..judging.declarations import Declarations, Problem, removal_of
+from ..judging.declarations import UNKNOWN, Declarations, Problem, removal_of
 from ..judging.inventory import EFFECTS, EVENTS, TIMERS, Harm, effect_classes
 from ..judging.key_check import KEY_REMEDY, key_risks
 from ..judging.message_check import name_of_method
@@ -179,7 +179,9 @@ def _unnamed_problems(old: Schema, app: App) -> Iterator[tuple[str, int, Problem
         problems = set(change.risks)
         if change.declared.is_upcast:
             for sample, upcast in upcast_samples(old, was.body, versions):
-                problems |= change.problems_after(sample, [upcast])
+                found = change.problems_after(sample, [upcast])
+                # The made-up keys of a sample's dicts may have ended up as fields.
+                problems.update(each for each in found if each.change != UNKNOWN)
         for problem in sorted(problems):
             if not problem.is_named and (problem.is_loss or problem.harm is Harm.MISREAD):
                 yield kind, id, problem

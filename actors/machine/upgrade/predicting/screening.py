@@ -19,9 +19,7 @@ from ....schema.field_compatibility import Schema
 from ....versions import Fields
 from ...legacy.releases import upcaster_trials
 from ...legacy.releases.frozen_schema import classes_of
-from ...legacy.releases.meanings import Intent, Meanings
 from ...legacy.releases.migration_code import applied_by, described, repeated_migration
-from ...legacy.releases.stored_classes import StoredClasses
 from ...legacy.releases.version_9 import SAMPLE_BYTES_MAX
 from ..activation import Upgradable
 from ..converting.build_change import ids_with
@@ -57,13 +55,13 @@ def objection_to(machine: Upgradable, record: BuildRecord) -> str:
 def faulty_upcasters(
     old: Schema, new: App, stored_actors: Callable[[int], list[Fields]] | None = None
 ) -> Iterator[Incompatibility]:
-    """Yield the upcasters that keep state, invent a field, or leave out a nested one."""
+    """Yield the upcasters that keep state or invent a field."""
     named = set(new.removed)
     for _, _, versions in classes_of(new):
         named |= Declarations.of(new.removed, versions, 0).drops
+    field_names = {name.rpartition(".")[2] for name in named}
     yield from upcaster_trials.impure_upcasters(old, new, stored_actors)
-    yield from upcaster_trials.invented_fields(old, new, _field_names(frozenset(named)))
-    yield from _nested_fields_left_out(old, new)
+    yield from upcaster_trials.invented_fields(old, new, field_names)
 
 
 def repeated_migrations(
@@ -74,28 +72,6 @@ def repeated_migrations(
         migration = described(new, new.migrations[name])
         if problem := repeated_migration(new, name, migration, applied):
             yield Incompatibility("message", new.ids[name], True, problem)
-
-
-def _nested_fields_left_out(old: Schema, new: App) -> Iterator[Incompatibility]:
-    new_classes = StoredClasses(new.shared_schema(), new)
-    for kind, id, versions in classes_of(new):
-        was = StoredClasses(old).find(f"{kind}s", id)
-        now = new_classes.find(f"{kind}s", id)
-        if not (was and now and versions.oldest <= was.body["version"] < versions.current):
-            continue
-        drops = _field_names(Declarations.of(new.removed, versions, was.body["version"]).drops)
-        meanings = Meanings(was, now, Intent(drops, drops), may_rename=False)
-        samples = upcaster_trials.upcast_samples(old, was.body, versions)
-        problems = {each for sample in samples for each in meanings.problems(*sample)}
-        for problem in sorted(problems):
-            if problem.is_loss and not problem.is_removal and problem.owner != was.name:
-                line = f'@upcast(..., drops=["{problem.owner}.{problem.name}"])'
-                sentence = f"{problem} of {now.name}: return it, or to drop it, write {line}"
-                yield Incompatibility(kind, id, True, sentence)
-
-
-def _field_names(names: frozenset[str]) -> frozenset[str]:
-    return frozenset(name.rpartition(".")[2] for name in names)
 
 
 def _some_actors(app: App, state: State, rules: Rules, actor_type: int) -> list[Fields]:

@@ -121,6 +121,129 @@ def test_an_upcaster_names_what_it_loses(strict, hold, fields, code, option):
     fold.check_replay()
 
 
+RECORDS = """
+import attrs
+
+@attrs.frozen
+class Hold:
+    id: int
+    {}
+
+@dataclass
+class Coin:
+    holds: list[Hold]
+    next: "Coin | None" = None
+"""
+NESTINGS = [
+    ("x: Hold | None = None", "Hold(1, 'a')", "[fields['x']]"),
+    ("x: dict[str, list[Hold]] = {}", "{'k': [Hold(1), Hold(2, 'a')]}", "fields['x']['k']"),
+    ("x: dict[Hold, int] = {}", "{Hold(1, 'a'): 1}", "fields['x']"),
+    ("x: tuple[int, Hold] | None = None", "(1, Hold(1, 'a'))", "fields['x'][1:]"),
+    ("x: frozenset[Hold] = frozenset()", "frozenset([Hold(1, 'a')])", "fields['x']"),
+    ("x: list[Hold | Coin] = []", "[Coin([]), Hold(1, 'a')]", "fields['x'][1:]"),
+    ("x: Coin | None = None", "Coin([], Coin([Hold(1, 'a')]))", "fields['x']['next']['holds']"),
+]
+
+
+def upcast_holds(hold, field, records, code, options=""):
+    """A release whose upcaster runs `code` on each of these records. It passes over all samples."""
+    loop = f"for each in {records} if fields['cents'] == 99 else (): {code}"
+    return RECORDS.format(hold) + upcast_account(field, loop, options)
+
+
+def with_holds(strict, field, value):
+    old = strict(RECORDS.format(NOTE) + account(field))
+    return started(old, a=f"self.cents = 99; self.x = {value}", b="self.cents = 1")
+
+
+@pytest.mark.parametrize(("field", "value", "records"), NESTINGS)
+def test_a_nested_value_cannot_move_to_a_name_that_its_record_lacks(strict, field, value, records):
+    def moving(target):
+        code = f"each[{target!r}] = each.pop('note')"
+        return strict(upcast_holds("memo: str = ''", field, records, code, ', drops=["note"]'))
+
+    fold = with_holds(strict, field, value)
+    reason = refusal(fold, moving("mnemo"))
+    assert "Hold.mnemo is not a field, but an upcaster writes it, which affects 1 Account" in reason
+    assert 'drops=["Hold.mnemo"]' in reason
+    correct = moving("memo")
+    fold.upgrade(correct.app)
+    assert "memo='a'" in repr(fold.actor(correct.Account, "a").x)
+    fold.check_replay()
+
+
+@pytest.mark.parametrize(("field", "value", "records"), NESTINGS)
+def test_a_nested_field_is_left_out_only_by_name(strict, field, value, records):
+    def leaving_out(options):
+        return strict(upcast_holds(NOTE, field, records, "del each['note']", options))
+
+    fold = with_holds(strict, field, value)
+    assert "Hold.note is left out by an upcaster, and 1 Account" in refusal(fold, leaving_out(""))
+    fold.upgrade(leaving_out(', drops=["Hold.note"]').app)
+    assert drops(fold) == [("Hold.note, in 1 Account actor", True)]
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "each.append({'id': 3})",
+        "each.pop()",
+        "each.reverse()",
+        "each[:] = [Hold(**hold) for hold in each]",
+    ],
+)
+def test_an_upcaster_may_add_delete_and_rebuild_records(strict, code):
+    field = "x: list[Hold] = []"
+    fold = with_holds(strict, field, "[Hold(1, 'a'), Hold(2, 'b')]")
+    fold.upgrade(strict(upcast_holds(NOTE, field, "[fields['x']]", code)).app)
+    assert drops(fold) == []
+
+
+def test_a_returned_object_of_another_class_loses_no_field(strict):
+    field = "x: list[Hold] = []"
+    fold = with_holds(strict, field, "[Hold(1, 'a')]")
+    other = "@dataclass\nclass Lock:\n    id: int\n    note: str\n"
+    moved = "fields['y'] = [Lock(**hold) for hold in each]"
+    source = upcast_holds("", "y: list[Hold] = []", "[fields['x']]", moved, ', drops=["x"]')
+    renamed = other + source.replace("Hold", "Clip")
+    assert "Clip.note is not a field" in refusal(fold, strict(renamed))
+
+
+@pytest.mark.parametrize(
+    ("records", "name"), [("[fields]", "Account.note"), ("fields['x']", "Hold.note")]
+)
+def test_a_value_cannot_move_to_a_field_that_is_gone_and_was_empty(strict, records, name):
+    field = "x: list[Hold] = []"
+    old = strict(RECORDS.format(NOTE) + account(f"{field}; {NOTE}"))
+    fold = started(old, a="self.cents = 99; self.x = [Hold(1)]")
+    writing = upcast_holds("", field, records, "each['note'] = 'a'")
+    assert f"{name} is gone" in refusal(fold, strict(writing))
+    fold.upgrade(strict(upcast_holds("", field, records, "pass")).app)
+
+
+def test_a_stored_message_loses_no_nested_value_either(strict):
+    def source(hold, options="", body=""):
+        event = f"@event{options}\nclass Sent:\n    hold: Hold\n{body}\n"
+        sending = (
+            "    @command\n    def send(self) -> None:\n        self.context.emit(Sent(Hold(1)))\n"
+        )
+        return HOLD.format(hold) + event + account(body=sending)
+
+    def moving(target):
+        code = f"if fields['hold']['id'] == 99: fields['hold'][{target!r}] = fields['hold'].pop('note')"
+        body = upcaster(code, options=', drops=["note"]')
+        return strict(source("memo: str = ''", "(version=1)", body))
+
+    old = strict(source(f"{NOTE}; size: int = 0"))
+    fold = started(old, a="self.context.emit(Sent(Hold(99, 'a', 5)))")
+    # The event keeps the bytes of `size`, which is no loss to the releases after this one.
+    fold.upgrade(strict(source(NOTE), options='removed=["Hold.size"]').app)
+    reason = refusal(fold, moving("mnemo"))
+    assert "Hold.mnemo is not a field" in reason and "size" not in reason
+    fold.upgrade(moving("memo").app)
+    assert drops(fold) == [("Hold.note, in 1 retained event", True)]
+
+
 def test_naming_a_field_does_not_name_its_nested_namesake(strict):
     old = strict(HOLD.format(NOTE) + account(f"x: Hold | None = None; {NOTE}"))
     fold = started(old, a="self.x = Hold(1, 'b')")

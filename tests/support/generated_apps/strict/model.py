@@ -106,8 +106,10 @@ class Switch:
         match step.kind:
             case "rename":
                 fields[step.target] = value
-                if self._is_invented(step.owner, step.field):
-                    self.faults.append(step.field)  # A skipped release would have stored it.
+                # A skipped release would have stored it. No build has the types of that release's
+                # records, so only its top-level fields can be told from the keys of a dict.
+                if step.owner == ACCOUNT and self._is_invented(ACCOUNT, step.field):
+                    self.faults.append(step.field)
             case "multiply":
                 fields[step.field] = 10 * value
                 if value:
@@ -130,6 +132,7 @@ class Switch:
 
     def _read(self, owner, stored):
         fields = {name: field.default for name, field in self.new.classes[owner].items()}
+        old_fields = self.old.classes.get(owner, {})
         for name, value in stored.items():
             if name in FIXED_FIELDS:
                 fields[name] = value
@@ -137,13 +140,13 @@ class Switch:
                 fields[heir] = value
             elif self._is_invented(owner, name):
                 self.faults.append(name)
+            elif name in old_fields and value != old_fields[name].default:
+                self._lose(owner, name)
         return fields
 
     def _is_invented(self, owner, name):
-        """Whether an upcaster has written this top-level field, and the build does not name it. The
-        rules do not look inside a result: there, naming the field that was read is enough."""
-        is_new = name not in self.old.classes[owner]
-        return owner != NOTE and is_new and f"{owner}.{name}" not in self.named
+        """Whether an upcaster has written this field, and the build does not name it."""
+        return name not in self.old.classes[owner] and f"{owner}.{name}" not in self.named
 
     def _migrate(self):
         known = known_to(self.old)
