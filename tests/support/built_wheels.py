@@ -1,6 +1,7 @@
 """What `make wheel` makes of the last commit. That takes minutes, so the tests share one folder."""
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -17,5 +18,7 @@ def built_wheels(folders: pytest.TempPathFactory) -> Path:
     if not folder.exists():
         clone = folders.mktemp("wheels") / "clone"
         subprocess.run(["git", "clone", "--quiet", ROOT, clone], check=True)
-        subprocess.run(["make", "-C", clone, "wheel", f"DIST={folder}"], check=True)
+        subprocess.run(["make", "-C", clone, "wheel"], check=True)
+        # Only now, or the next test would take what a failed build has left for the whole.
+        shutil.move(clone / "dist", folder)
     return folder
