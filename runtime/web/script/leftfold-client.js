@@ -360,7 +360,8 @@ export class Client {
     this.session.cluster = cluster;
     this.requests.written = 0;
     this.live.changeCluster();
-    this.requests.expire("the cluster was replaced", true);
+    this.outbox.changeCluster();
+    this.reconnect("the cluster was replaced");
     for (const subscription of this.subscriptions.all()) subscription.startOver?.();
   }
 

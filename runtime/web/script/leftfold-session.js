@@ -375,6 +375,12 @@ export class Outbox {
     this.replaceSession(({ isInDoubt }) => (isAllUnknown || isInDoubt) && unknown(reason));
   }
 
+  /** Even an unsent command fails: it may name a key that the new cluster has given to something else. */
+  changeCluster() {
+    const unsent = new LeftfoldError("Disconnected", "the cluster was replaced before this command was sent");
+    this.replaceSession(({ sent }) => (sent ? unknown("the cluster was replaced") : unsent));
+  }
+
   changeCaller(caller) {
     const kept = [...this.waiting.values()].filter(command => this.awaitsAuthor(command));
     for (const command of kept) {

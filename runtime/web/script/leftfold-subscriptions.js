@@ -77,7 +77,7 @@ export class Subscriptions {
         if (!subscription.after) return;
         subscription.reset();
         subscription.after = null;
-        if (gap) guarded(gap);
+        if (gap || !reset) this.tellGap(subscription, "the cluster was replaced");
       },
       begin: () => {
         const from = after && /^([0-9a-f]+):(\d+)\.(\d+)\.(\d+)$/.exec(after);

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from browsers.chromium import Browser, Page, browser
 from paths import APPS
+from processes.command import leftfold
 from processes.replica import DEADLINE_S, RunningReplica, replica, wait_until
 from processes.web_server import RunningWebServer, plain_browser, web_server
 from whispers import CountOf, Say
@@ -559,6 +560,49 @@ def test_a_web_server_and_its_pages_follow_an_upgrade(
                     {"words": "new", "likes": 0},
                 ]
                 assert page.run("all[0]") == {"words": "old", "likes": 0}
+                assert page.errors == []
+            chromium.close(page)
+
+
+@pytest.mark.campaign
+def test_an_open_page_follows_a_restore(chromium: Browser, directory: Path, tmp_path: Path) -> None:
+    backup = tmp_path / "backup.tar"
+    options = ("--static", str(directory / "pages"), "--caller", "whispers:who")
+    with replica(tmp_path / "data", "tips:app") as first:
+        port, connect = first.port, f"127.0.0.1:{first.port}"
+        with web_server(tmp_path, connect, *options, app="tips:app") as web:
+            page = chromium.open(web.url)
+            run(
+                page,
+                """window.app = connect({ token: "bob" }), window.jar = app.Jar("bob"), window.heard = [];
+                jar.live("total", {}, cents => { window.total = cents; });
+                jar.on("Tipped", ({ cents }) => heard.push(cents), { gap: () => heard.push("gap") });
+                jar.on("Tipped", () => {}, { error: error => heard.push(error.name) });
+                await app.synced();
+                await jar.ask("tip", { cents: 1 })""",
+            )
+            assert leftfold("backup", first.directory, backup).returncode == 0
+            run(page, "await jar.ask('tip', { cents: 20 })")
+            page.wait("total === 21 && heard.length === 2")
+            first.end()
+            run(
+                page,
+                """await reaches(app, "reconnecting");
+                const optimistic = update => update(jar, "total", cents => cents + 300);
+                window.unsent = failure(jar.ask("tip", { cents: 300 }, { optimistic }))""",
+            )
+            page.wait("total === 321")
+
+            assert leftfold("restore", backup, tmp_path / "restored").returncode == 0
+            with replica(tmp_path / "restored", "tips:app", port=port):
+                page.wait("total === 1")
+                assert run(page, "return await unsent") == (
+                    "Disconnected: the cluster was replaced before this command was sent"
+                )
+                run(page, "await jar.ask('tip', { cents: 4000 })")
+                page.wait("total === 4001 && heard.includes(4000)")
+
+                assert page.run("heard") == [1, 20, "gap", "EventsLost", 4000]
                 assert page.errors == []
             chromium.close(page)
 

@@ -36,6 +36,7 @@ class World {
   sessions = new Map();
   sockets = new Set();
   index = 0;
+  cluster = "c1";
   isServerUp = true;
   isClusterUp = true;
   areTokensUp = true;
@@ -100,7 +101,7 @@ class World {
   tellState(socket) {
     const { caller } = socket;
     if (caller === undefined) return;
-    socket.tell(this.isClusterUp ? { type: "welcome", cluster: "c1", window: 4, frame_bytes_max: 9999, schema, caller, index: this.index }
+    socket.tell(this.isClusterUp ? { type: "welcome", cluster: this.cluster, window: 4, frame_bytes_max: 9999, schema, caller, index: this.index }
       : { type: "lost", why: "", caller });
   }
 
@@ -253,6 +254,32 @@ class World {
     tab.renew("");
     tab.call();
     await this.run(5000);
+  }
+
+  /** The cluster is restored while one command is on its way and another is unsent. A reload may come in between. */
+  async playRestore() {
+    const [tab] = this.tabs;
+    this.hasOneUser = false;
+    this.setServer(true);
+    this.setCluster(true);
+    tab.renew("ann");
+    await this.run(5000);
+    tab.call();
+    await this.run(5000);
+    tab.call();
+    await this.run(0);
+    this.setServer(false);
+    await this.run(100);
+    tab.call();
+    await this.run(100);
+    if (this.random() < 0.5) tab.reload();
+    this.cluster = "c2";
+    this.sessions.clear();
+    this.setServer(true);
+    await this.run(5000);
+    tab.call();
+    await this.run(5000);
+    assert.deepEqual(this.calls.map(({ told }) => told.join().replace("resumed ", "")), ["ran", "Unknown", "Disconnected", "ran"]);
   }
 
   check(totals) {
@@ -425,7 +452,7 @@ for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); see
   try {
     await (seed % 25 ? world.play() : world.playOutdatedCopy());
     world.check(totals);
-    for (const story of ["playEndedLogin", "playCallAfterLogout"]) {
+    for (const story of ["playEndedLogin", "playCallAfterLogout", "playRestore"]) {
       world = new World(seed);
       await world[story]();
       world.check(totals);
