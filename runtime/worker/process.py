@@ -26,7 +26,7 @@ from ...actors.effect import (
     options_of,
     running_attempt,
 )
-from ...actors.errors import Rejected
+from ...actors.errors import Rejected, UnreadableVersion
 from ...actors.limits import SECOND_NS
 from ...actors.machine_state.pending_effects import Outcome, PendingEffect
 from ...actors.protocol.failure import describe_error, shortened
@@ -55,6 +55,7 @@ OVERDUE_S = 0.1
 """By this long after its lease, a coroutine has been cancelled, and has reported that itself."""
 IDS_S = 1.0
 """How often a worker with newer code than the cluster's checks whether its effects have ids."""
+NEW_CODE = "; if the app was upgraded or rolled back, restart the workers with the active code"
 
 
 @define(eq=False)
@@ -234,12 +235,13 @@ class Worker:
             await self.cluster.ask(FailEffect(pending.key, pending.attempts, reason))
             return
         if isinstance(outcome, BaseException):
-            await self._fail(pending, outcome)
+            remedy = NEW_CODE if isinstance(outcome, UnreadableVersion) else ""
+            await self._fail(pending, outcome, remedy)
             return
         try:
             done = await self.cluster.ask(FinishEffect(pending.key, outcome))
         except Rejected as rejected:  # The cluster may get the code that reads it.
-            await self._fail(pending, rejected)
+            await self._fail(pending, rejected, NEW_CODE)
             return
         self.finished += done.changed
         if not done.changed:
@@ -284,8 +286,9 @@ class Worker:
             raise LookupError(f"the cluster's app has no {name} yet")
         return outcome
 
-    async def _fail(self, pending: PendingEffect, error: BaseException) -> None:
-        reason, permanent = redact(describe_error(error)), isinstance(error, PermanentError)
+    async def _fail(self, pending: PendingEffect, error: BaseException, remedy: str) -> None:
+        reason = redact(describe_error(error)) + remedy
+        permanent = isinstance(error, PermanentError)
         tracing.note_failure(type(error).__name__)
         how = "permanently in" if permanent else "in"
         line = self._line_of(pending, error)

@@ -4,6 +4,7 @@ import asyncio
 import base64
 import decimal
 import email.utils
+import runpy
 import sys
 import threading
 import time
@@ -12,6 +13,7 @@ import httpx
 import pytest
 import standardwebhooks
 from apps.charging import Buy, Charged, Order, app
+from paths import APPS
 from services.external_services import FoldedCluster, until
 
 from leftfold import (
@@ -286,6 +288,30 @@ def test_each_class_keeps_a_reserve_and_stays_within_its_limit():
 def test_older_code_refuses_an_effect_with_an_unknown_field():
     with pytest.raises(UnreadableVersion, match="no field currency"):
         app.decode_whole(3, encode_body({"order": "a", "cents": 1, "currency": "JPY"}), 0)
+
+
+@pytest.mark.parametrize(
+    ("field", "instead", "cause"),
+    [
+        ("order: str\n    cents: int", "order: str", "no field cents"),
+        ("receipt: str", "number: str", "the result cannot be read"),
+    ],
+    ids=["effect", "result"],
+)
+def test_a_worker_with_other_code_asks_for_a_restart(field, instead, cause, tmp_path):
+    async def main():
+        task = asyncio.create_task(worker.run())
+        await until(lambda: rows(worker)[0].last_error, task)
+
+    source = tmp_path / "older.py"
+    source.write_text((APPS / "charging.py").read_text().replace(field, instead))
+    older, cluster = runpy.run_path(str(source)), FoldedCluster(app)
+    cluster.fold.ask("a", Buy(1))
+    worker = Worker(older["app"], {3: lambda effect, key: older["Charged"](key)}, cluster, 1)
+    asyncio.run(main())
+
+    for text in (cluster.logged[0], rows(worker)[0].last_error):
+        assert cause in text and "restart the workers with the active code" in text
 
 
 def test_a_webhook_is_signed_and_retried_only_if_that_may_help():
