@@ -75,7 +75,7 @@ class Client(ClusterClient):
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
         self._deadlines = Deadlines(lambda: self.session.waiting())
-        self._watcher = self._lookout.io = Watcher(self._tls, self.token)
+        self._watcher = self._lookout.io = Watcher(self._tls.context, self.token)
 
     async def __aenter__(self) -> Self:
         self._begin_recording()
@@ -460,6 +460,7 @@ class Client(ClusterClient):
         now_s = asyncio.get_running_loop().time
         try:
             while self.session.dead is None and not self._closing:
+                self._watcher.tls = self._tls.refreshed()
                 link = Connection(self)
                 try:
                     adopt = partial(self._adopt, link)

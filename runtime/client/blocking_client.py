@@ -551,10 +551,8 @@ class BlockingClient(ClusterClient):
 
     def _connect(self, deadline: float) -> bool:
         """Connect to the next address, after any backoff. Returns False past the deadline."""
-        if self._tls is not None and type(self._tls) is not ssl.SSLContext:
-            # gevent has patched the module since, and the former context no longer works.
-            self._tls = self._credentials.context()
-            self._lookout.io = ScoutThreads(self._tls, self.token)
+        if (tls := self._tls.refreshed()) is not None:
+            self._lookout.io = ScoutThreads(tls, self.token)
         address, pause_s = self._lookout.next(time.monotonic())
         self._pause(pause_s, deadline)
         if self._closing:
@@ -562,7 +560,7 @@ class BlockingClient(ClusterClient):
         if deadline <= time.monotonic():
             return False
         attempt_s = ATTEMPT_S if self._addresses.several else min(self.connect_s, SILENCE_S)
-        self._socket = open_socket(address, self._tls, attempt_s, deadline)
+        self._socket = open_socket(address, tls, attempt_s, deadline)
         if self._closing:  # `close` may have given up waiting for this turn.
             self._drop()
             return False

@@ -4,7 +4,6 @@ handling of received bytes, and the outcome of a call.
 asyncio_client.py and blocking_client.py add the sockets, clocks and waiting.
 """
 
-import ssl
 import time
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -44,7 +43,7 @@ from .request import Request
 from .session import DISK_FULL, Session, why
 from .session_resume import Resumption
 from .transport.blocking_socket import ScoutThreads
-from .transport.credentials import Credentials, accepts_older_members
+from .transport.credentials import ClientTls, Credentials, accepts_older_members
 from .transport.greeting import Greeting, Trust
 
 NOT_SENT = "earlier requests kept the client busy until the deadline: the command was not sent"
@@ -101,8 +100,7 @@ class ClusterClient:
     _liveness: Liveness = field(init=False)
     _lookout: Lookout = field(init=False, repr=False)
     _outage: OutageLog = field(factory=OutageLog, init=False, repr=False)
-    _credentials: Credentials = field(init=False, repr=False)
-    _tls: ssl.SSLContext | None = field(init=False)
+    _tls: ClientTls = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         trust = Trust(accepts_older_members())
@@ -110,16 +108,15 @@ class ClusterClient:
         self._liveness = Liveness(self.patience_s)
         # A worker may read the file again, from another working directory.
         authority = Path(self.authority).absolute() if self.authority else None
-        self._credentials = Credentials(authority, self.token)
-        self._tls = self._credentials.context()
-        scouts = ScoutThreads(self._tls, self.token)
+        self._tls = ClientTls(Credentials(authority, self.token))
+        scouts = ScoutThreads(self._tls.context, self.token)
         self._lookout = Lookout(addresses, self._liveness, scouts)
         self._codec.ids = self.session.ids
         self.session.on_new_ids = self._codec.drop_routes_without_ids
         self.session.caller = encoded_caller(self.caller)
 
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        return recipe_for(self, self._credentials.authority), ()
+        return recipe_for(self, self._tls.credentials.authority), ()
 
     @classmethod
     def connect(
@@ -178,7 +175,7 @@ class ClusterClient:
 
     def _greet(self, link: Link) -> bytes:
         """The first bytes to send on a new connection."""
-        has_tls = self._tls is not None
+        has_tls = self._tls.context is not None
         link.greeting = self._lookout.greeting(self.session.cluster_id, self.token, has_tls=has_tls)
         return link.greeting.begin()
 

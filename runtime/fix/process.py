@@ -8,7 +8,6 @@ leaves wills, which end it in its session if this process stops reporting it.
 import asyncio
 import contextlib
 import secrets
-import ssl
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -276,11 +275,10 @@ class Acceptor:
         config, tls, handshake_s = self.config, None, None
         work = [self._follow_cluster, self._keep_time, self._follow_members]
         if config.tls_certificate:
-            certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))
+            authority = Path(config.tls_client_authority) if config.tls_client_authority else None
+            certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key), authority)
             tls, handshake_s = certificate.context, self.limits.logon_s
             work.append(certificate.follow)
-            if config.tls_client_authority:
-                _require_certificates(tls, config.tls_client_authority)
         if (log := self.message_log) is not None:
             work.append(lambda: self._watch_message_log(log))
         try:
@@ -318,15 +316,6 @@ class Acceptor:
 
     def _accept(self) -> Connection:
         return Connection(self, secrets.randbits(ID_BITS) or 1)
-
-
-def _require_certificates(tls: ssl.SSLContext, authority: str) -> None:
-    try:
-        tls.load_verify_locations(authority)
-    except OSError as error:
-        reason = error.reason if isinstance(error, ssl.SSLError) else error.strerror
-        raise OperatorError(f"{authority} is not a PEM file of authorities: {reason}.") from None
-    tls.verify_mode = ssl.CERT_REQUIRED
 
 
 def _owner(id: int) -> bytes:

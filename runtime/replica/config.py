@@ -291,9 +291,14 @@ class ReplicaConfig:
         """The election timeout before anything has been measured."""
         return self.election_ms or ELECTION_MS
 
+    @property
+    def all_tokens(self) -> tuple[Token, ...]:
+        """Those that were given outside a file, and then the file's."""
+        return *unnamed(self.tokens), *self.file_tokens
+
     def token_for(self, role: str) -> str:
         """The secret with which this replica acts as a client in this role."""
-        return secret_for(role, (*unnamed(self.tokens), *self.file_tokens))
+        return secret_for(role, self.all_tokens)
 
     def to_json(self) -> str:
         """Encode for a child process."""

@@ -1,4 +1,5 @@
-"""The certificate that a server presents to its clients, reloaded when its files change.
+"""The certificate that a server presents to its clients, and the authorities of their certificates,
+reloaded when the files change.
 
 New connections get renewed files within a second; open ones are unaffected. While the files do not
 match, such as when the key has been written but its certificate has not, the old ones stay in use.
@@ -10,11 +11,22 @@ import contextlib
 import ssl
 import sys
 from pathlib import Path
+from typing import Any
 
 from attrs import define, field
 
 from ..errors import OperatorError
 from ..gateway.tls_renewal import POLL_NS, file_stamp
+
+
+class _Relay(ssl.SSLContext):
+    """A listening socket keeps its first context, and a context cannot forget an authority. So this
+    one passes each connection on to the newest."""
+
+    newest: ssl.SSLContext
+
+    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
+        return self.newest.wrap_bio(*arguments, **options)
 
 
 @define(eq=False)
@@ -23,16 +35,14 @@ class Certificate:
 
     certificate: Path
     key: Path
-    context: ssl.SSLContext = field(
-        factory=lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), init=False
-    )
-    """It is changed in place: listening sockets keep the context that they started with."""
+    client_authority: Path | None = None
+    """If given, each client needs a certificate from one of the authorities in this file."""
+    context: _Relay = field(factory=lambda: _Relay(ssl.PROTOCOL_TLS_SERVER), init=False)
     _seen: list[tuple[int, int, int]] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._seen = self._stamps()
-        self.context.minimum_version = ssl.TLSVersion.TLSv1_2
-        self._load(self.context)
+        self.context.newest = self._load()
 
     async def follow(self) -> None:
         """Read the files whenever they have changed, until cancelled."""
@@ -40,26 +50,45 @@ class Certificate:
             await asyncio.sleep(POLL_NS / 1e9)
             if (stamps := self._stamps()) == self._seen:
                 continue
-            self._seen = stamps
+            has_same_certificate, self._seen = stamps[:2] == self._seen[:2], stamps
             try:
-                # A failed load leaves its context without a key, so try a scratch one first.
-                self._load(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
-                self._load(self.context)
+                self.context.newest = self._load()
                 message = f"The certificate in {self.certificate} was renewed."
+                if has_same_certificate:
+                    message = f"Reloaded the authorities in {self.client_authority}."
             except OperatorError as error:
                 message = f"The old certificate stays in use: {error}"
             with contextlib.suppress(OSError):
                 print(message, file=sys.stderr, flush=True)
 
     def _stamps(self) -> list[tuple[int, int, int]]:
-        return [file_stamp(self.certificate), file_stamp(self.key)]
+        paths = self.certificate, self.key, self.client_authority
+        return [file_stamp(path) for path in paths if path is not None]
 
-    def _load(self, context: ssl.SSLContext) -> None:
+    def _load(self) -> ssl.SSLContext:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
         try:
             context.load_cert_chain(self.certificate, self.key, password="")
         except OSError as error:
-            reason = error.reason if isinstance(error, ssl.SSLError) else error.strerror
             raise OperatorError(
                 f"{self.certificate} and {self.key} are not a certificate with its unencrypted "
-                f"key: {reason}."
+                f"key: {_reason(error)}."
             ) from None
+        if self.client_authority is not None:
+            _require_certificates(context, self.client_authority)
+        return context
+
+
+def _require_certificates(context: ssl.SSLContext, authority: Path) -> None:
+    try:
+        context.load_verify_locations(authority)
+    except OSError as error:
+        raise OperatorError(
+            f"{authority} is not a PEM file of authorities: {_reason(error)}."
+        ) from None
+    context.verify_mode = ssl.CERT_REQUIRED
+
+
+def _reason(error: OSError) -> str | None:
+    return error.reason if isinstance(error, ssl.SSLError) else error.strerror

@@ -548,6 +548,7 @@ class Supervisor:
             case {"file_tokens": reloaded}:
                 tokens = tuple(Token(**token) for token in reloaded)
                 self.config = attrs.evolve(self.config, file_tokens=tokens, reloads_tokens=True)
+                self.observer("tokens_reloaded", {})
             case {"member_keys": encoded}:
                 save_member_keys(self.config.directory, bytes.fromhex(encoded))
             case {"expired_ns": time_ns}:

@@ -6,21 +6,21 @@ resent. A session's requests are numbered, so the cluster executes none of them 
 """
 
 import asyncio
-import ssl
 from typing import Protocol, cast
 
 from attrs import define, field
 
 from ...actors.protocol.slot_layout import HEADER, SlotType
-from ..client.codec import CONNECT_S
+from ..client.codec import CONNECT_S, DEADLINE_S
 from ..client.reconnecting import failover
 from ..client.reconnecting.asyncio_lookout import Watcher
 from ..client.reconnecting.liveness import Liveness
 from ..client.reconnecting.lookout import Lookout
+from ..client.reconnecting.outage_log import OutageLog
 from ..client.reconnecting.reconnect import Addresses
 from ..client.session import why
 from ..client.transport.asyncio_connection import set_done
-from ..client.transport.credentials import Credentials
+from ..client.transport.credentials import ClientTls, Credentials
 from ..client.transport.greeting import Greeting
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
@@ -147,11 +147,12 @@ class ClusterLink:
     _lookout: Lookout = field(init=False)
     _waiting: bool = field(default=False, init=False)
     """Whether a request was sent since the last answer."""
-    _tls: ssl.SSLContext | None = field(init=False)
+    _tls: ClientTls = field(init=False)
+    _outage: OutageLog = field(factory=lambda: OutageLog("the web server's requests"), init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._tls = self.credentials.context()
-        self._watcher = Watcher(self._tls, self.credentials.token)
+        self._tls = ClientTls(self.credentials)
+        self._watcher = Watcher(self._tls.context, self.credentials.token)
         self._lookout = Lookout(self.addresses, self._liveness, self._watcher)
 
     @property
@@ -161,8 +162,8 @@ class ClusterLink:
 
     def greeting(self) -> Greeting:
         """How to begin a connection. A given address may lead to a new cluster, as after a restore."""
-        token = self.credentials.token
-        return self._lookout.greeting(frames.ANY_CLUSTER, token, has_tls=self._tls is not None)
+        token, has_tls = self.credentials.token, self._tls.context is not None
+        return self._lookout.greeting(frames.ANY_CLUSTER, token, has_tls=has_tls)
 
     def send(self, data: bytes) -> None:
         """Send frames, or drop them if there is no connection."""
@@ -175,6 +176,7 @@ class ClusterLink:
         no replica speaks this version of the protocol."""
         try:
             while not self.addresses.none_left:
+                self._watcher.tls = self._tls.refreshed()
                 connection = _Connection(self)
                 try:
                     await self._watcher.use(connection, self._lookout, self._check, CONNECT_S)
@@ -192,8 +194,10 @@ class ClusterLink:
         was_connected = self._connection is connection
         self._connection = None
         departure = connection.departure or failover.CLOSED
-        self._lookout.depart(departure, asyncio.get_running_loop().time())
+        now_s = asyncio.get_running_loop().time()
+        self._lookout.depart(departure, now_s)
         self.disconnect_reason = self.addresses.report()
+        self._outage.note(now_s, DEADLINE_S, lambda: self.disconnect_reason)
         if was_connected:
             self.listener.cluster_lost(departure.reason)
 
@@ -230,6 +234,7 @@ class ClusterLink:
                         self._waiting, connection.retries = False, 0
                         self._liveness.answered()
                         self.addresses.served()
+                        self._outage.end()
                     forwarded.append((kind, frame))
         if forwarded and self._connection is connection:
             self.listener.cluster_sent(forwarded)

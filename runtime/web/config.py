@@ -9,6 +9,7 @@ from attrs import field, frozen
 from ..client.transport.credentials import Credentials
 from ..errors import OperatorError
 from ..replica.host_address import is_loopback
+from ..replica.token_file import Token
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -80,9 +81,11 @@ class WebConfig:
     """The path below which a proxy forwards requests, such as /shop."""
     origins: tuple[str, ...] = ()
     tokens: tuple[str, ...] = ()
-    """Each browser must send one of these. If there are none, every browser is accepted."""
-    read_tokens: tuple[str, ...] = ()
-    """Those of `tokens` that may send no commands."""
+    """Each browser must send one of these or of `file_tokens`, if there are any."""
+    file_tokens: tuple[Token, ...] = ()
+    """Those of `token_file` at startup. One with the role read may send no commands."""
+    token_file: Path | None = None
+    """The file to reload, if any."""
     caller_of: Callable[..., Any] | None = None
     """The application's function that says who is calling (logins.py)."""
     default_allow: str = "anyone"
@@ -90,7 +93,7 @@ class WebConfig:
     private_openapi: bool = False
     """Whether /openapi.json needs a login."""
     recheck_s: float = 30.0
-    """How often that function is called again for an open connection."""
+    """How often the login of an open connection is checked again."""
     grace_s: float = 10.0
     """How long a user may be disconnected without having left."""
     tls_certificate: str = ""
@@ -116,7 +119,12 @@ class WebConfig:
             )
         if self.prefix and not self.prefix.startswith("/"):
             raise OperatorError(f"A prefix begins with a slash: write --prefix /{self.prefix}.")
-        if self.private_openapi and not self.tokens and self.caller_of is None:
+        if self.private_openapi and not self.has_tokens and self.caller_of is None:
             raise OperatorError("--private-openapi needs a login: give --caller or --token.")
         if not all(self.tokens):
             raise OperatorError("An empty --token admits everybody: omit it, or choose one.")
+
+    @property
+    def has_tokens(self) -> bool:
+        """Whether browsers need a shared token. A reload never changes that."""
+        return bool(self.tokens or self.file_tokens)

@@ -236,7 +236,7 @@ class HttpApi:
         if not idempotency_key:
             return _outcome(await server.calls.command(*plain, may_fail=True))
         # Those who share a key space differ in the fingerprint, so that none gets another's reply.
-        sender = client.token if server.config.tokens and not name else ""
+        sender = client.token if server.config.has_tokens and not name else ""
         if account and not space:
             sender = _digest(account + client.token.encode(errors="surrogatepass")).hex()
         request = route.actor.id, key, command.message_id, fields, sender

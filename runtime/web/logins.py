@@ -18,17 +18,22 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
+from pathlib import Path
 from typing import Any, cast
 from uuid import UUID
 
 from attrs import define, evolve, field, frozen
 
 from ...actors.access.web_options import Guest
+from ..errors import OperatorError
 from ..protocol.client_frames import CALLER_BYTES_MAX
+from ..replica.durable_files import file_stamp
+from ..replica.token_file import Token, read_token_file, unnamed
 from .config import WebConfig
 
 THREADS_MAX = 256
 CLOSE_WAIT_S = 1.0
+TOKEN_POLL_S = 0.5
 RENEW_BEFORE_S = 10.0
 """How long before its expiry a page is asked for a new token; at most half of what is left."""
 READ_ONLY = "this token has the role read, so it may send no commands"
@@ -87,8 +92,10 @@ class Logins:
     )
     _calls: set[Future[object]] = field(factory=set[Future[object]], init=False)
     """Those that the threads have not finished, even if their pages have stopped waiting."""
+    _file_tokens: tuple[Token, ...] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self._file_tokens = self.config.file_tokens
         if self.config.caller_of is not None:
             with suppress(ValueError):  # A built-in, such as str, has no signature.
                 _, *others = inspect.signature(self.config.caller_of).parameters.values()
@@ -96,11 +103,12 @@ class Logins:
 
     async def check(self, token: str, request: LoginRequest) -> Login | None:
         """The login for this token; None if it is not accepted. Raises LoginFailed."""
-        function, tokens = self.config.caller_of, self.config.tokens
-        offered = token.encode(errors="replace")
-        if tokens and not sum(hmac.compare_digest(offered, known.encode()) for known in tokens):
+        function, offered = self.config.caller_of, token.encode(errors="replace")
+        tokens = *unnamed(self.config.tokens), *self._file_tokens
+        roles = [each.role for each in tokens if hmac.compare_digest(offered, each.secret.encode())]
+        if tokens and not roles:
             return None
-        may_write = token not in self.config.read_tokens
+        may_write = "read" not in roles
         if function is None:
             return Login("", may_write=may_write)
         call, parameter = partial(function, token), self._request_parameter
@@ -124,6 +132,30 @@ class Logins:
         if login is None or not login.expires_s > time.time():
             return None
         return evolve(login, may_write=may_write)
+
+    async def follow_token_file(self) -> None:
+        """Reload the file of shared tokens whenever it has changed, until cancelled."""
+        if (path := self.config.token_file) is None:
+            return
+        loaded = polled = None
+        while True:
+            before, polled = polled, file_stamp(path)
+            # A file that is still being written might end in the middle of a secret.
+            if before == polled != loaded:
+                loaded = polled
+                self._reload(path)
+            await asyncio.sleep(TOKEN_POLL_S)
+
+    def _reload(self, path: Path) -> None:
+        ignored_lines: list[str] = []
+        try:
+            tokens = read_token_file(path, ignored_lines.append)
+        except OperatorError as error:
+            self.warn(f"{error} The previous tokens stay valid.")
+            return
+        if tokens != self._file_tokens:
+            self._file_tokens = tokens
+            self.warn("\n".join([*ignored_lines, f"Reloaded the tokens in {path}."]))
 
     def close(self) -> bool:
         """Wait briefly for the calls in progress, and return whether all have ended."""
@@ -175,7 +207,7 @@ class LoginWatch:
 
     def start(self) -> None:
         """Schedule the next check, and the expiry."""
-        if self.logins.config.caller_of is None:
+        if self.logins.config.caller_of is None and self.logins.config.token_file is None:
             return
         later = asyncio.get_running_loop().call_later
         self._timers.append(later(self.logins.config.recheck_s, lambda: self.renew(self.token)))

@@ -93,7 +93,7 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
         "paths": paths,
         "components": {"schemas": components | {problem: _problem(boxes, schemas)}},
     }
-    if config.tokens or config.caller_of:
+    if config.has_tokens or config.caller_of:
         document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
         document["security"] = [{"token": []}]
     return document

@@ -430,6 +430,7 @@ class WebServer:
         config = self.config
         work = [self.link.run, self._follow_changes, self.silence.run, collect_in_steps]
         work += [self.presence.report_connected, self.presence.report_new]
+        work.append(self.logins.follow_token_file)
         tls = None
         if config.tls_certificate:
             certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))

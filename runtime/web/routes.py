@@ -122,7 +122,7 @@ class Routes:
         it has neither a token nor a cookie."""
         config = self._server.config
         origin, host = request.headers.get("Origin"), request.headers.get("Host")
-        if origin is None and (config.tokens or config.caller_of or host is None):
+        if origin is None and (config.has_tokens or config.caller_of or host is None):
             return
         origins = [origin] if origin is not None else [f"http://{host}", f"https://{host}"]
         if not any(may_connect(candidate, host, self._origins) for candidate in origins):

@@ -22,18 +22,23 @@ from processes.cluster import Cluster
 from processes.replica import APPS, DEADLINE_S, read_metric, replica, wait_until
 from services.certificates import Authority
 
+from leftfold.actors import exchange
 from leftfold.actors.ledger import BalanceOf, Deposit, app
 from leftfold.actors.limits import Limits
 from leftfold.runtime.client import cluster_client
 from leftfold.runtime.client.asyncio_client import Client
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.client.errors import Disconnected
-from leftfold.runtime.client.transport.credentials import Credentials
+from leftfold.runtime.client.reconnecting import outage_log
+from leftfold.runtime.client.transport.credentials import ClientTls, Credentials
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway.tls import TlsFiles, client_context
 from leftfold.runtime.gateway.tls_renewal import expiry_warning
 from leftfold.runtime.protocol.slots import CONTROL_STATUS
 from leftfold.runtime.replica.token_file import read_token_file
+from leftfold.runtime.web import cluster_link
+from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.process import WebServer
 from leftfold.tools.cli import call
 from leftfold.tools.replicas import token_refusals
 from leftfold.tools.replicas.find_leader import ask
@@ -132,6 +137,64 @@ def test_the_blocking_client_uses_tls_and_its_token(
         deposits = (("alice", Deposit("alice", 1)) for _ in range(500))
         assert len(list(client.ask_many(deposits))) == 500  # Many records at once.
         assert client.query("alice", BalanceOf("alice")).cents == 500
+
+
+def test_clients_and_the_web_server_read_a_replaced_authority(
+    secured: RunningGateway, authority: Authority, stranger: Authority, tmp_path: Path
+) -> None:
+    async def connect_both() -> None:
+        running = asyncio.create_task(server.link.run())
+        async with client:
+            assert (await client.ask("ann", Deposit("ann", 1))).cents == 2
+        while not server.link.connected:
+            await asyncio.sleep(0.005)
+        running.cancel()
+
+    path, address = tmp_path / "ca.pem", f"{secured.host}:{secured.port}"
+    path.write_text(stranger.certificate.read_text())
+    access = {"authority": path, "token": TOKEN, "connect_s": DEADLINE_S}
+    blocking, client = BlockingClient.connect(address, **access), Client.connect(address, **access)
+    config = WebConfig(app="", connect=address, credentials=Credentials(path, TOKEN))
+    server = WebServer(config, exchange.app)
+
+    path.write_text(authority.certificate.read_text())
+
+    with blocking:
+        assert blocking.ask("ann", Deposit("ann", 1)).cents == 1
+    asyncio.run(asyncio.wait_for(connect_both(), DEADLINE_S))
+
+
+def test_an_authority_stays_while_its_file_is_unusable(
+    authority: Authority, tmp_path: Path
+) -> None:
+    path = tmp_path / "ca.pem"
+    path.write_text(authority.certificate.read_text())
+    tls = ClientTls(Credentials(path))
+    first = tls.context
+
+    assert tls.refreshed() is first
+    path.write_text("-----BEGIN")
+    assert tls.refreshed() is first
+    path.unlink()
+    assert tls.refreshed() is first
+
+
+def test_a_web_server_says_that_its_token_is_refused(
+    secured: RunningGateway, authority: Authority, caplog: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def wait_for_warning() -> None:
+        running = asyncio.create_task(WebServer(config, exchange.app).link.run())
+        while "requires a valid token" not in caplog.text:
+            await asyncio.sleep(0.005)
+        running.cancel()
+
+    monkeypatch.setattr(cluster_link, "DEADLINE_S", 0)
+    monkeypatch.setattr(outage_log, "REPEAT_S", 0)
+    credentials = Credentials(authority.certificate, "removed")
+    config = WebConfig(app="", connect=f"{secured.host}:{secured.port}", credentials=credentials)
+    asyncio.run(asyncio.wait_for(wait_for_warning(), DEADLINE_S))
+
+    assert "No replica has served the web server's requests for" in caplog.text
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])

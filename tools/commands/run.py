@@ -411,22 +411,23 @@ def run(
 
     has_web = web is not None or (end_with is None and not alone and "web" in config_file.tables)
 
-    def sidecars(address: tuple[str, int]) -> Iterator["Sidecar"]:
+    def sidecars(current: ReplicaConfig, address: tuple[str, int]) -> Iterator["Sidecar"]:
         """The child processes that start once the replica serves at this address."""
         if has_web:
             from ..replicas.web_sidecar import replica_web_sidecar
 
-            yield replica_web_sidecar(start, address, web, output.put, config, caller)
+            yield replica_web_sidecar(current, address, web, output.put, config, caller)
         if has_fix:
             from ..replicas.fix_sidecar import replica_fix_sidecar
 
-            yield replica_fix_sidecar(start, address, output.put, config)
+            yield replica_fix_sidecar(current, address, output.put, config)
         if backups:
             from ..backups.sidecar import backup_sidecar
 
             yield backup_sidecar(backups, output.put)
 
     started = False
+    running: list[Sidecar] = []
     try:
         with contextlib.ExitStack() as stack:
             servers = None
@@ -451,18 +452,26 @@ def run(
                 if event == "expired":  # A tool that was killed has left its copy of the log.
                     remove_abandoned("leftfold-backup", "leftfold-console")
                     return
+                if event == "tokens_reloaded":
+                    if has_web or has_fix:
+                        from ..replicas.web_sidecar import renew_gateway_token
+
+                        for sidecar in running:
+                            renew_gateway_token(sidecar, supervisor.config)
+                    return
                 output.put(event, fields)
                 if event == "ready" and not started:
                     started = True
                     if warning := remember_keys(directory, backup_encrypt_to):
                         output.put("warning", {"sentence": warning})
-                    for sidecar in sidecars(tuple(fields["address"])):
+                    for sidecar in sidecars(supervisor.config, tuple(fields["address"])):
                         if servers is not None:
                             servers.watch(sidecar)
-                        stack.enter_context(sidecar)
+                        running.append(stack.enter_context(sidecar))
 
             notifier = Notifier.from_environment() if end_with is None else Notifier()
-            return Supervisor(start, observer, notifier).run()
+            supervisor = Supervisor(start, observer, notifier)
+            return supervisor.run()
     except OperatorError as error:
         if not is_checked and not started:  # If the app is at fault, this says it better.
             _checked_app(app, config_file, strict)

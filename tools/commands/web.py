@@ -106,6 +106,7 @@ def web(
         A secret that browsers must send first. To rotate it, pass both the old and the new one.
     token_file
         Read those secrets from this file, one per line. One with role=read may send no commands.
+        The file is reloaded when it changes.
     caller
         The function, as module:function, that maps a browser's token to the name in
         `context.caller`, to Guest(), or to None to refuse the browser. It may be async, take the
@@ -115,7 +116,7 @@ def web(
     private_openapi
         Serve /openapi.json only to clients that are logged in.
     recheck_s
-        How often the --caller function is called again for an open connection.
+        How often an open connection is checked again, by --caller and against --token-file.
     grace_s
         How long a user may be disconnected before their `onLeave` commands run.
     silence_s
@@ -175,8 +176,10 @@ def web(
         recheck_s=recheck_s,
         grace_s=grace_s,
         origins=origin,
-        tokens=(*plain, *(each.secret for each in named)),
-        read_tokens=tuple(each.secret for each in named if each.role == "read"),
+        tokens=plain,
+        file_tokens=named,
+        # A pipe can be read only once.
+        token_file=token_file.absolute() if token_file and token_file.is_file() else None,
         default_allow=default_allow,
         private_openapi=private_openapi,
         caller_of=code.load_function(caller, "--caller") if caller else None,
@@ -241,7 +244,7 @@ def _notices(exposure: Exposure, config: WebConfig) -> Iterator[tuple[str, dict[
         ):
             yield "--caller-connections, --caller-keys and --caller-actors need --caller.", {}
         return
-    if config.tokens:
+    if config.has_tokens:
         notice = (
             "A page sends only one token, and --caller sees it only if it is one of the shared "
             "tokens. If users have tokens of their own, remove --token and --token-file."

@@ -67,6 +67,7 @@ class Sidecar:
     _ready_or_exited: threading.Event = field(factory=threading.Event, init=False)
     _missed_heartbeats: int | None = field(default=None, init=False)
     """None until the child has sent one."""
+    _restart_reason: str = field(default="", init=False)
     _ready: dict[str, Any] | None = field(default=None, init=False)
     _output: deque[str] = field(factory=lambda: deque[str](maxlen=OUTPUT_LINES_MAX), init=False)
 
@@ -121,6 +122,15 @@ class Sidecar:
             raise OperatorError("\n".join(self._output) or f"{command} exited before it was ready.")
         return self._ready
 
+    def restart(self, reason: str, variables: dict[str, str]) -> None:
+        """Replace the child with one that also has these variables. The event "exited" gets `reason`."""
+        assert self.restart_s is not None
+        with self._spawning:
+            self.environment = self.environment | variables
+            if self._process is not None:
+                self._restart_reason = reason
+                self._process.terminate()
+
     def stop(self) -> None:
         """Send SIGTERM, then SIGKILL after `stop_s`, and wait until the child is gone."""
         with self._spawning:
@@ -172,6 +182,7 @@ class Sidecar:
                 return "was stopped"
             if self._is_on_standby:
                 variables[STANDBY_VARIABLE] = name
+            self._restart_reason = ""
             self._process = process = subprocess.Popen(
                 [*command, "--json", f"--end-with={os.getpid()}", *rest],
                 stdin=subprocess.PIPE if self._is_on_standby else subprocess.DEVNULL,
@@ -193,6 +204,8 @@ class Sidecar:
                 self._deliver(*parse_event(line))
         if (self._missed_heartbeats or 0) >= MISSED_HEARTBEATS_MAX:
             return f"hung for {MISSED_HEARTBEATS_MAX * HEARTBEAT_S:g} s, and was killed"
+        if self._restart_reason:
+            return self._restart_reason
         code = process.returncode
         return f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
 

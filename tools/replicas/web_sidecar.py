@@ -1,6 +1,6 @@
 """`leftfold web` as a sidecar of a replica or of a local cluster.
 
-If it exits or hangs, it is restarted on the same port.
+If it exits, hangs or loses its token, it is restarted on the same port.
 """
 
 from collections.abc import Sequence
@@ -97,6 +97,17 @@ def gateway_environment(config: ReplicaConfig) -> dict[str, str]:
         # No tunnel lies between a sidecar and its replica, so an address means the same to both.
         OLDER_MEMBERS_VARIABLE: "1",
     }
+
+
+def renew_gateway_token(sidecar: Sidecar, config: ReplicaConfig) -> None:
+    """Restart a sidecar with another token, if the replica has a better one than it has.
+
+    A token that still works is kept, since a restart disconnects the sidecar's users.
+    """
+    secret, best = sidecar.environment.get(TOKEN_VARIABLE), config.token_for("gateway")
+    roles = {token.secret: token.role for token in config.all_tokens}
+    if secret not in (None, best) and roles.get(secret) not in ("gateway", "operator"):
+        sidecar.restart("needs another token", {TOKEN_VARIABLE: best})
 
 
 def certified_address(config: ReplicaConfig, address: tuple[str, int]) -> str:

@@ -1,4 +1,4 @@
-"""Tells a subscriber that its client is refused, or reaches no replica.
+"""Tells a subscriber or a web server that its client is refused, or reaches no replica.
 
 A call ends at its deadline, with the reason. A subscription outlives any outage and then resumes, so
 its reader would see only silence. The reason goes to the logger `leftfold.client`, whose warnings
@@ -18,6 +18,8 @@ _logger = logging.getLogger("leftfold.client")
 class OutageLog:
     """The outages of one client."""
 
+    waiting: str = "this client's subscriptions"
+    """What waits for a replica, in the plural."""
     _since_s: float | None = field(default=None, init=False)
     _warned_s: float | None = field(default=None, init=False)
 
@@ -28,13 +30,11 @@ class OutageLog:
         is_due = self._warned_s is None or now_s - self._warned_s >= REPEAT_S
         if is_due and now_s - self._since_s >= patience_s:
             self._warned_s = now_s
-            message = (
-                "No replica has served this client's subscriptions for %.0f s, still trying: %s"
-            )
-            _logger.warning(message, now_s - self._since_s, reason())
+            message = "No replica has served %s for %.0f s, still trying: %s"
+            _logger.warning(message, self.waiting, now_s - self._since_s, reason())
 
     def end(self) -> None:
         """A replica has answered."""
         if self._warned_s is not None:
-            _logger.warning("This client's subscriptions are served again.")
+            _logger.warning("%s are served again.", self.waiting.capitalize())
         self._since_s = self._warned_s = None

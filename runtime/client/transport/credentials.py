@@ -7,9 +7,10 @@ runtime/gateway/tls.py.
 
 import os
 import ssl
+from contextlib import suppress
 from pathlib import Path
 
-from attrs import field, frozen
+from attrs import define, field, frozen
 
 from ...errors import OperatorError
 from ...protocol.client_frames import (
@@ -58,3 +59,33 @@ class Credentials:
             reason = error.strerror if not isinstance(error, ssl.SSLError) else "it is not PEM"
             raise OperatorError(f"{self.authority} is not a CA certificate: {reason}.") from error
         return context
+
+
+@define(eq=False)
+class ClientTls:
+    """The TLS context of a client that may outlive its CA. Raises OperatorError at first."""
+
+    credentials: Credentials
+    context: ssl.SSLContext | None = field(init=False)
+    _content: bytes = field(init=False, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._content = self._read()
+        self.context = self.credentials.context()
+
+    def refreshed(self) -> ssl.SSLContext | None:
+        """The context for the next connection. A file that cannot be used changes nothing."""
+        content = self._read()
+        # A context no longer works once gevent has patched its module.
+        is_obsolete = self.context is not None and type(self.context) is not ssl.SSLContext
+        if is_obsolete or content not in (self._content, b""):
+            with suppress(OperatorError):
+                self.context, self._content = self.credentials.context(), content
+        return self.context
+
+    def _read(self) -> bytes:
+        path = self.credentials.authority
+        with suppress(OSError):
+            if path is not None and path.is_file():  # A pipe can be read only once.
+                return path.read_bytes()
+        return b""

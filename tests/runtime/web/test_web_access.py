@@ -7,12 +7,13 @@ import pytest
 
 from leftfold import Actor, App, command, event
 from leftfold.runtime.protocol.client_frames import BEFORE_ALL, EventFrame
+from leftfold.runtime.replica.token_file import Token, read_token_file
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.event_feed import EventFeed
 from leftfold.runtime.web.event_stream import Cursor
 from leftfold.runtime.web.exposure import Exposure
 from leftfold.runtime.web.extreme_numbers import extreme_number
-from leftfold.runtime.web.logins import Login, LoginRequest, Logins
+from leftfold.runtime.web.logins import EXPIRED, Login, LoginRequest, Logins, LoginWatch
 
 
 class Days(Flag):
@@ -65,13 +66,40 @@ def test_a_flag_holds_no_extreme_number(days):
 def test_a_shared_token_and_a_caller_function_both_apply(token, user, expected):
     config = WebConfig(
         app="",
-        tokens=("staging", "board"),
-        read_tokens=("board",),
+        tokens=("staging",),
+        file_tokens=(Token("board", "board", "read"),),
         caller_of=lambda token, request: request.cookies["user"],
     )
     request = LoginRequest({"user": user}, {})
 
     assert asyncio.run(Logins(config, pytest.fail).check(token, request)) == expected
+
+
+def test_a_changed_token_file_reaches_new_requests_and_open_connections(tmp_path, monkeypatch):
+    async def write(text):
+        path.with_suffix(".new").write_text(text)
+        path.with_suffix(".new").replace(path)
+        return await warnings.get()
+
+    async def run():
+        following = asyncio.create_task(logins.follow_token_file())
+        ended = asyncio.get_running_loop().create_future()
+        LoginWatch(logins, "old", request, Login(""), ended.set_result).start()
+
+        assert "The previous tokens stay valid" in await write("# nothing")
+        assert await logins.check("old", request) == Login("") and not ended.done()
+        assert "Reloaded the tokens" in await write("name=board role=read token=new")
+        found = [await logins.check(token, request) for token in ("old", "new", "fixed")]
+        assert found == [None, Login("", may_write=False), Login("")]
+        assert await ended == EXPIRED
+        following.cancel()
+
+    monkeypatch.setattr("leftfold.runtime.web.logins.TOKEN_POLL_S", 0.001)
+    path, request, warnings = tmp_path / "tokens", LoginRequest({}, {}), asyncio.Queue()
+    path.write_text("old")
+    tokens = {"tokens": ("fixed",), "file_tokens": read_token_file(path), "token_file": path}
+    logins = Logins(WebConfig(app="", recheck_s=0.001, **tokens), warnings.put_nowait)
+    asyncio.run(asyncio.wait_for(run(), 30))
 
 
 @pytest.mark.parametrize(

@@ -135,6 +135,29 @@ def test_a_member_needs_its_own_certificate_and_all_messages_are_logged(desk, tm
     assert [line[4] for line in lines[3:]] == [invalid, reject] and b"554=***" in lines[1][4]
 
 
+def test_the_authorities_of_members_are_replaced_without_a_restart(desk, tmp_path):
+    def logs_on(issuer):
+        context = ssl.create_default_context(cafile=old.certificate)
+        own = issuer.issue("owl", "owl.example")
+        context.load_cert_chain(own.certificate, own.key)
+        with contextlib.suppress(OSError), SocketPeer(server.port, context, name="OWL") as owl:
+            return owl.log_on("554=hunter2|") is not None
+        return False
+
+    old, new = Authority(tmp_path, "old"), Authority(tmp_path, "new")
+    files, members, trusted = old.issue("venue", "127.0.0.1"), tmp_path / "m.toml", tmp_path / "ca"
+    members.write_text('[OWL]\npassword = "hunter2"\ncertificate = "owl.example"')
+    trusted.write_text(old.certificate.read_text())
+    options = ("--members", members, "--tls-certificate", files.certificate, "--tls-key", files.key)
+    with acceptor(tmp_path, desk, *options, "--tls-client-authority", trusted) as server:
+        assert not logs_on(new)
+        trusted.write_text(new.certificate.read_text())
+        wait_until(lambda: "Reloaded the authorities" in server.log.read_text(), "the reload")
+
+        assert not logs_on(old)
+        assert logs_on(new)
+
+
 def test_a_message_log_that_cannot_be_written_stops_no_trading(desk, tmp_path):
     with acceptor(tmp_path, desk, "--message-log", tmp_path / "log") as server:
         (tmp_path / "log").rmdir()

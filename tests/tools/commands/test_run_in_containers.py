@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 from documentation.manual import readme_file
+from fix_engines.peers import SocketPeer
+from paths import APPS
 from processes.command import start
 from processes.replica import DEADLINE_S, wait_until
 from processes.turns import CLUSTER_TURNS
@@ -30,6 +32,14 @@ tls-authority = "tls/ca.pem"
 tls-certificate = "tls/localhost.pem"
 tls-key = "tls/localhost.key"
 token-file = "tokens"
+"""
+VENUE = """
+class Clock(Actor[str]):
+    @query(web=True)
+    def hour(self) -> int:
+        return 9
+
+app = App(actors=[Book, Member, Clock])
 """
 
 
@@ -89,6 +99,41 @@ def test_a_ready_replica_serves_browsers_prometheus_and_its_operator(capsys, mon
         assert "set LEFTFOLD_TOKEN" in capsys.readouterr().err
         monkeypatch.setenv("LEFTFOLD_TOKEN", "weak")
         assert call(["snapshot"]) == 1
+
+
+@pytest.mark.campaign
+def test_a_replicas_servers_get_a_new_token_only_when_theirs_is_removed() -> None:
+    def rotate(*names: str) -> None:
+        Path("tokens").write_text(tokens(*names))
+        printed(output, f"(Reloaded the tokens .*: {names[0]} )")
+
+    def tokens(*names: str) -> str:
+        return "".join(f"name={name} role=gateway token={name}-secret\n" for name in names)
+
+    def starts() -> tuple[int, int]:
+        text = output.read_text()
+        return text.count("For browsers on"), text.count("For FIX on")
+
+    shutil.copy(APPS / "fix_desk.py", ".")
+    desk = "from fix_desk import Book, Member\nfrom leftfold import Actor, App, query\n"
+    Path("venue.py").write_text(desk + VENUE)
+    Path("leftfold.toml").write_text('[web]\nport = 0\n[fix]\nport = 0\ncomp-id = "VENUE"')
+    Path("tokens").write_text(tokens("old"))
+
+    with running("venue:app", "data", "--token-file tokens") as output:
+        url = printed(output, r"For browsers on (http://[\d.]+:\d+)")
+        port = int(printed(output, r"For FIX on [\d.]+:(\d+)"))
+        rotate("second", "old")
+        rotate("third", "old")
+        assert "Restarting it" not in output.read_text()
+        rotate("new")
+        wait_until(lambda: starts() == (2, 2), "both have restarted", output.read_text)
+
+        wait_until(lambda: get(f"{url}/healthz"), "the web server is connected", output.read_text)
+        with SocketPeer(port, name="ANN") as member:
+            assert member.log_on()[35] == "A"
+    assert output.read_text().count("needs another token. Restarting it.") == 2
+    assert "-secret" not in output.read_text()
 
 
 def test_a_server_is_missing_before_it_listens_and_after_it_exits() -> None:
