@@ -171,7 +171,7 @@ def test_what_sql_writes_is_read_back(sample, tmp_path):
         for hint, value in nestings(sample):
             holder = state(type("Holder", (), {"__annotations__": {"held": hint}, "held": None}))
             info = inspect.type_info(holder).fields[0].type
-            held = Converter(is_computed=False).array(info, [value], "held")
+            held = Converter(is_computed=False, keeps_places=True).array(info, [value], "held")
             relation = database.from_arrow(pyarrow.table({"key": ["a"], "held": held}))
             columns = formats.columns_of(relation)
             table = pyarrow.table(formats.as_strings(relation, columns))
