@@ -22,6 +22,7 @@ from attrs import frozen
 
 from ...actors import App
 from ...actors.app_warnings import NOT_THE_APP
+from ...actors.errors import DefinitionError
 from ...actors.fields.refusals import Refused, all_at_once
 from ...actors.lazy_imports import import_own_modules
 from ...actors.settings import AppSettings, use_settings
@@ -66,8 +67,8 @@ def load_app(
     substitute: Callable[[Path], Path | None] = lambda _: None,
 ) -> App:
     """The App that `module:attribute` names; OperatorError if there is none. `failure_hint` is
-    added to the error if the app's own code raises. `substitute` may redirect the files that it
-    reads."""
+    added to an error that the app's own code raises, but not to one about its syntax or its
+    definitions. `substitute` may redirect the files that it reads."""
     module_name, colon, attribute = name.partition(":")
     if not colon or not module_name or not attribute:
         raise OperatorError(f"{name!r} does not name an app: {_correction(name)}.")
@@ -150,10 +151,10 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
                 del sys.modules[known]
         problems = str(error).replace("\n", "\n  ")
         separator = "\n  " if "\n" in problems else " DefinitionError: "
-        message = f"Module {name} cannot be imported:{separator}{problems}. {failure_hint}"
-        raise OperatorError(message.rstrip()) from None
+        raise OperatorError(f"Module {name} cannot be imported:{separator}{problems}.") from None
     except Exception as error:  # noqa: BLE001 - whatever the app's own code raises
-        hint = f" {failure_hint}" if failure_hint else ""
+        has_own_remedy = isinstance(error, DefinitionError | SyntaxError)
+        hint = f" {failure_hint}" if failure_hint and not has_own_remedy else ""
         raise OperatorError(f"Module {name} cannot be imported: {_where(error)}.{hint}") from None
 
 

@@ -70,7 +70,10 @@ def import_app(config: ReplicaConfig, started: StartedBuild | None) -> App:
         name = name_within(directory, directory / path)
         return copy / name if name and (copy / name).is_file() else None
 
-    return load_app(config.app, copy, config.app_settings, FROM_A_COPY, kept_file)
+    try:
+        return load_app(config.app, copy, config.app_settings, substitute=kept_file)
+    except OperatorError as error:
+        raise OperatorError(f"{error} {FROM_A_COPY}") from None
 
 
 def load_build(config: ReplicaConfig, started: StartedBuild | None, report: Report) -> BuildLoader:

@@ -89,3 +89,23 @@ def test_everything_that_is_refused_is_reported_at_once(tmp_path, monkeypatch):
     ]
     assert [line.split()[0].partition(":")[0] for line in lines] == names
     assert f"({source}:8)" in lines[1]
+
+
+@pytest.mark.parametrize(
+    ("statement", "has_hint"),
+    [
+        ("class Shelf(Actor[str]): books: object = None", False),
+        ("App(actors=[], past_migrations=['fill'])", False),
+        ("class Shelf(", False),
+        ("{}['SHOP_SETTINGS']", True),
+    ],
+)
+def test_a_mistake_in_a_definition_gets_no_hint(tmp_path, monkeypatch, statement, has_hint):
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    monkeypatch.delitem(sys.modules, "shelves", raising=False)
+    (tmp_path / "shelves.py").write_text(f"from leftfold import Actor, App\n{statement}\n")
+
+    with pytest.raises(OperatorError, match="cannot be imported") as refused:
+        load_app("shelves:app", tmp_path, failure_hint="Check the environment.")
+
+    assert ("Check the environment." in str(refused.value)) == has_hint
