@@ -19,7 +19,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from ..runtime.client import ClientError
+from ..runtime.client import BlockingClient, Client, ClientError
 from ..runtime.metrics.definitions import schema
 from ..runtime.replica.topology import PROCESSES, RINGS
 from ..shm import Counters
@@ -62,7 +62,7 @@ PLUMBING = {
     "App": (
         "claims written numbered shared_schema id_of shapes has_sets has_deques sorts_sets needs_entropy message_for encode decode"
         " decode_whole encode_result decode_effect lift route_for actor_type is_query encode_key"
-        " decode_key"
+        " decode_key stray_migrations has_upcasters is_strict_under migrations_after rejections"
     ),
     "Folded": "app apps app_of ask_system slot apply",
     "Retry": "pause_ns",
@@ -149,11 +149,22 @@ def _variable_blocks(name: str) -> list[str]:
 
 
 def _class_blocks(cls: type) -> Iterator[str]:
+    blocks = _member_blocks(cls)
     yield inspect.cleandoc(vars(cls).get("__doc__") or "")
     if issubclass(cls, BaseException):
         yield f"A subclass of {' and '.join(f'`{base.__name__}`' for base in cls.__bases__)}."
     if issubclass(cls, ClientError):
         yield f"`applied` is `{cls.applied}`, and `may_retry` is `{cls.may_retry}`."
+    if cls is Client:
+        same = _member_blocks(BlockingClient).values()
+        listed = ", ".join(f"`{name}`" for name, block in blocks.items() if block in same)
+        yield f"These are the same as in [`BlockingClient`](#blockingclient): {listed}."
+        blocks = {name: block for name, block in blocks.items() if block not in same}
+    yield from blocks.values()
+
+
+def _member_blocks(cls: type) -> dict[str, str]:
+    """The description of each public member, by name."""
     members: dict[str, tuple[str, str]] = {}
     for base in reversed(cls.__mro__):
         is_listed_elsewhere = base is not cls and base in _exports("leftfold").values()
@@ -161,9 +172,11 @@ def _class_blocks(cls: type) -> Iterator[str]:
         if base.__module__.startswith("leftfold.") and not is_in_c and not is_listed_elsewhere:
             members |= _members(_definition(base))
     hidden = PLUMBING.get(cls.__name__, "").split()
-    for name, (signature, docstring) in members.items():
-        if docstring and (name == "__init__" or name[0] != "_") and name not in hidden:
-            yield f"**`{signature.replace('__init__', cls.__name__)}`**\n\n{docstring}"
+    return {
+        name: f"**`{signature.replace('__init__', cls.__name__)}`**\n\n{docstring}"
+        for name, (signature, docstring) in members.items()
+        if docstring and (name == "__init__" or name[0] != "_") and name not in hidden
+    }
 
 
 def _members(node: ast.AST) -> dict[str, tuple[str, str]]:

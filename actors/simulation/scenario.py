@@ -170,8 +170,8 @@ class Scenario(Folded):
             raise Rejected(source.dead_letters[-1].reason)
 
     def attempt(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
-        """As `ask`, but a rejection or a refusal is returned as None. Only a bug raises. It
-        imports an internal command of `App(imports=[...])`."""
+        """As `ask`, but a rejection or a refusal is returned as None, with its reason in
+        `refusal`. Only a bug raises. It imports an internal command of `App(imports=[...])`."""
         self.refusal = None
         try:
             if self._is_imported(key_and_message(key, command)[1]):
