@@ -39,6 +39,7 @@ from .plain.mentions import classes_named_by
 from .plain.stray_migrations import mark_picked_up, stray_migrations
 from .post import KEY_TYPES, Returned, decode_post
 from .protocol.assigned_ids import ACTOR, Claim, assign
+from .protocol.entry_rules import RUNNING_ENTRY
 from .protocol.rules import Definitions, Rules
 from .rejections import name_of
 from .schema.removals import check_are_gone, listed_names, removed_from
@@ -344,10 +345,7 @@ class App:
         App cannot give them to an actor of this type."""
         route, outcome = self.results.get((actor_type, effect.message_id)), effect.outcome
         if route is None or (route.method.kind == "on_returned" and outcome is None):
-            raise TypeError(
-                f"actor type {actor_type} waits for the result of message {effect.message_id}, and "
-                "has no method for it: keep the class and the method until `leftfold effects` lists none"
-            )
+            raise self._unawaited(actor_type, effect.message_id)
         message = self.decode(effect.message_id, effect.body, effect.version)
         if outcome is None:
             return message, None
@@ -358,6 +356,19 @@ class App:
         if outcome.message_id not in self._result_ids[effect.message_id]:
             raise TypeError(f"{route.message.__name__} promises no message {outcome.message_id}")
         return message, self.decode(outcome.message_id, outcome.body, outcome.version)
+
+    def _unawaited(self, actor_type: int, message_id: int) -> TypeError:
+        actor, message = self.actor_types.get(actor_type), self.messages.get(message_id)
+        if actor and RUNNING_ENTRY.rules.errors_reworded:
+            name = message.__qualname__ if message else f"a removed class (message {message_id})"
+            return TypeError(
+                f"{actor.name} waits for the result of {name}, and has no method for it: keep the "
+                "class and the method until `leftfold effects` lists none"
+            )
+        return TypeError(
+            f"actor type {actor_type} waits for the result of message {message_id}, and has no "
+            "method for it: keep the class and the method until `leftfold effects` lists none"
+        )
 
     def lift(self, id: int, version: int, body: bytes) -> bytes:
         """Upcast the body of an older message version to the current version's encoding."""

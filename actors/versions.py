@@ -162,17 +162,30 @@ class Versions:
 
     def refusal(self, version: int) -> str | None:
         """Why data of this version cannot be read; None if it can."""
+        if self.oldest <= version <= self.current:
+            return None
+        if not RUNNING_ENTRY.rules.errors_reworded:
+            return self._refusal_up_to_version_9(version)
+        if version > self.current:
+            return (
+                f"this {self.name} was written in version {version}, but the code reads only up to "
+                f"version {self.current}: run the newer code"
+            )
+        return (
+            f"this {self.name} was written in version {version}, but the oldest that the code reads "
+            f"is {self.oldest}: convert it with code that still has its upcasters"
+        )
+
+    def _refusal_up_to_version_9(self, version: int) -> str:
         if version > self.current:
             return (
                 f"{self.name} has version {self.current} here and this is of version {version}: "
                 "run the newer code"
             )
-        if version < self.oldest:
-            return (
-                f"{self.name} is read from version {self.oldest} on and this is of version "
-                f"{version}: lift it with code that still can"
-            )
-        return None
+        return (
+            f"{self.name} is read from version {self.oldest} on and this is of version "
+            f"{version}: lift it with code that still can"
+        )
 
     def lift(
         self,

@@ -18,6 +18,7 @@ from ..codec.containers import is_named_tuple
 from ..codec.field_types import scalar_class
 from ..codec.unions import expanded
 from ..errors import DefinitionError
+from ..protocol.entry_rules import RUNNING_ENTRY
 
 Key = str | int | bytes | UUID
 PARTS = (str, int, UUID, date)
@@ -58,6 +59,8 @@ class TextKey:
         try:
             key = self._parse(text)
         except ValueError:
+            if RUNNING_ENTRY.rules.errors_reworded:
+                raise ValueError(f"the key must be a {self.name}, not {text}") from None
             raise ValueError(f"the key must be a {self.name}, and {text} is not") from None
         if (spelled := text_of_key(key)) != text:
             raise ValueError(f"the key {text} must be written {spelled}")

@@ -286,7 +286,7 @@ def build(
         try:
             duplicates = built[name].fill(instances)
         except TypeError as error:
-            raise IndexViolated(f"{error}: correct the data with the present build") from error
+            raise IndexViolated(f"{error}: correct the data under the active build") from error
         if duplicates and checks:
             pairs = [
                 f"{decode_key(actor.key, first)!r} and {decode_key(actor.key, second)!r} both have "
@@ -295,7 +295,7 @@ def build(
             ]
             more = len(duplicates) - len(pairs)
             where = declared.fields[0].where if len(slots) == 1 else f"{actor.name}({name})"
-            remedy = "correct the data with the present build"
+            remedy = "correct the data under the active build"
             if rules.stored_values_checked:
                 remedy += (
                     "; or if the field is new, give it the default None and fill it in a @migration"

@@ -472,6 +472,11 @@ class Lookup:
             steps.append(
                 f"lower `limit` to {most:,} or less and continue with `after`, or use context.for_each"
             )
+        if not steps and self.rules.errors_reworded:
+            return (
+                "narrow the search, since an index helps with a range only if that is on the field "
+                "in `order_by`"
+            )
         return ", and ".join(steps) or "narrow it, since an index serves a range only on its order"
 
 

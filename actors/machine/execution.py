@@ -378,7 +378,7 @@ class Executor(ABC):
             return self.refuse_body(error)
         if key not in target.instances or self._state.quarantined:
             if route.method.leaves and key not in target.instances and not target.actor.is_keyless:
-                return self._text(Status.REJECTED, f"there is no such {target.actor.name} to leave")
+                return self._text(Status.REJECTED, self._nothing_to_leave(target.actor))
             refusal = self.refusal_for(target.actor, key)
             if refusal is not None:
                 return refusal
@@ -585,6 +585,11 @@ class Executor(ABC):
         """Call a function as a query over the whole state."""
 
     # Actors
+
+    def _nothing_to_leave(self, actor: ActorType) -> str:
+        if self._rules.errors_reworded:
+            return f"this {actor.name} does not exist, and a command for leaving does not create it"
+        return f"there is no such {actor.name} to leave"
 
     def refusal_for(self, actor: ActorType, key: bytes) -> Answer | None:
         """Why a command may not reach this actor: it is quarantined, or cannot be created."""

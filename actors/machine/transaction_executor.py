@@ -353,10 +353,11 @@ class TransactionExecutor(Executor):
             names = [route.method.name for route in routes]
             name = next((name for name in names if name in called), " or ".join(names))
             own = frames_of_the_app(stack)
-            where = f" (at {file_name(own[-1][0])}:{own[-1][1]})" if own else ""
+            clues = [f"at {file_name(own[-1][0])}:{own[-1][1]}"] if own else []
             if reached:
-                where += f", when it had reached {', '.join(reached)}"
-            return f"the migration {name} failed: {describe_error(error)}{where}"
+                clues.append(f"while visiting {' and '.join(reached)}")
+            where = f" ({', '.join(clues)})" if clues else ""
+            return f"the migration {name} failed: {describe_error(error).removesuffix(': ')}{where}"
         self.witness.migrated(self.context.position, routes)
         return ""
 

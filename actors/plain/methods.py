@@ -39,6 +39,7 @@ from ..errors import DefinitionError, Rejected
 from ..fields.constraints import are_enforced, checker
 from ..fields.default_values import can_change
 from ..message import Command, former_names, is_boxed, make_message, note_key
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import WrongReply
 from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
@@ -424,6 +425,8 @@ def _boxing(box: type, shape: _native.Shape) -> Callable[[object], object]:
         try:
             shape.check(boxed)
         except TypeError as error:
+            if RUNNING_ENTRY.rules.errors_reworded:
+                raise WrongReply(f"the reply does not match the return type: {error}") from None
             raise WrongReply(f"its reply is not of the type that it declares: {error}") from None
         return boxed
 

@@ -29,7 +29,7 @@ def stray_migrations(namespace: Namespace, definitions: list[Any]) -> list[str]:
         if is_migration(value) and "__is_picked_up__" not in vars(value.message)
     }
     return [
-        f"The migration {name} will never run, because the App does not pick it up: define or import "
+        f"The migration {name} will never run, because the App does not include it: define or import "
         f"it before the App, and write App(..., functions=[{name.rpartition('.')[2]}])"
         for name in sorted(strays)
     ]

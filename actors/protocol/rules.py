@@ -242,8 +242,8 @@ class Rules:
     """Every activation forgets the former key types whose events are gone. Before, one of the same
     code did so only on a replica that had imported that code anew."""
     errors_reworded = Rule(10)
-    """Six errors of handlers and of operators' requests name their cause or a remedy more plainly.
-    Before, they had other texts."""
+    """Some errors of handlers, of clients' commands and of operators' requests name their cause or a
+    remedy more plainly. Before, they had other texts."""
 
 
 def __getattr__(name: str) -> int:

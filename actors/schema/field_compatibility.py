@@ -95,7 +95,8 @@ class FieldComparison:
                 )
         for hook in now.get("hooks", ()):
             if hook not in was.get("hooks", ()):
-                yield Fault(f"{path}{name} has {hook} now, which may refuse old values", False)
+                problem = f"has a new initialization hook ({hook}), which may refuse old values"
+                yield Fault(f"{path}{name} {problem}", False)
 
     def _may_be(self, removed: Schema, new: Schema) -> bool:
         """Whether a new field's type could decode the data of a removed field."""

@@ -28,7 +28,7 @@ from ..protocol.build_record import BuildRecord
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import FIRST, Rules
 from ..schema.compatibility import of_stored
-from ..schema.routes import encode_body
+from ..schema.routes import ActorType, encode_body
 from ..table import Table
 from . import format as records
 from . import jobs, large_fields
@@ -278,11 +278,7 @@ class Reader:
                 # What was in a field that is gone is dropped, as for a small field. Up to cluster
                 # version 7, so is what an upgrade cannot put back piece by piece.
                 if not self.is_upgrade and large_fields.exists(self.state.actors[id][key], path):
-                    raise SnapshotRefused(
-                        f"the snapshot holds {path} of {named(codec.actor, key)} in parts, which "
-                        f"a class with a new hook or type cannot read: give {codec.actor.name} "
-                        f"version={version + 1} and an @upcast(from_version={version})"
-                    )
+                    raise self._unreadable_parts(codec.actor, key, path, version)
                 return
             decode, decode_keys = field.decode, field.decode_keys
             container = field.find(self.state.actors[id][key])
@@ -290,6 +286,21 @@ class Reader:
         large_fields.append(container, decode_keys(payload[keys_at:values_at]), values)
         if len(values) != count:
             raise ValueError(f"expected {count} items")
+
+    def _unreadable_parts(
+        self, actor: ActorType, key: bytes, path: str, version: int
+    ) -> SnapshotRefused:
+        if self._rules.errors_reworded:
+            return SnapshotRefused(
+                f"the field {path} of {named(actor, key)} is so large that it is stored in parts, "
+                f"which a class with a new hook or type cannot read: give {actor.name} "
+                f"version={version + 1} and an @upcast(from_version={version})"
+            )
+        return SnapshotRefused(
+            f"the snapshot holds {path} of {named(actor, key)} in parts, which a class with a new "
+            f"hook or type cannot read: give {actor.name} version={version + 1} and an "
+            f"@upcast(from_version={version})"
+        )
 
     def _quarantines(self, payload: memoryview) -> None:
         for entry in records.decode_quarantines(payload):

@@ -184,6 +184,11 @@ def _check_attributes(hook: Hook, instance: object) -> None:
 
 def _never_settles(hook: Hook) -> TypeError:
     name = hook.function.__qualname__
+    if RUNNING_ENTRY.rules.errors_reworded:
+        return TypeError(
+            f"{name} changes the object each time that it runs, and it runs after every change: "
+            "make it leave its own result as it is"
+        )
     return TypeError(f"{name} changes the object each time that it is decoded")
 
 

@@ -152,9 +152,11 @@ def test_support_for_old_versions_can_be_dropped() -> None:
         def lift(fields: Fields) -> Fields:
             return fields
 
-    with pytest.raises(UnreadableVersion, match="Recent is read from version 2 on and this is of "):
+    with pytest.raises(UnreadableVersion, match="but the oldest that the code reads is 2"):
         message_versions(Recent).lift(1, {"a": 1})
-    with pytest.raises(UnreadableVersion, match="has version 3 here and this is of version 4: run"):
+    with pytest.raises(
+        UnreadableVersion, match="version 4, but the code reads only up to version 3"
+    ):
         message_versions(Recent).lift(4, {"a": 1})
 
 
@@ -308,13 +310,13 @@ def test_clients_upcast_older_replies_and_events_and_refuse_newer_ones() -> None
 
     assert request.decode(reply(0, {"euros": 3})) == savings.Balance(300)
     assert request.decode(reply(1, {"cents": 3})) == savings.Balance(3)
-    with pytest.raises(Unreadable, match="Balance has version 1 here and this is of version 2"):
+    with pytest.raises(Unreadable, match="this Balance was written in version 2"):
         request.decode(reply(2, {}))
     wanted = calls.EventFilter.of(savings.Account, None)
     event = frames.EventFrame(6, (1, 0, 1), 1, 0, b"a", encode_body({"euros": 3}), 0)
     assert wanted.event(event).message == savings.Moved(300)
     event.version = 2
-    with pytest.raises(Unreadable, match="Moved has version 1 here"):
+    with pytest.raises(Unreadable, match="this Moved was written in version 2"):
         wanted.event(event)
 
 
@@ -509,7 +511,5 @@ def test_a_batch_of_states_is_upcast_or_refused_as_a_whole() -> None:
 
     assert account.version == 1
     assert account.decode_states(0, old) == account.decode_states(1, memoryview(new))
-    with pytest.raises(
-        UnreadableVersion, match="Account has version 1 here and this is of version 2"
-    ):
+    with pytest.raises(UnreadableVersion, match="this Account was written in version 2"):
         account.decode_states(2, new)

@@ -92,7 +92,7 @@ def test_an_operator_sees_a_failing_effect_retries_it_and_gives_up_on_it(tmp_pat
         assert json.loads(worker.log.read_text().splitlines()[-1])["finished"] == 0
         key = json.loads(cli("effects", *connect, "--json"))["effects"][0]["key"]
 
-        assert "next worker" in cli("effects", *connect, "--retry", key)
+        assert "next free worker" in cli("effects", *connect, "--retry", key)
         cli("effects", *connect, "--give-up", key)
 
         (result,) = wait_until(lambda: client.query("a", ResultsOf()).results, "it is given up")

@@ -65,7 +65,7 @@ def effects(
                 raise OperatorError(
                     f"No effect {key} is waiting for a result: see `leftfold effects`."
                 )
-            outcome = "goes to the next worker" if retry else "will not be retried"
+            outcome = "will be retried by the next free worker" if retry else "will not be retried"
             print(json_module.dumps({"key": key}) if json else f"Effect {key} {outcome}.")
             return 0
         rows, total = _list(client, limit)

@@ -35,7 +35,7 @@ def configured_app(name: str, file: SettingsFile, *, strict: bool = True) -> tup
     for key in values:
         if key not in declared and (strict or declared):
             raise OperatorError(
-                f'{file.place("app", key)}: {name} does not ask for setting("{key}", ...) while '
-                f"it is imported. {nearest(key, declared)}"
+                f"{file.place('app', key)}: {name} has no such setting: it does not call "
+                f'setting("{key}", ...) while it is imported. {nearest(key, declared)}'
             )
     return app, environment_warnings(variables)

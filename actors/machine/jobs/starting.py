@@ -22,8 +22,6 @@ from ...protocol.rules import Rules
 from ...schema.routes import NO_KEY, ActorType, Route
 from ...table import Table
 
-UNEXAMINED = "it was quarantined, so the filters could not be applied and no retry visits it"
-
 
 @define(eq=False, kw_only=True)
 class JobStarter:
@@ -166,9 +164,11 @@ def check_debts(state: State, rules: Rules) -> None:
     """Refuse a new job while too many debts wait for an operator, since none may be forgotten."""
     debts = len(state.jobs.debts)
     if debts >= DEBTS_MAX and rules.jobs_accounted:
+        if rules.errors_reworded:
+            raise Rejected(f"{debts:,} jobs have ended with work undone: {DEBTS_REMEDY}")
         raise Rejected(f"{debts:,} jobs are debts: {DEBTS_REMEDY}")
     if debts > DEBTS_MAX // 2:
-        near_limit("jobs that are debts", debts, DEBTS_MAX, DEBTS_REMEDY)
+        near_limit("jobs that have ended with work undone", debts, DEBTS_MAX, DEBTS_REMEDY)
 
 
 def _check_no_paging(actor: ActorType, filters: dict[str, Any]) -> None:
@@ -195,7 +195,12 @@ def _count_quarantined(job: StoredJob, state: State, rules: Rules) -> None:
     job.unexamined = len(actors)
     job.failed = len(actors)
     job.total += len(actors)
-    job.misses = [Miss(key, UNEXAMINED, numbers[id]) for id, key in actors[:MISSES_SHOWN]]
+    reason = "it was quarantined, so the filters could not be applied and no retry visits it"
+    if rules.errors_reworded:
+        reason = (
+            "it was quarantined, so it could not be checked against the filters; retries skip it"
+        )
+    job.misses = [Miss(key, reason, numbers[id]) for id, key in actors[:MISSES_SHOWN]]
     if rules.jobs_accounted:
         job.unexamined_keys = [job.write_run(numbers[id], [key]) for id, key in actors]
 

@@ -199,6 +199,11 @@ class Imports:
             source.repeated += 1
             return None
         elif post.failure is None:  # A returned post is counted before it can become a dead letter.
+            if self.executor.rules.errors_reworded:
+                return (
+                    "this post may be a duplicate, since a later one from the same cluster has "
+                    "already arrived"
+                )
             return "a later post of its sender was taken, so this one may have been applied"
         cause = request.sender, post.stamp
         post = evolve(post, to=request.sender)

@@ -105,6 +105,11 @@ class JobRequests:
         if not job.left:
             raise Rejected("this job has visited all of its actors; --retry repeats failed visits")
         if not job.unvisited:
+            if self.executor.rules.errors_reworded:
+                raise Rejected(
+                    "this job cannot be resumed: it was cancelled under cluster version 8, which "
+                    "did not record the actors that were left"
+                )
             raise Rejected("cluster version 8 has not kept the actors that this job did not visit")
         self._prepare_restart(job)
         self.state.jobs.resume(job, self.executor.rules)

@@ -124,6 +124,10 @@ class ParkedTimers:
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 (a validator may raise anything)
+            if self.executor.rules.errors_reworded:
+                raise Rejected(
+                    "the active build has no method that can take this timer or result"
+                ) from None
             raise Rejected("the active build has no method that can take it") from None
         id = timer.id
         if id in timers.by_id:  # It is the run of a schedule, which goes on.

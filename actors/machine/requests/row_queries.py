@@ -76,7 +76,7 @@ class RowQueries:
         for cell in cells:
             labels, rest = split_place(cell.place)
             if rest is not None:
-                raise Rejected(f"{cell.place!r} is not a place, such as cents or address.city")
+                raise Rejected(f"{cell.place!r} does not name a field, as cents or address.city do")
             path, found = edits.find(labels)
             place = found[-1]
             value = _read(cell.value, place, cell.place, request)

@@ -336,7 +336,7 @@ def split_place(text: str) -> tuple[list[str], str | None]:
             with suppress(ValueError, RecursionError):
                 end = json.JSONDecoder().raw_decode(rest, 1)[1]
             if rest[0] != "[" or rest[end : end + 1] != "]":
-                raise Rejected(f'{text!r} does not begin with a place, such as holds["h1"].cents')
+                raise Rejected(f'{text!r} does not begin with a field, such as holds["h1"].cents')
             label, rest = rest[1:end], rest[end + 1 :]
         labels.append(label)
     return labels, rest[1:] if rest else None

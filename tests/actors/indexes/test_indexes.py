@@ -266,11 +266,14 @@ def test_a_range_excludes_an_actor_with_nan(field):
 @pytest.mark.parametrize(
     ("arguments", "cause"),
     [
-        ({"order_by": "exact"}, r"Decimal\('NaN'\) has no place in an order by exact"),
-        ({"order_by": "rough"}, "nan has no place in an order by rough"),
-        ({"order_by": "indexed", "after": (Decimal("NaN"), 1)}, "no place in an order by indexed"),
-        ({"order_by": "tags"}, "no place in an order by tags"),
-        ({"tags__gt": frozenset()}, "no place in an order by tags"),
+        ({"order_by": "exact"}, r"by exact, since Decimal\('NaN'\) has no order"),
+        ({"order_by": "rough"}, "by rough, since nan has no order"),
+        (
+            {"order_by": "indexed", "after": (Decimal("NaN"), 1)},
+            "cannot sort or compare by indexed",
+        ),
+        ({"order_by": "tags"}, "cannot sort or compare by tags"),
+        ({"tags__gt": frozenset()}, "cannot sort or compare by tags"),
         ({"order_by": "code"}, "cannot order by code: '<' not supported"),
         ({"rough__gt": "1"}, "rough cannot be compared with '1'"),
         ({"indexed__gt": [1]}, r"indexed cannot be compared with \[1\]"),

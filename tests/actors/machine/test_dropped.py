@@ -118,7 +118,7 @@ def test_a_new_build_neither_retries_them_nor_needs_their_classes():
     fold = paid(Folded(app))
     with pytest.warns(AppWarning, match="W206"):
         fold.upgrade(App(actors=[Order, Wallet]))
-    with pytest.raises(Rejected, match="no method that can take it"):
+    with pytest.raises(Rejected, match="no method that can take this timer or result"):
         fold.ask_system(RetryDropped(fold.dropped[0].id))
 
 

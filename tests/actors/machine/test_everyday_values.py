@@ -150,7 +150,7 @@ def test_a_reply_is_refused_exactly_if_its_full_check_fails(number):
     try:
         Shapes([box]).classes[box].check(box(ITEMS[number]))
     except TypeError as error:
-        assert f"its reply is not of the type that it declares: {error}"[:100] in reply
+        assert f"the reply does not match the return type: {error}"[:100] in reply
     else:
         assert reply.startswith("Item(")
     assert outcome(Cart.show(number), False) == outcome(Cart.show(number), True, strict=True)

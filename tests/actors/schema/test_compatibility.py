@@ -289,7 +289,7 @@ CHANGES = {
     "hook": (
         [('note: str = ""', "note: str = ''\n    def __attrs_post_init__(self): ...")],
         False,
-        "Account (actor 1): Account.holds: Hold has __attrs_post_init__ now, which may refuse",
+        "Account (actor 1): Account.holds: Hold has a new initialization hook (__attrs_post_init__)",
     ),
     "enum value gone": (
         [('    SELL = "sell"\n', "")],

@@ -112,7 +112,10 @@ def test_a_restart_refuses_a_wrong_app_or_setting_as_a_first_start_does(shop):
         return errors
 
     Path("leftfold.toml").write_text("[app]\nstpe = 2\n")
-    assert 'leftfold.toml:2: shop:app does not ask for setting("stpe"' in refusal()
+    assert (
+        'leftfold.toml:2: shop:app has no such setting: it does not call setting("stpe"'
+        in refusal()
+    )
 
     Path("leftfold.toml").unlink()
     shop.write_text(APP + "missing\n")

@@ -65,8 +65,7 @@ class ActorCheck:
                 raise
             except Exception as error:  # The app's classes may raise anything.
                 raise SnapshotRefused(
-                    f"the snapshot's {named(self.old, key)} (version {self.old.version}) does not "
-                    f"fit the class (version {self.new.version}): {error}"
+                    f"its class {self.new.name} cannot read the stored {named(self.old, key)}: {error}"
                 ) from error
             if result is not None:
                 passed[key] = result

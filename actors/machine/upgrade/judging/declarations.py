@@ -14,6 +14,7 @@ GONE = "is gone"
 LEFT_OUT = "is left out by an upcaster"
 UNKNOWN = "is not a field, but an upcaster writes it"
 REQUIRED = "is not stored and has no default"
+UNLISTED = "which its `Was` no longer lists"
 LOSSES = (Harm.DROPPED, Harm.REPLACED)
 
 

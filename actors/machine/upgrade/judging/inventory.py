@@ -177,6 +177,7 @@ HELD_EVENTS = Part(
     stake=Stake.UNDER_WAY,
     harms=SILENT_HARMS,
     remedy=f"wait until the exporters have caught up, or {ADD_AN_UPCASTER}",
+    rollback_remedy="wait until the exporters have caught up",
 )
 PARTS = (
     TIMERS,

@@ -10,7 +10,7 @@ from ....protocol.error_texts import DROPS
 from ....schema.routes import ActorType
 from ..converting.findings import Instances
 from ..report import counted
-from .declarations import GONE, LEFT_OUT, REQUIRED, UNKNOWN, Problem
+from .declarations import GONE, LEFT_OUT, REQUIRED, UNKNOWN, UNLISTED, Problem
 from .inventory import Harm
 
 KEYS_SHOWN_MAX = 5
@@ -34,7 +34,7 @@ def refusal_for(
     then adds the `cautions`."""
     firm = [each for each in obstacles if not each.can_be_dropped]
     shown = firm or obstacles
-    verdict = "it cannot read stored values as they were meant" if firm else DROPS
+    verdict = "it cannot read some stored values correctly" if firm else DROPS
     problems = "; ".join(each.problem for each in shown)
     remedy = "; ".join(dict.fromkeys(each.remedy for each in shown))
     if is_rollback and not firm:
@@ -52,7 +52,7 @@ def holding(problem: Problem, count: int, noun: str) -> str:
     verb = "holds" if count == 1 else "hold"
     if problem.change in (GONE, LEFT_OUT):
         return f"{problem}, and {counted(count, noun)} {verb} a value in it"
-    return f"{problem}, and {counted(count, noun)} {verb} such a value"
+    return f"{problem}, and {counted(count, noun)} {verb} a value that this affects"
 
 
 def staying_empty(removed: Collection[str]) -> str:
@@ -84,10 +84,13 @@ def declaring(problem: Problem) -> str:
         return (
             f"make sure that the upcaster converts {problem.name}, and write {problem.declaration}"
         )
-    dropping = f"to drop it, write {problem.declaration}"
     if not problem.name:
         method = problem.owner.rpartition(".")[2]
-        return f'if {method} was renamed, give the new method was="{method}"; {dropping}'
+        return (
+            f'if {method} was renamed, give the new method was="{method}"; to drop all that waits '
+            f"for it, write {problem.declaration}"
+        )
+    dropping = f"to drop it, write {problem.declaration}"
     if problem.change == UNKNOWN:
         renaming = f'annotate the field that takes its values with Was("{problem.name}")'
         return f"correct the name in the upcaster, or {renaming}; {dropping}"
@@ -101,6 +104,8 @@ def upcasting(problem: Problem, class_name: str, version: int) -> str:
     """The remedy for a value that a class of this version cannot read as it was meant."""
     if problem.change == REQUIRED:
         return defaulting(problem)
+    if problem.change.endswith(UNLISTED):
+        return "put that name back in its `Was`"
     naming = f', reinterprets=["{problem.subject}"]' if problem.harm is Harm.MISREAD else ""
     is_about_enum = problem.harm in (Harm.MISREAD, Harm.RETIRED)
     alias = " (a renamed member of an enum needs an alias, OLD = NEW)" if is_about_enum else ""

@@ -24,7 +24,7 @@ from ....schema.field_compatibility import (
     within,
 )
 from ....schema.schema import Type, split_type, text_of
-from .declarations import GONE, REQUIRED, Consent, Declarations, Place, Problem
+from .declarations import GONE, REQUIRED, UNLISTED, Consent, Declarations, Place, Problem
 from .inventory import Harm
 from .stored_classes import StoredClass
 
@@ -147,7 +147,7 @@ class TypeChanges:
 
     def _kept_field(self, was: Schema, now: Schema, where: Place) -> Field:
         stored_name = names_of(was)[-1] if self._old.is_message else was["name"]
-        change = f"is stored as {stored_name!r}, which its `Was` no longer lists"
+        change = f"is stored as {stored_name!r}, {UNLISTED}"
         field = Field(where, where.problem(change, Harm.MISREAD), names_of(now))
         field.choices = self._compare_types(was["type"], now["type"], where)
         if stored_name in field.heir_names:
@@ -296,7 +296,7 @@ class TypeChanges:
             ):
                 continue
             elif {*names}.isdisjoint(after[value]):
-                change = f"would read {member} ({value!r}) as {after[value][0]}"
+                change = f"would turn from {member} ({value!r}) into {after[value][0]}"
                 harm = Harm.MISREAD
             else:
                 continue

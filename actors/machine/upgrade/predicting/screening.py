@@ -43,7 +43,8 @@ def objection_to(machine: Upgradable, record: BuildRecord) -> str:
             *faulty_upcasters(schema, new, partial(_some_actors, old, state, rules)),
             *repeated_migrations(new, state.ids, applied_by(old, state)),
         ]
-        return "; ".join([*(each.sentence for each in found), *new.stray_migrations()])
+        strays = (sentence[0].lower() + sentence[1:] for sentence in new.stray_migrations())
+        return "; ".join([*(each.sentence for each in found), *strays])
     except UpcastFailed as objection:
         return str(objection)
     except ActorsError:  # The entry refuses the build for it.

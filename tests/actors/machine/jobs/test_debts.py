@@ -158,9 +158,9 @@ def test_too_many_debts_refuse_new_jobs_after_a_warning(monkeypatch):
     cup = fold.at(Market, "cup")
     fold.cancel_job(first)
     fold.cancel_job(cup.settle("home"))
-    with pytest.warns(Warning, match="W501.*jobs that are debts"):
+    with pytest.warns(Warning, match="W501.*jobs that have ended with work undone"):
         fold.cancel_job(cup.settle("home"))
-    with pytest.raises(Rejected, match="3 jobs are debts: finish or discard"):
+    with pytest.raises(Rejected, match="3 jobs have ended with work undone: finish or discard"):
         cup.settle("home")
 
     fold.discard_job(first)

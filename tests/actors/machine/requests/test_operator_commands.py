@@ -150,7 +150,7 @@ def test_places_of_every_shape_are_set_in_one_transaction(fold):
         ('bills.b={"cents":', "truncated"),
         ("photo=xyz", "hexadecimal"),
         ("notes=[] notes[0]=x", "overlap"),
-        ('bills["a=1', "does not begin with a place"),
+        ('bills["a=1', "does not begin with a field"),
     ],
 )
 def test_a_mistake_in_a_correction_is_explained(fold, assignments, error):

@@ -111,7 +111,7 @@ def test_a_command_for_leaving_creates_no_actor():
     set_will(fold, Board.leave())
     fold.advance(seconds=6)
     for cls in (Board, Wall):
-        with pytest.raises(Rejected, match=f"there is no such {cls.__name__} to leave"):
+        with pytest.raises(Rejected, match=f"this {cls.__name__} does not exist"):
             fold.at(cls, "b", caller="bob").leave()
 
     assert fold.machine.state.actors_count == 0

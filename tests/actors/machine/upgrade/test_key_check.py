@@ -187,7 +187,7 @@ def test_a_refusal_can_name_an_actor_whose_key_is_stranded(release, options):
     fold.ask(EUROS, old.Account.visit())
     fold.offered.append(release(with_tier("USD=2", "BASIC GOLD")).app)
     fold._activate(BuildRecord("1", 8).encode(), "upgrade")
-    with pytest.raises(UpgradeRefused, match="as GOLD") as refused:
+    with pytest.raises(UpgradeRefused, match=r"(as|into) GOLD") as refused:
         fold.upgrade(release(with_tier("USD=2", "GOLD BASIC", version=1), options=options).app)
     assert f"(Account {EUROS.encode()})" in str(refused.value)
 

@@ -84,8 +84,9 @@ def test_an_upgrade_keeps_them(monkeypatch, change, before, after, kept, is_prep
     assert list(ledger.entries) == list(ledger.totals) == list(range(kept))
 
 
-def test_a_snapshot_is_refused_by_an_app_that_would_lose_them(monkeypatch):
-    fold, new = filled(monkeypatch, "hook")
+@pytest.mark.parametrize(("rules", "text"), [(9, "in parts"), (NEWEST, "is so large")])
+def test_a_snapshot_is_refused_by_an_app_that_would_lose_them(monkeypatch, rules, text):
+    fold, new = filled(monkeypatch, "hook", rules)
 
-    with pytest.raises(SnapshotRefused, match=r"entries of Ledger 1 in parts.*version=1"):
+    with pytest.raises(SnapshotRefused, match=f"entries of Ledger 1 {text}.*version=1"):
         Machine.restore(new.app, None, fold.machine.seed, fold.machine.snapshot())

@@ -427,7 +427,7 @@ def test_cluster_version_2_refuses_unknown_fields_once_active() -> None:
 
     assert machine.app is counters.first and not machine.state.previous_build
     status, reason = answer(apply(machine, raw(2, body)))
-    assert status == Status.BAD_REQUEST and "Count has no field also here" in reason
+    assert status == Status.BAD_REQUEST and "Count has no field also" in reason
     assert answer(apply(machine, raw(3, encode_body({"n": 1})))) == {"n": 2}
     assert answer(apply(restored(machine), raw(4, body)))[0] == Status.BAD_REQUEST
 

@@ -298,7 +298,7 @@ def test_an_unused_member_may_go_and_a_text_may_be_renamed(strict):
     assert not errors(old, new)
     assert "no longer hold Status.B" in refusal(started(old, a="self.status = Status.B"), new)
     fold = started(old, a="self.status = Status.A")
-    assert "would read" in refusal(fold, strict(STATUS.format("A = 'b'; B = 'a'") + body))
+    assert "would turn from" in refusal(fold, strict(STATUS.format("A = 'b'; B = 'a'") + body))
     fold.upgrade(new.app)
     assert fold.actor(new.Account, "a").status is new.Status.FIRST
 

@@ -135,7 +135,7 @@ def test_a_failed_migration_names_its_actor(release, code):
     old = release(account())
     fold = started(old, a="self.cents = 1", b="self.cents = 0", c="self.cents = 1")
     reason = refusal(fold, release(account() + migration("divide", code)))
-    assert reason.endswith("when it had reached Account 'b'")
+    assert reason.endswith(", while visiting Account 'b')")
 
 
 def test_a_field_that_former_lacks_points_to_a_skipped_release(release):
