@@ -37,10 +37,11 @@ from ..errors import (
     OperatorError,
 )
 from .direct_io import ZEROS, BlockBuffer, huge_pages, whole_blocks
-from .records import BLOCK_BYTES, BadHeader, Buffer, LaterVersion, SegmentHeader
+from .records import BLOCK_BYTES, BadHeader, Buffer, LaterVersion, SegmentHeader, is_blank
 
 SEGMENT_BYTES = 64 * 1024 * 1024
 FILL_BYTES = len(ZEROS)
+READ_BYTES = 1024 * 1024
 SHORT_LOG_BYTES = 64 * 1024
 SHORT_LOG_FILLED_BYTES = 4 * 1024 * 1024
 """Until the log reaches SHORT_LOG_BYTES, only this much is zero-filled: most replicas started for a
@@ -371,10 +372,13 @@ def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:
     Such blocks appear garbled, so that recovery treats them like any other damage.
     """
     content = huge_pages(path.stat().st_size)  # Small pages would take as long as the disk.
+    # The zeros after the records are read into this, so that `content` needs no pages for them.
+    scratch, after_zeros = memoryview(bytearray(READ_BYTES)), False
     errors: list[OSError] = []
-    offset, step = 0, len(content)
+    offset, step = 0, READ_BYTES
     with path.open("rb", buffering=0) as file:
-        while piece := content[offset : offset + step]:
+        while target := content[offset : offset + step]:
+            piece = scratch[: len(target)] if after_zeros else target
             try:
                 size = disk.read(file.fileno(), [piece], offset)
             except OSError as error:
@@ -389,6 +393,9 @@ def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:
                 piece[:] = b"\xff" * size
             if not size:
                 break
+            after_zeros = is_blank(piece[:size])
+            if piece is not target and not after_zeros:
+                target[:size] = piece[:size]
             offset += size
     return content[:offset], errors[0] if errors else None
 

@@ -25,7 +25,7 @@ from ...runtime.journal.records import (
     SegmentHeader,
 )
 from ...runtime.journal.records import decode_record_header as decode_record
-from ...runtime.journal.segments import list_segments, read_header
+from ...runtime.journal.segments import Disk, list_segments, read_header, read_segment
 from ...runtime.protocol import slots
 from ...runtime.protocol.slots import EntryHeader
 from ...runtime.replica.acknowledged import Acknowledged
@@ -212,7 +212,8 @@ def _index_segment(history: History, header: SegmentHeader, sealed: int | None) 
     for attempt in range(SCANS_MAX):
         # Read, not mapped: the replica truncates a full segment, and a mapping would then kill this
         # process.
-        scan = Scan(memoryview(file.read()), header.seed, sealed)
+        content = _read_last_segment(file) if sealed is None else memoryview(file.read())
+        scan = Scan(content, header.seed, sealed)
         for record in scan:
             if record.offset >= indexed and record.body:
                 try:
@@ -226,6 +227,17 @@ def _index_segment(history: History, header: SegmentHeader, sealed: int | None) 
         if attempt + 1 == SCANS_MAX:
             raise CorruptJournal(file.path, scan.bad_offset, scan.reason)
     history.extents[header.segment_id] = Extent(file.stable_path, header.seed, indexed)
+
+
+def _read_last_segment(file: OpenFile) -> memoryview:
+    """It is mostly zeros, for which this takes no memory. Raises OperatorError."""
+    try:
+        content, error = read_segment(file.stable_path, Disk())
+        if error is not None:
+            raise error
+    except OSError as failure:
+        raise OperatorError(f"Cannot read {file.path}: {failure.strerror}.") from None
+    return content
 
 
 def _build_indexes(run: memoryview) -> Iterator[int]:

@@ -21,6 +21,7 @@ from leftfold.runtime.journal.records import (
     SegmentHeader,
     encode_record_header,
 )
+from leftfold.runtime.journal.segments import READ_BYTES, Disk, read_segment
 
 HEADER = SegmentHeader(OWNER.cluster_id, OWNER.replica_id, 7, 1, 0, 0, 0, b"a salt of 16 b..")
 BATCHES = [(1, 1), (2, 4), (5, 5), (6, 12), (13, 14)]
@@ -253,3 +254,13 @@ def test_no_damage_leads_to_a_wrong_record(damage, marked):
     read, _ = scan(content)
 
     assert read == bodies()[: len(read)]
+
+
+@pytest.mark.parametrize("pieces", ["x..", "x.x", ".x.x", "xx.xx"])
+def test_a_segment_is_read_whole_wherever_its_zeros_are(tmp_path, pieces):
+    content = b"".join(bytes(READ_BYTES - 1) + bytes([piece == "x"]) for piece in pieces) + b"end"
+    (tmp_path / "segment").write_bytes(content)
+
+    read, error = read_segment(tmp_path / "segment", Disk())
+
+    assert (bytes(read) == content, error) == (True, None)
