@@ -12,6 +12,10 @@ from datetime import UTC, tzinfo
 from functools import cache, lru_cache
 from io import BytesIO
 from struct import Struct, pack, unpack_from
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from importlib.resources.abc import Traversable
 
 SINCE_S = 1_577_836_800
 HEADER = Struct(">4sc15x6L")
@@ -51,9 +55,15 @@ def _installed(name: str) -> bytes:
 
 
 def _tzdata_file(path: str) -> bytes:
+    return _tzdata().joinpath(path).read_bytes()
+
+
+@cache
+def _tzdata() -> "Traversable":
+    """Finding the package takes longer than reading a zone."""
     from importlib.resources import files
 
-    return files("tzdata").joinpath(path).read_bytes()
+    return files("tzdata")
 
 
 def _trimmed(tzif: bytes) -> bytes:

@@ -21,24 +21,23 @@ from .first_release.first_build import first_name
 from .load_app import settings_of
 
 
-def build_of(app: App, module: str | None = None) -> Build:
+def build_of(app: App, module: str | None = None, code: Code | None = None) -> Build:
     """The build of an app. `module` is the module of the `App` object, if its code is part of the
-    build."""
-    build = _build_by_name(app, module)
+    build. Afterwards `code` holds the modules that were hashed, if any."""
+    build = _build_by_name(app, module, code or Code())
     if app.strict_releases and (app.has_upcasters or app.migrations or app.stray_migrations()):
         build = build.with_screening()
     return build.with_entropy() if app.needs_entropy else build
 
 
-def _build_by_name(app: App, module: str | None) -> Build:
+def _build_by_name(app: App, module: str | None, code: Code) -> Build:
     settings = settings_of(app).values
     named = None if app.build is None else app.build + fix_numbers(app)
     if settings:  # The same code answers differently with other settings.
-        identity = json.dumps([named or code_hash(app, module), settings], sort_keys=True)
+        identity = json.dumps([named or code_hash(app, module, code), settings], sort_keys=True)
         return Build((blake2b(identity.encode(), digest_size=DIGEST_BYTES).hexdigest(),))
     if named is not None:
         return Build((named,))
-    code = Code()
     name = code_hash(app, module, code)
     if code.has_schedules or not matches_first_release(app):
         return Build((name,))

@@ -39,7 +39,7 @@ from ..protocol.build_names import Build
 from ..protocol.release import VERSION
 from .app_build import build_of
 from .archive_finder import ArchiveFinder
-from .code_hash import INSTALLED, matches_first_release
+from .code_hash import INSTALLED, Code, matches_first_release
 from .data_files import DataFiles, files_read, name_within
 from .first_release.first_build import first_name
 from .import_effects import DjangoState, in_child
@@ -110,12 +110,13 @@ class BuildLoader:
         must not fail when the log needs it. The file `last_trial` notes a success, so that a restart
         need not repeat it if the sources, the libraries and the files that they read are the same.
         """
-        build = build_of(app, name.partition(":")[0])
+        code = Code()
+        build = build_of(app, name.partition(":")[0], code)
         loader = cls(app, BuildRecord(build.text, NEWEST), directory, name, scratch=scratch)
         loader.code_name = str(build)
         bytes_max = min(BYTES_MAX, parts_max * part_bytes_for(entry_bytes_max))
         try:
-            archive = SourceArchive.of(app, name, directory)
+            archive = SourceArchive.of(app, name, directory, code)
             loader._offered_modules, loader._decimal = set(archive.modules), archive.extras.decimal
             loader._tracebacks = archive.tracebacks
             loader.local_files = archive.local_files

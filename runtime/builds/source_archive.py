@@ -107,12 +107,15 @@ class SourceArchive:
     """Where the files of the app are on this machine. This is not packed."""
 
     @classmethod
-    def of(cls, app: App, name: str, directory: Path = Path(".")) -> "SourceArchive":
-        """The modules of an App that was loaded by this name. Raises OperatorError if one has no
-        source."""
-        code = Code()
+    def of(
+        cls, app: App, name: str, directory: Path = Path("."), code: Code | None = None
+    ) -> "SourceArchive":
+        """The modules of an App that was loaded by this name. `code` has them, if they have been
+        hashed already. Raises OperatorError if one has no source."""
+        code = code or Code()
         try:
-            code_hash(app, name.partition(":")[0], code)
+            if not code.sources:
+                code_hash(app, name.partition(":")[0], code)
         except OperatorError as error:
             # The remedy after the colon, an explicit build, would not provide sources either.
             raise OperatorError(str(error).partition(": ")[0]) from None
@@ -142,7 +145,9 @@ class SourceArchive:
 
     def with_files(self, bytes_max: int) -> tuple["SourceArchive", list[str]]:
         """This archive with as many of its data files as fit, and the names of the others. Raises
-        OperatorError if the sources alone are too large."""
+        OperatorError if there are some, and the sources alone are too large."""
+        if not self.local_files.wanted:
+            return self, []
         room = bytes_max - len(self.pack(bytes_max))
         files: dict[str, bytes] = {}
         omitted: list[str] = []

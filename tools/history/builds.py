@@ -208,7 +208,8 @@ def builds_of(
     is_other = before and not missing and not before.is_same_as(Build.read(first.names))
     start = loader.first_record(before) if is_other else None
     result = Builds(None, loader, missing, start or (loader.offered if is_other else first))
-    result.activations = named_builds(history, result.app)
+    # Any App will do, and the local one has been imported already.
+    result.activations = named_builds(history, result.local_app if local_name else result.app)
     result.stored_ids = _stored_ids(history)
     return result
 
