@@ -83,6 +83,8 @@ class HistogramSnapshot:
 
     def since(self, before: Self) -> Self:
         """Return what was recorded since `before` was read. The maximum is accurate to a bucket."""
+        if self.buckets == before.buckets:  # As on an idle replica.
+            return type(self)(0, max(0, self.sum - before.sum), 0, (0,) * len(self.buckets))
         buckets = tuple(map(sub, self.buckets, before.buckets))
         if min(buckets, default=0) < 0:  # The replica has restarted since.
             return self
@@ -98,6 +100,8 @@ class HistogramSnapshot:
 
     def percentile(self, percent: float) -> int:
         """Return the value that `percent` of all values do not exceed, or 0 if there are none."""
+        if not self.count:
+            return 0
         rank = max(1, int(percent / 100 * self.count + 0.5))
         seen = 0
         for bucket, count in enumerate(self.buckets):
