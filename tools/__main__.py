@@ -33,10 +33,8 @@ def main() -> None:
         shorten_start()
         gc.disable()  # These imports leave no garbage.
         from . import cli
-        from .replicas.standby import wait_if_on_standby
 
         cli.import_command(sys.argv[1:])
-        wait_if_on_standby()
         # Garbage collection at exit then skips leftfold's modules. The app's are imported later,
         # and must be collected so that their files are closed.
         gc.freeze()

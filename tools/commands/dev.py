@@ -3,7 +3,7 @@
 Each save is first tried on a copy of the state (dev_check.py). If the saved code cannot be imported,
 or cannot read the state, the replica keeps running unchanged. Otherwise it restarts, which activates
 the saved code and keeps the state. Everything else waits until that code serves: the comparison of
-the last commands, the generated types, and the processes for the next save.
+the last commands, and the generated types.
 """
 
 import contextlib
@@ -15,24 +15,25 @@ import sys
 from pathlib import Path
 from typing import Annotated, Any
 
-from attrs import define, field
+from attrs import Factory, define, field
 from cyclopts import Parameter
 from rich.console import Console
 
 from ...actors.protocol import error_texts
 from ...runtime.errors import OperatorError
+from ...runtime.replica.identity import FRESH_NAME, IDENTITY_NAME
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.web.config import DEFAULT_WEB_PORT
 from ..history.comparing.answer_difference import contrasted
-from ..history.log_reader import open_history
 from ..history.outputs import command_text
 from ..replicas.configured_app import default_app
+from ..replicas.fork_server import ForkServer
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
-from .dev_check import Check
+from .dev_check import Check, check_server
 from .dev_files import forget_compiled, is_source, set_aside, type_files
 from .dev_processes import Processes, listen_for_pages
 from .upgrade_report import print_different_actors, print_effects_on_data
@@ -187,13 +188,16 @@ class Session:
     _is_dropping: bool = field(default=False, init=False)
     _is_starting: bool = field(default=False, init=False)
     _has_saved: bool = field(default=False, init=False)
-    _next_check: Check | None = field(default=None, init=False)
-    """It waits for the next save."""
+    _checks: ForkServer = field(
+        default=Factory(lambda self: check_server(self.processes.directory), takes_self=True),
+        init=False,
+    )
     _last_check: Check | None = field(default=None, init=False)
     """It has accepted the running code, and its report is still to come."""
 
     def begin(self, *, fresh: bool) -> None:
         """Start the replica. The code may have changed since the last run."""
+        self.processes.prepare()
         if fresh:
             self.reset()
             return
@@ -212,8 +216,6 @@ class Session:
         if self._accepts_saved_code():
             self.processes.stop()
             self._start()
-        else:
-            self._prepare_check()
 
     def poll(self) -> None:
         """Do what is due between saves."""
@@ -221,8 +223,8 @@ class Session:
             self._is_starting = False
             if self._last_check is not None:
                 self._last_check.request_report()
-            self._prepare_check()
-            self.processes.prepare()
+            elif self._has_log():
+                self._checks.prepare()
             self._write_types()
         self._poll_report()
         self._poll_offer()
@@ -230,9 +232,7 @@ class Session:
     def end_checks(self) -> None:
         """End their processes."""
         self._end_last_check()
-        if self._next_check is not None:
-            self._next_check.close()
-            self._next_check = None
+        self._checks.close()
 
     def _poll_offer(self) -> None:
         """Act on an answer to the last offer."""
@@ -259,7 +259,7 @@ class Session:
     def reset(self) -> None:
         """Restart with the saved code and empty data."""
         self.offers_reset = self.offers_drop = False
-        self.end_checks()  # They have the hash seed of the old data.
+        self._end_last_check()
         had_console = self.processes.stop_console()
         self.processes.stop()
         if aside := set_aside(self.processes.directory):
@@ -281,24 +281,19 @@ class Session:
                 path.write_bytes(generated.stdout)
 
     def _has_log(self) -> bool:
-        try:
-            return open_history(self.processes.directory).last > 0
-        except OperatorError:
-            return False
-
-    def _prepare_check(self) -> None:
-        if self._next_check is None and self._has_log():
-            self._next_check = Check(self.processes.app, self.processes.directory, self.last)
+        directory = self.processes.directory
+        return (directory / IDENTITY_NAME).exists() and not (directory / FRESH_NAME).exists()
 
     def _accepts_saved_code(self) -> bool:
         """Whether the saved code can continue the log, if there is one. If not, prints the reason."""
         assert self._last_check is None
         self.offers_reset = self.offers_drop = self._is_dropping = False
-        self._prepare_check()
-        self._last_check, self._next_check = self._next_check, None
-        if self._last_check is None:
+        if not self._has_log():
             return True
         try:
+            self._last_check = Check(
+                self._checks, self.processes.app, self.processes.directory, self.last
+            )
             refusal = self._last_check.refusal()
         except OperatorError as error:
             self._say(f"Not reloaded. {error}")

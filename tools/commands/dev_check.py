@@ -1,6 +1,6 @@
-"""Checks one save for `leftfold dev`, in a process that has imported leftfold before the save.
+"""Checks one save for `leftfold dev`, in a fork of a process that has imported leftfold.
 
-The process answers two requests, each with a line of JSON:
+The fork gives two answers, each as a line of JSON:
 
 1. The verdict: it imports the saved code, and activates it on its own copy of the state. The replica
    is not restarted until that has succeeded.
@@ -10,115 +10,134 @@ The process answers two requests, each with a line of JSON:
 
 import os
 import select
-import shutil
-import signal
-import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from ...actors import App
+from ...actors.clock.zones import installed_rules
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
-from ...runtime.replica import acknowledged
-from ...runtime.replica.identity import IDENTITY_NAME, load_identity
-from ...shm import die_with_parent
-from ..history.builds import builds_of
+from ...runtime.replica.identity import load_identity
+from ..history.builds import Builds, builds_of
 from ..history.comparing import worker
 from ..history.comparing.check_worker import try_build
 from ..history.comparing.upgrade_check import check_upgrade
 from ..history.fold import environment_of, fold
 from ..history.log_reader import History, open_history
-from ..replicas.temporary_directory import temporary_directory
+from ..replicas.fork_server import ForkServer, Invocation, next_fork
+
+
+def check_server(directory: Path) -> ForkServer:
+    """The server of the checks. It raises OperatorError while the directory holds no replica."""
+    return ForkServer(
+        worker.command_for("dev_check", "commands"),
+        lambda: environment_of(load_identity(directory)),
+    )
 
 
 class Check:
-    """The process, as `leftfold dev` sees it."""
+    """The fork, as `leftfold dev` sees it."""
 
-    def __init__(self, app: str, directory: Path, last: int) -> None:
-        """Start it. Raises OperatorError if the directory holds no replica."""
-        environment = environment_of(load_identity(directory)) | {"PYTHONDONTWRITEBYTECODE": "1"}
+    def __init__(self, server: ForkServer, app: str, directory: Path, last: int) -> None:
+        """Start it. Raises OperatorError."""
+        server.prepare()
+        arguments = [app, str(directory), str(last)]
+        environment = {**server.environment(), "PYTHONDONTWRITEBYTECODE": "1"}
         with ExitStack() as stack:
-            scratch = stack.enter_context(temporary_directory("leftfold-dev"))
+            (stdin, requests), (answers, stdout) = os.pipe(), os.pipe()
+            self._requests = stack.enter_context(open(requests, "wb", buffering=0))
+            self._answers = stack.enter_context(open(answers, "rb"))
             self._errors = stack.enter_context(tempfile.TemporaryFile())
-            arguments = map(str, (app, directory, last, scratch, os.getpid()))
-            self._process = subprocess.Popen(
-                [*worker.command_for("dev_check", "commands"), *arguments],
-                env=environment,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=self._errors,
-                process_group=0,  # So that `close` ends its replays too.
-            )
-            stack.enter_context(self._process)
+            streams = {0: stdin, 1: stdout, 2: self._errors.fileno()}
+            try:
+                self._process = server.fork(arguments, environment, streams)
+            except OSError as error:
+                raise OperatorError(f"The check cannot start: {error.strerror}.") from None
+            finally:
+                os.close(stdin)
+                os.close(stdout)
             self._resources = stack.pop_all()
 
     def refusal(self) -> str:
         """Why the saved code cannot continue the log; empty if it can. Raises OperatorError if it
         cannot be imported."""
-        self._request()
         return self._answer()
 
     def request_report(self) -> None:
         """Begin the comparison, after a verdict without a refusal."""
-        self._request()
+        with suppress(BrokenPipeError):  # `report` says why it has ended.
+            self._requests.write(b"\n")
 
     def report(self) -> dict[str, Any] | None:
         """The report, once it has arrived. Raises OperatorError."""
-        assert self._process.stdout is not None
+        return self._answer() if self.has_answered() else None
+
+    def has_answered(self, timeout_ms: int = 0) -> bool:
+        """Whether the next answer has arrived within this time, or the process has ended."""
         poll = select.poll()
-        poll.register(self._process.stdout, select.POLLIN)
-        return self._answer() if poll.poll(0) else None
+        poll.register(self._answers, select.POLLIN)
+        return bool(poll.poll(timeout_ms))
 
     def close(self) -> None:
-        """End the process, whatever it is doing."""
-        if self._process.returncode is None:
-            os.killpg(self._process.pid, signal.SIGKILL)
+        """End the process and its replays, whatever they are doing."""
+        self._process.kill()
+        self._process.wait()
         self._resources.close()
 
-    def _request(self) -> None:
-        assert self._process.stdin is not None
-        with suppress(BrokenPipeError):  # `_answer` says why it has ended.
-            os.write(self._process.stdin.fileno(), b"\n")
-
     def _answer(self) -> Any:
-        assert self._process.stdout is not None
-        if (line := self._process.stdout.readline()).endswith(b"\n"):
+        if (line := self._answers.readline()).endswith(b"\n"):
             return msgspec.json.decode(line)
         code = self._process.wait()
         self._errors.seek(0)
         printed = self._errors.read().decode(errors="replace").strip()
-        raise OperatorError(printed or f"The check of the saved code exited with code {code}.")
+        raise OperatorError(printed or _exit_message(code))
+
+
+def _exit_message(code: int) -> str:
+    return f"The check of the saved code exited with code {code}."
 
 
 def main() -> int:
-    """The process itself."""
-    app, directory, last, scratch, parent = sys.argv[1:]
-    die_with_parent(int(parent))
-    return worker.serve(_answers(app, Path(directory), int(last), Path(scratch)))
+    """The server, and in each of its forks one check."""
+    installed_rules()  # Each build that has schedules records them.
+    Invocation.read(next_fork()).adopt()
+    app, directory, last = sys.argv[1:]
+    return worker.serve(_answers(app, Path(directory), int(last)))
 
 
-def _answers(app: str, directory: Path, last: int, scratch: Path) -> Iterator[bytes]:
+def _answers(app: str, directory: Path, last: int) -> Iterator[bytes]:
     requests, flush = worker.take_stdin(), b""
-    requests.readline()
     load_app(app)
+    # Its files stay open. A restart takes snapshots, after which the replica may remove them.
     history = open_history(directory)
-    history.directory = _link_open_files(history, scratch / "replica")
-    yield msgspec.json.encode(_refusal(history, app)) + b"\n"
-    yield flush
-
-    requests.readline()
-    yield msgspec.json.encode(check_upgrade(history, app, Path.cwd(), last).to_dict()) + b"\n"
-
-
-def _refusal(history: History, app: str) -> str:
+    builds = None
     try:
         builds = builds_of(history, local_name=app)
-        machine = fold(history, builds.app, history.last, load=builds.load)
+        # Imported here, for the report too: the build with which the newest state is loaded.
+        active = builds.app_of(builds.record_at(max(history.snapshots, default=0)))
+    except OperatorError as error:
+        refusal = str(error)
+    else:
+        # What the app's code leaves in its modules must not reach the report's replays.
+        refusal = _in_fork(partial(_refusal, history, builds, active))
+    yield msgspec.json.encode(refusal) + b"\n"
+    yield flush
+
+    if requests.readline():
+        report = check_upgrade(history, app, Path.cwd(), last, builds)
+        yield msgspec.json.encode(report.to_dict()) + b"\n"
+
+
+def _refusal(history: History, builds: Builds, active: App) -> str:
+    try:
+        machine = fold(history, active, history.last, load=builds.load)
         if builds.load is None:  # The log names no build, so the saved code has replayed it.
             return ""
         return try_build(machine, builds.local_record)
@@ -126,14 +145,16 @@ def _refusal(history: History, app: str) -> str:
         return str(error)
 
 
-def _link_open_files(history: History, target: Path) -> Path:
-    """A directory in which the report's replays find this history. A restart takes snapshots, after
-    which the replica may remove the files with the commands to compare."""
-    for file in (*history.segments.values(), *history.snapshots.values()):
-        link = target / file.path.relative_to(history.directory)
-        link.parent.mkdir(parents=True, exist_ok=True)
-        link.symlink_to(f"/proc/{os.getpid()}/fd/{file.descriptor}")
-    shutil.copy(history.directory / IDENTITY_NAME, target)
-    with suppress(FileNotFoundError):
-        shutil.copy(history.directory / acknowledged.NAME, target)
-    return target
+def _in_fork(compute: Callable[[], str]) -> str:
+    """What `compute` returns in a fork of this process. Raises OperatorError if that fails."""
+    with tempfile.TemporaryFile() as result:
+
+        def run() -> int:
+            result.write(compute().encode(errors="backslashreplace"))
+            result.flush()
+            return 0
+
+        if code := worker.fork(run).wait():
+            raise OperatorError(_exit_message(code))
+        result.seek(0)
+        return result.read().decode()

@@ -4,11 +4,14 @@ Their ports stay the same across restarts, and the page's port stays open: this 
 socket, so a request that arrives during a restart waits for the next web server. A restart prints
 only what is new, and whatever goes wrong.
 
-Between saves, the next replica and servers wait on standby, so that a restart imports only the app.
+The replica and the servers are forks of interpreters that stay, so a restart imports only the app.
 """
 
+import os
 import re
+import secrets
 import socket
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -20,8 +23,11 @@ from attrs import Factory, define, field
 
 from ...runtime.client.transport.credentials import TOKEN_VARIABLE
 from ...runtime.errors import OperatorError
+from ...runtime.replica.environment import clean_environment
 from ...runtime.replica.host_address import address_text
+from ...runtime.replica.identity import load_identity
 from ..replicas.fix_sidecar import fix_sidecar
+from ..replicas.fork_server import ForkServer
 from ..replicas.sidecar import Sidecar
 from ..replicas.web_sidecar import web_sidecar
 from .run_display import Display
@@ -45,6 +51,14 @@ def listen_for_pages(host: str, port: int) -> socket.socket:
         ) from None
 
 
+def _fork_server(command: str, environment: Callable[[], dict[str, str]]) -> ForkServer:
+    """An interpreter for a `leftfold` command, which has begun its imports."""
+    program = [sys.executable, "-P", "-m", "leftfold.tools.replicas.forked_command", command]
+    server = ForkServer(program, environment)
+    server.prepare()
+    return server
+
+
 @define(eq=False)
 class Generation:
     """A replica and its servers, from one save to the next."""
@@ -54,7 +68,7 @@ class Generation:
 
     def stop(self) -> None:
         """Stop them, and wait until they have exited."""
-        for _ in range(2):  # The first replica may get its servers while it is being stopped.
+        for _ in range(2):  # The replica may get its servers while it is being stopped.
             for process in (*self.servers, self.replica):
                 process.stop()
 
@@ -77,7 +91,10 @@ class Processes:
         default=Factory(lambda self: Display(self.directory), takes_self=True), init=False
     )
     _running: Generation | None = field(default=None, init=False)
-    _standby: Generation | None = field(default=None, init=False)
+    _interpreters: dict[str, ForkServer] = field(factory=dict[str, ForkServer], init=False)
+    """By the command that each forks."""
+    _new_hash_seed: int = field(factory=lambda: secrets.randbits(32), init=False)
+    """The seed for a directory that holds no replica yet."""
     _address: str = field(default="", init=False)
     """Where the last replica has served."""
     _fix: Sidecar | None = field(default=None, init=False)
@@ -94,12 +111,18 @@ class Processes:
         return not any(server.is_starting for server in self._running.servers)
 
     def prepare(self) -> None:
-        """Put the processes for the next `start` on standby, once the ports are known."""
-        assert self._address
-        if self._standby is None:
-            self._standby = Generation(self._new_replica(), self._new_servers())
-            for process in (self._standby.replica, *self._standby.servers):
-                process.stand_by()
+        """Start the interpreters, so that they do their imports side by side."""
+        assert not self._interpreters
+        self._interpreters["run"] = _fork_server("run", self._replica_environment)
+        for command, is_used in (("web", self.pages is not None), ("fix", self.has_fix)):
+            if is_used:
+                self._interpreters[command] = _fork_server(command, os.environ.copy)
+
+    def _replica_environment(self) -> dict[str, str]:
+        try:
+            return clean_environment(load_identity(self.directory).hash_seed)
+        except OperatorError:
+            return clean_environment(self._new_hash_seed)
 
     def start(self) -> None:
         """Start the replica, and the servers once that is ready. If the log does not have the
@@ -107,10 +130,7 @@ class Processes:
         self.is_ready = False
         self._display.recovery_began_s = None  # The last start may have failed.
         self._display.quiet_until_s = time.monotonic() + QUIET_S
-        if self._standby is not None and not self._standby.replica.is_starting:
-            self._end_standby()  # It was killed while it waited.
-        self._running = self._standby or Generation(self._new_replica(), [])
-        self._standby = None
+        self._running = Generation(self._new_replica(), [])
         self._running.replica.start()
 
     def stop(self) -> None:
@@ -123,13 +143,9 @@ class Processes:
     def close(self) -> None:
         """Stop every process."""
         self.stop_console()
-        self._end_standby()
         self.stop()
-
-    def _end_standby(self) -> None:
-        if self._standby is not None:
-            self._standby.stop()
-            self._standby = None
+        for interpreter in self._interpreters.values():
+            interpreter.close()
 
     def start_console(self, *, opens_browser: bool) -> None:
         """Start the console on the data directory."""
@@ -175,6 +191,7 @@ class Processes:
             self._on_replica_event,
             environment={TOKEN_VARIABLE: ""},
             stop_s=REPLICA_STOP_S,
+            interpreter=self._interpreters["run"],
         )
 
     def _new_servers(self) -> list[Sidecar]:
@@ -185,6 +202,7 @@ class Processes:
             servers.append(self._new_acceptor())
         for server in servers:
             server.environment = {TOKEN_VARIABLE: ""}
+            server.interpreter = self._interpreters[server.arguments[0]]
         return servers
 
     def _new_web_server(self, pages: socket.socket) -> Sidecar:

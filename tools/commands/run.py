@@ -295,7 +295,9 @@ def run(
     joins = bool(join) and not is_member(directory)
     # A wrong app must not create a replica, or change a cluster. A plain restart does neither, so it
     # leaves the check to logic, and saves importing the app and `actors` twice.
-    is_plain = (directory / BEGUN_NAME).exists() and not (joins or skip or retry or accept_build)
+    lists_differences = accept_build and listed
+    needs_app = joins or skip or retry or lists_differences
+    is_plain = (directory / BEGUN_NAME).exists() and not needs_app
     if is_plain and cluster and (directory / IDENTITY_NAME).exists():
         is_plain = load_identity(directory).app == app  # Corrected members replace the identity.
     is_checked = not is_plain or (bool(settings) and not strict)
@@ -306,7 +308,7 @@ def run(
         raise OperatorError("--replace only applies to --join: pass that too.")
     if old_sources is not None and not accept_build:
         raise OperatorError("--old-sources only applies to --accept-build: pass that too.")
-    if accept_build and listed:
+    if lists_differences:
         from ..history.comparing.build_difference import report_differences
 
         loaded = _checked_app(app, config_file, strict)

@@ -17,13 +17,15 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import IO, TYPE_CHECKING, Any, Self, TypeVar
 
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
 from ...shm import memory_file
-from .standby import STANDBY_VARIABLE
+
+if TYPE_CHECKING:
+    from .fork_server import Fork, ForkServer
 
 T = TypeVar("T")
 OnEvent = Callable[[str, dict[str, Any]], Any]
@@ -59,11 +61,12 @@ class Sidecar:
     inherited_fds: Sequence[int] = field(default=(), kw_only=True)
     expendable: bool = field(default=False, kw_only=True)
     """Whether the kernel should kill this child first when memory runs out."""
-    _process: "subprocess.Popen[str] | None" = field(default=None, init=False)
+    interpreter: "ForkServer | None" = field(default=None, kw_only=True)
+    """Forks the child (forked_command.py). Without it, the child is a new interpreter."""
+    _process: "subprocess.Popen[str] | Fork | None" = field(default=None, init=False)
     _thread: threading.Thread | None = field(default=None, init=False)
     _spawning: threading.Lock = field(factory=threading.Lock, init=False)
     _stopping: threading.Event = field(factory=threading.Event, init=False)
-    _is_on_standby: bool = field(default=False, init=False)
     _ready_or_exited: threading.Event = field(factory=threading.Event, init=False)
     _missed_heartbeats: int | None = field(default=None, init=False)
     """None until the child has sent one."""
@@ -89,23 +92,8 @@ class Sidecar:
         """Whether the child has neither become ready nor exited."""
         return not self._ready_or_exited.is_set()
 
-    def stand_by(self) -> None:
-        """Let the child import leftfold now, and run its command only at `start`."""
-        assert self._thread is None
-        self._is_on_standby = True
-        self._start_thread()
-
     def start(self) -> None:
         """Start the child without waiting for it. Further calls do nothing."""
-        with self._spawning:
-            self._is_on_standby = False
-            if self._process is not None and (pipe := self._process.stdin) is not None:
-                # The pipe is closed if the child has been started before, or has exited.
-                with contextlib.suppress(BrokenPipeError, ValueError), pipe:
-                    pipe.write("\n")
-        self._start_thread()
-
-    def _start_thread(self) -> None:
         if self._thread is None:
             # The parent-death signal follows the thread that forked, so that thread must stay.
             self._thread = threading.Thread(target=self._supervise, name="sidecar", daemon=True)
@@ -174,42 +162,68 @@ class Sidecar:
 
     def _run(self, code_fd: int) -> str:
         """Run the child once, and return how it ended."""
-        name, *rest = self.arguments
-        command = (sys.executable, "-P", "-m", "leftfold.tools", name)
-        variables = {PARENT_VARIABLE: str(os.getpid()), CODE_VARIABLE: str(code_fd)}
         with self._spawning:
             if self._stopping.is_set():
                 return "was stopped"
-            if self._is_on_standby:
-                variables[STANDBY_VARIABLE] = name
             self._restart_reason = ""
-            self._process = process = subprocess.Popen(
-                [*command, "--json", f"--end-with={os.getpid()}", *rest],
-                stdin=subprocess.PIPE if self._is_on_standby else subprocess.DEVNULL,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.STDOUT,
-                text=True,
-                errors="replace",
-                env=os.environ | self.environment | variables,
-                pass_fds=(*self.inherited_fds, code_fd),
-                process_group=0,  # Ctrl-C reaches only the parent, which stops things in order.
+            process, output = (
+                self._fork(self.interpreter, code_fd) if self.interpreter else self._spawn(code_fd)
             )
+            self._process = process
         if self.expendable:
             with contextlib.suppress(OSError):
                 Path(f"/proc/{process.pid}/oom_score_adj").write_text("1000")
-        assert process.stdout is not None
         self._missed_heartbeats = None
-        with process:
-            for line in process.stdout:
+        with output:
+            for line in output:
                 self._deliver(*parse_event(line))
+        code = process.wait()
         if (self._missed_heartbeats or 0) >= MISSED_HEARTBEATS_MAX:
             return f"hung for {MISSED_HEARTBEATS_MAX * HEARTBEAT_S:g} s, and was killed"
         if self._restart_reason:
             return self._restart_reason
-        code = process.returncode
         return f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
 
-    def _kill_if_hung(self, process: "subprocess.Popen[str]") -> None:
+    def _spawn(self, code_fd: int) -> "tuple[subprocess.Popen[str], IO[str]]":
+        """A new interpreter, and its output."""
+        process = subprocess.Popen(
+            [sys.executable, "-P", "-m", "leftfold.tools", *self._arguments(os.getpid())],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            errors="replace",
+            env=self._variables(os.getpid(), code_fd),
+            pass_fds=(*self.inherited_fds, code_fd),
+            process_group=0,  # Ctrl-C reaches only the parent, which stops things in order.
+        )
+        assert process.stdout is not None
+        return process, process.stdout
+
+    def _fork(self, server: "ForkServer", code_fd: int) -> "tuple[Fork, IO[str]]":
+        """A fork of the server, and its output."""
+        server.prepare()
+        arguments, variables = self._arguments(server.pid), self._variables(server.pid, code_fd)
+        inherited = {number: number for number in (*self.inherited_fds, code_fd)}
+        reading, writing = os.pipe()
+        try:
+            fork = server.fork(arguments, variables, {1: writing, 2: writing} | inherited)
+        except OSError:
+            os.close(reading)
+            raise
+        finally:
+            os.close(writing)
+        return fork, open(reading, errors="replace")
+
+    def _arguments(self, parent: int) -> list[str]:
+        name, *rest = self.arguments
+        return [name, "--json", f"--end-with={parent}", *rest]
+
+    def _variables(self, parent: int, code_fd: int) -> dict[str, str]:
+        own = {PARENT_VARIABLE: str(parent), CODE_VARIABLE: str(code_fd)}
+        return os.environ | self.environment | own
+
+    def _kill_if_hung(self, process: "subprocess.Popen[str] | Fork") -> None:
         # Counts waits, not time: a pause of the whole machine is not the child's fault.
         while not self._stopping.wait(HEARTBEAT_S) and process.poll() is None:
             if process is not self._process or self._missed_heartbeats is None:

@@ -23,7 +23,7 @@ from leftfold.actors.schema.compatibility import Incompatibility
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.tools.cli import call
 from leftfold.tools.commands.dev import Session
-from leftfold.tools.commands.dev_check import Check
+from leftfold.tools.commands.dev_check import Check, check_server
 from leftfold.tools.commands.dev_files import forget_compiled, is_source
 from leftfold.tools.commands.dev_processes import Processes
 from leftfold.tools.commands.run_display import PROGRESS
@@ -312,8 +312,8 @@ def test_the_replica_does_not_outlive_dev(root: Path) -> None:
     dev = Dev(root)
     dev.wait_for("Ready on")
     pids = json.loads((root / "leftfold-data" / "replica.json").read_text())["pids"].values()
-    # The replica, the console, and the check and the replica for the next save.
-    wait_until(lambda: len(children_of(dev.process.pid)) >= 4, "the processes on standby")
+    # The console, and the interpreters of the replica and of the checks.
+    wait_until(lambda: len(children_of(dev.process.pid)) >= 3, "the interpreters")
     pids = [*pids, *children_of(dev.process.pid)]
     dev.process.kill()
     dev.process.wait(DEADLINE_S)
@@ -336,14 +336,46 @@ def test_a_check_reads_the_code_late_and_reports_after_the_log_is_gone(root: Pat
     monkeypatch.chdir(root)
     data = root / "leftfold-data"
 
-    with closing(Check("bank:app", data, 200)) as check:
+    with closing(check_server(data)) as server:
+        server.prepare()
         (root / "bank.py").write_text(COUNTER.replace("+ step", "- step"))
-        assert check.refusal() == ""
-        shutil.rmtree(data / "journal")
-        shutil.rmtree(data / "snapshots")
-        check.request_report()
+        with closing(Check(server, "bank:app", data, 200)) as check:
+            assert check.refusal() == ""
+            shutil.rmtree(data / "journal")
+            shutil.rmtree(data / "snapshots")
+            check.request_report()
 
-        assert wait_until(check.report, "the report")["different_answers"] == 1
+            assert wait_until(check.report, "the report")["different_answers"] == 1
+
+
+@pytest.mark.campaign
+def test_a_save_starts_no_interpreter_and_imports_the_app_six_times(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+):
+    starts, imports = root.with_name("starts"), root.with_name("imports")
+
+    def counting(file: Path) -> str:
+        file.touch()
+        return f"import os\nos.write(os.open({str(file)!r}, os.O_WRONLY | os.O_APPEND), b'.')\n"
+
+    root.with_name("sitecustomize.py").write_text(counting(starts))
+    monkeypatch.setenv("PYTHONPATH", str(root.parent))
+    source = counting(imports) + COUNTER
+    (root / "bank.py").write_text(source)
+    with Dev(root, "--web=0", "--no-console") as dev:
+        url = re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1]
+        add(url, {"step": 5})
+        imports.write_text("")
+
+        (root / "bank.py").write_text(source + "SAVED = 1\n")
+        dev.wait_for("as before")
+
+        # Both builds in the check and in logic, logic's trial of the sources, and the web server.
+        assert len(imports.read_text()) == 6
+        (root / "bank.py").write_text(source + "SAVED = 2\n")
+        dev.wait_for("as before", times=2)
+        # `dev` itself, and those that fork replicas, web servers and checks.
+        assert len(starts.read_text()) == 4
 
 
 def test_an_app_outside_the_current_directory_is_refused(

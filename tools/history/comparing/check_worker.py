@@ -82,15 +82,23 @@ class _Starts:
 
 
 def main() -> int:
-    """Fork the replays, and wait for them. On failure, print the error and return 1."""
+    """Load the log and the app, and replay. On failure, print the error and return 1."""
     directory, name, sources, first, last, *channels = sys.argv[1:]
     take_stdout()
-    forker = Forker.of(channels)
-    gc.set_threshold(COLLECT_OBJECTS)
     try:
         history = open_history(Path(directory))
         builds = builds_of(history, None, Path(sources), local_name=name)
-        _fork_all(forker, _Starts(history, builds), int(first), int(last))
+    except OperatorError as error:
+        print(error, file=sys.stderr)
+        return 1
+    return replay_all(history, builds, int(first), int(last), Forker.of(channels))
+
+
+def replay_all(history: History, builds: Builds, first: int, last: int, forker: Forker) -> int:
+    """Fork the replays, wait for them, and exit. On failure, print the error and return 1."""
+    gc.set_threshold(COLLECT_OBJECTS)
+    try:
+        _fork_all(forker, _Starts(history, builds), first, last)
     except OperatorError as error:
         print(error, file=sys.stderr)
         return 1

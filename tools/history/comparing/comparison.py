@@ -7,8 +7,9 @@ import os
 import subprocess
 import tempfile
 from base64 import b64decode, b64encode
-from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -24,6 +25,8 @@ from .fold_worker import FROM_LOG, MARK
 
 Mark = tuple[int, int, int]
 """An index, the crc of its entry, the digest of all outputs up to it."""
+StartForks = Callable[[Sequence[int]], list[worker.Fork]]
+"""Starts a worker, given the files for the errors of its forks."""
 READ_BYTES = 1 << 20
 
 
@@ -57,18 +60,19 @@ class Side:
             finally:
                 trace.close()
 
-    @contextmanager
-    def trace_forks(
-        self, module: str, count: int, *numbers: int
-    ) -> Generator[list["WorkerOutput"]]:
-        """The same for a worker that has several forks."""
+    def start_forks(self, module: str, *numbers: int) -> StartForks:
+        """Starts a new interpreter as this side's worker, for `trace_forks`."""
         directory, identity = str(self.history.directory.resolve()), self.history.identity
         arguments = directory, self.app, str(self.sources), *map(str, numbers)
+        return partial(worker.start_forks, module, identity, self.sources, arguments)
+
+    @contextmanager
+    def trace_forks(self, start: StartForks, count: int) -> Generator[list["WorkerOutput"]]:
+        """Like `trace`, for a worker that has several forks."""
         with ExitStack() as stack:
             files = [stack.enter_context(tempfile.TemporaryFile()) for _ in range(count)]
-            errors = [file.fileno() for file in files]
-            forks = worker.start_forks(module, identity, self.sources, errors, *arguments)
-            stack.enter_context(forks[0].worker)
+            forks = start([file.fileno() for file in files])
+            stack.callback(forks[0].worker.wait)
             pairs = zip(forks, files, strict=True)
             yield [stack.enter_context(closing(WorkerOutput(self, *pair))) for pair in pairs]
 

@@ -16,6 +16,7 @@ after them.
 import json
 from collections import deque
 from collections.abc import Iterator
+from functools import partial
 from itertools import chain, islice, takewhile
 from pathlib import Path
 from typing import Literal
@@ -40,17 +41,18 @@ from ....runtime.builds.load_app import load_app
 from ....runtime.errors import OperatorError
 from ....runtime.protocol.slots import slots_of
 from ...terminal.progress_bar import Advance, progress, waiting
-from ..builds import named_builds
+from ..builds import Builds, named_builds
 from ..decoding import Line
 from ..log_reader import History
 from .answer_difference import Answer, Difference, differences, read_answers
 from .answer_groups import AnswerGroups
 from .change_counts import Conversion, CountedDifferences
-from .check_worker import ACTIVATION, CHANNELS
-from .comparison import Side, WorkerOutput, decode, differing_actors, pairs
+from .check_worker import ACTIVATION, CHANNELS, replay_all
+from .comparison import Side, StartForks, WorkerOutput, decode, differing_actors, pairs
 from .field_alignment import FieldAlignment, records_of
 from .replay_check import ReplayCheck
 from .state_difference import actor_differences
+from .worker import start_own_forks
 
 SHOWN_MAX = 1_000
 SHORTENING = 10
@@ -184,10 +186,16 @@ class UpgradeCheck:
         }
 
 
-def check_upgrade(history: History, name: str, sources: Path, last: int) -> UpgradeCheck:
+def check_upgrade(
+    history: History, name: str, sources: Path, last: int, builds: Builds | None = None
+) -> UpgradeCheck:
     """Compare the app `name` in `sources` with the builds of the log, over its `last` commands.
-    Raises OperatorError if the app cannot be imported."""
-    app = load_app(name, sources)
+    Raises OperatorError if the app cannot be imported.
+
+    A worker (worker.py) may pass the `builds` that it has loaded, if it has run none of their
+    handlers. The replays are then its own forks, and need not import anything again.
+    """
+    app = load_app(name, sources) if builds is None else builds.local_app
     new = str(build_of(app, name.partition(":")[0]))
     records = records_of(app, lambda value: json.loads(json.dumps(to_plain(value))))
     advice = advice_for(app)
@@ -197,7 +205,13 @@ def check_upgrade(history: History, name: str, sources: Path, last: int) -> Upgr
         first, commands = last_commands(history, count, after=after)
         groups = AnswerGroups(FieldAlignment.of(records))
         result = UpgradeCheck(new, first, history.last, commands, groups, warnings=[*advice])
-        _run(side, result)
+        if builds is None:
+            start = side.start_forks("check_worker", first, history.last)
+        else:
+            start = partial(
+                start_own_forks, partial(replay_all, history, builds, first, history.last)
+            )
+        _run(side, start, result)
         return result
 
     if not last:
@@ -255,9 +269,9 @@ def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:
     )
 
 
-def _run(side: Side, result: UpgradeCheck) -> None:
+def _run(side: Side, start: StartForks, result: UpgradeCheck) -> None:
     """Fill in the verdict, and then the comparison."""
-    with side.trace_forks("check_worker", len(CHANNELS), result.first, result.last) as outputs:
+    with side.trace_forks(start, len(CHANNELS)) as outputs:
         try:
             conversion = _conversion(outputs)
             _add_verdict(conversion, result)

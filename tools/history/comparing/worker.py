@@ -9,7 +9,7 @@ import os
 import subprocess
 import sys
 import traceback
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import cache
 from itertools import chain
@@ -20,6 +20,7 @@ from attrs import define, field
 
 from ....runtime.errors import OperatorError
 from ....runtime.replica.identity import Identity
+from ....runtime.supervisor.forked_process import ForkedProcess
 from ....shm import die_with_parent
 from ..fold import environment_of
 
@@ -69,7 +70,7 @@ def start(
 class Fork:
     """A fork of a worker, with those parts of a `Popen` that its reader needs."""
 
-    worker: "subprocess.Popen[bytes]"
+    worker: "subprocess.Popen[bytes] | ForkedProcess"
     stdin: BinaryIO
     stdout: BinaryIO
     status: BinaryIO
@@ -88,24 +89,77 @@ class Fork:
         self.worker.kill()
 
 
+def fork(run: Callable[[], int]) -> ForkedProcess:
+    """A fork that exits with the code that `run` returns, or when this process does."""
+    parent = os.getpid()
+    if pid := os.fork():
+        return ForkedProcess(pid)
+    code = 1
+    try:
+        die_with_parent(parent)
+        take_stdin.cache_clear()  # That stream is this process's.
+        code = run()
+    except BaseException:  # noqa: BLE001 (as the interpreter would)
+        traceback.print_exc()
+    finally:
+        os._exit(code)
+
+
+@define
+class Channels:
+    """The pipes to the forks of a worker. A *channel* is the descriptors that one fork gets: its
+    streams, and its status."""
+
+    theirs: list[list[int]]
+    ours: list[list[int]]
+
+    @classmethod
+    def open(cls, errors: Sequence[int]) -> Self:
+        """A channel for each of these files."""
+        channels = cls([], [])
+        for file in errors:
+            stdin, stdout, status = os.pipe(), os.pipe(), os.pipe()
+            channels.theirs.append([stdin[0], stdout[1], os.dup(file), status[1]])
+            channels.ours.append([stdin[1], stdout[0], status[0]])
+        return channels
+
+    def forks_of(self, worker: "subprocess.Popen[bytes] | ForkedProcess") -> list[Fork]:
+        """The forks, once this worker has inherited the channels."""
+        for descriptor in chain(*self.theirs):
+            os.close(descriptor)
+        return [
+            Fork(worker, os.fdopen(stdin, "wb"), os.fdopen(stdout, "rb"), os.fdopen(status, "rb"))
+            for stdin, stdout, status in self.ours
+        ]
+
+
 def start_forks(
-    module: str, identity: Identity, sources: Path, errors: Sequence[int], *arguments: str
+    module: str, identity: Identity, sources: Path, arguments: Sequence[str], errors: Sequence[int]
 ) -> list[Fork]:
     """Start a worker that has a fork for each of these files, and writes its own errors to the
-    first. Each adds an argument, its *channel*: the descriptors for its streams and its status."""
-    pipes = [(os.pipe(), os.pipe(), os.pipe()) for _ in errors]
-    channels = [
-        (stdin[0], stdout[1], os.dup(file), status[1])
-        for (stdin, stdout, status), file in zip(pipes, errors, strict=True)
-    ]
-    theirs, texts = [*chain(*channels)], (",".join(map(str, each)) for each in channels)
+    first. Each channel adds an argument."""
+    channels = Channels.open(errors)
+    theirs, texts = (
+        [*chain(*channels.theirs)],
+        (",".join(map(str, each)) for each in channels.theirs),
+    )
     process = start(module, identity, sources, errors[0], *arguments, *texts, inherited=theirs)
-    for descriptor in theirs:
-        os.close(descriptor)
-    return [
-        Fork(process, os.fdopen(stdin, "wb"), os.fdopen(stdout, "rb"), os.fdopen(status, "rb"))
-        for (_, stdin), (stdout, _), (status, _) in pipes
-    ]
+    assert process.stdout is not None
+    process.stdout.close()  # Only its forks have results.
+    return channels.forks_of(process)
+
+
+def start_own_forks(main: Callable[["Forker"], int], errors: Sequence[int]) -> list[Fork]:
+    """The same with a fork of this process as the worker. This process must be a worker itself."""
+    channels = Channels.open(errors)
+
+    def run() -> int:
+        for descriptor in chain(*channels.ours):
+            os.close(descriptor)
+        os.dup2(errors[0], sys.stderr.fileno())
+        return main(Forker(dict(enumerate(channels.theirs))))
+
+    return channels.forks_of(fork(run))
 
 
 @define
@@ -124,26 +178,19 @@ class Forker:
     def fork(self, channel: int, chunks: Iterator[bytes]) -> None:
         """Have a fork `serve` these chunks."""
         *streams, status = self._channels.pop(channel)
-        parent = os.getpid()
-        if pid := os.fork():
-            self._statuses[pid] = status
-            for descriptor in streams:
-                os.close(descriptor)
-            return
-        code = 1
-        try:
-            die_with_parent(parent)
+
+        def run() -> int:
             for standard, descriptor in enumerate(streams):
                 os.dup2(descriptor, standard)
             for descriptor in chain(
                 streams, [status], self._statuses.values(), *self._channels.values()
             ):
                 os.close(descriptor)
-            code = serve(chunks)
-        except BaseException:  # noqa: BLE001 (as the interpreter would)
-            traceback.print_exc()
-        finally:
-            os._exit(code)
+            return serve(chunks)
+
+        self._statuses[fork(run).pid] = status
+        for descriptor in streams:
+            os.close(descriptor)
 
     def wait(self) -> None:
         """Report the end of each fork."""
