@@ -32,6 +32,7 @@ FIRST = (
 ONLY_IN_FULL = (
     "test_an_installation_runs_the_demo_and_a_new_project[clone]",
     "test_its_image_runs_the_demo",
+    "test_most_seeds_find_most_planted_bugs",
     "test_five_hundred_seeds_take_every_rare_path",
     "test_misused_clients_lose_nothing_in_ten_minutes",
     "test_a_flood_of_keys_leaves_others_served_and_memory_bounded[1000000]",
@@ -93,7 +94,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
 def sample(items: list[pytest.Function]) -> set[pytest.Function]:
     families = defaultdict(list)
     for item in items:
-        if item.name not in ONLY_IN_FULL:
+        if item.name not in ONLY_IN_FULL and item.originalname not in ONLY_IN_FULL:
             paths = (path for path in SAMPLED_TOGETHER if item.nodeid.startswith(path))
             families[next(paths, item.cls or item.function)].append(item)
     chosen = set()

@@ -24,6 +24,20 @@ pytestmark = [
 
 SEEDS = range(5)
 COMPARED_HISTORIES = 60
+MAY_BE_MISSED = {
+    "billing": {"downgrade_checks_the_old_plan"},
+    "warehouse": set(),
+    "tickets": {"waiting_list_ignores_the_limit", "calling_off_refunds_the_resale_price"},
+    "market": {"first_refund_settles_both", "bounced_transfer_replaces_the_balance"},
+    "clinic": {
+        "one_appointment_too_many",
+        "move_frees_the_wrong_doctor",
+        "own_share_loses_a_cent",
+        "declined_card_replaces_the_debt",
+    },
+    "rental": set(),
+}
+"""The bugs that release 0.4.0 misses with seed 0, on Python 3.11. No other one may be lost."""
 FOUND_MIN = {"billing": 8, "warehouse": 8, "tickets": 8, "market": 8, "clinic": 6, "rental": 10}
 FOUND_FROM_A_FIXTURE_MIN = {"market": 8, "clinic": 8, "rental": 10}
 """Of ten bugs. Where docs/benchmarks.md has a figure or a range, this is its lowest."""
@@ -72,6 +86,16 @@ def check_median(name, directory, found_min, *, has_fixture):
 
 @pytest.mark.parametrize("name", APPS)
 def test_most_planted_bugs_are_found(name, tmp_path, no_reports):
+    assert MAY_BE_MISSED[name] <= bugs(name).keys()
+    wanted = [bug for bug in bugs(name) if bug not in MAY_BE_MISSED[name]]
+
+    lost = [bug for bug in wanted if not is_found(load(name, bug, tmp_path).app, None, seed=0)]
+
+    assert lost == []
+
+
+@pytest.mark.parametrize("name", APPS)
+def test_most_seeds_find_most_planted_bugs(name, tmp_path, no_reports):
     check_median(name, tmp_path, FOUND_MIN[name], has_fixture=False)
 
 
