@@ -294,9 +294,12 @@ class ClusterRunner:
 
 def _last_line(output: Path) -> str:
     """The last line that a failed replica wrote, which gives the reason."""
-    with output.open("rb") as file:
-        file.seek(max(0, output.stat().st_size - LAST_LINE_BYTES_MAX))
-        lines = file.read().decode(errors="replace").splitlines()
+    try:
+        with output.open("rb") as file:
+            file.seek(max(0, output.stat().st_size - LAST_LINE_BYTES_MAX))
+            lines = file.read().decode(errors="replace").splitlines()
+    except FileNotFoundError:
+        return "the cluster's directory was removed"
     return lines[-1].rpartition("leftfold: ")[2] if lines else "it gave no reason"
 
 

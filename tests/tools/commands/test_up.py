@@ -29,7 +29,7 @@ from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.replica.topology import CONSENSUS
 from leftfold.shm import Counters
 from leftfold.tools.cli import call, cli
-from leftfold.tools.commands.up import ClusterRunner, show, state
+from leftfold.tools.commands.up import ClusterRunner, _last_line, show, state
 from leftfold.tools.replicas import local_cluster as cluster
 from leftfold.tools.replicas.find_cluster import find_cluster
 from leftfold.tools.replicas.local_cluster import (
@@ -527,3 +527,7 @@ def test_the_directory_of_one_replica_is_refused_with_the_way_to_start_it(tmp_pa
 
     with pytest.raises(OperatorError, match=r"one replica.*`leftfold run .*replica-1`"):
         Layout.bootstrap(restored, LEDGER, 3, 0)
+
+
+def test_a_replica_that_fails_with_its_directory_gone_has_a_reason(tmp_path):
+    assert _last_line(tmp_path / "gone/output.txt") == "the cluster's directory was removed"
