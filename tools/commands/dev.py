@@ -12,6 +12,7 @@ import os
 import select
 import subprocess
 import sys
+from enum import Enum
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -34,13 +35,13 @@ from ..terminal.option_ranges import Port, between
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
 from .dev_check import Check, check_server
-from .dev_files import forget_compiled, is_source, set_aside, type_files
+from .dev_files import forget_compiled, is_save, set_aside, type_files
 from .dev_processes import Processes, listen_for_pages
 from .upgrade_report import print_different_actors, print_effects_on_data
 
 REPLIES_SHOWN_MAX = 40
 COMMAND_S_MAX = 3_600
-KEYBOARD_POLL_MS = 200
+POLL_MS = 50
 
 
 def dev(
@@ -58,7 +59,8 @@ def dev(
 ) -> int:
     """Run a replica that restarts on every save, and show which replies the new code changes.
 
-    Saving a test changes nothing. Files that `leftfold types` wrote are regenerated.
+    Saving a test changes nothing, and an installed package is used from the next save on. Files that
+    `leftfold types` wrote are regenerated.
 
     Parameters
     ----------
@@ -97,9 +99,8 @@ def dev(
     def say(line: str) -> None:
         console.print(line, markup=False)
 
-    def is_watched(change: object, path: str) -> bool:
-        del change
-        return is_source(Path(path).relative_to(root), app)
+    def is_watched(change: Enum, path: str) -> bool:
+        return is_save(Path(path), root, directory, app, is_new=change.name == "added")
 
     with sigterm_as_interrupt(), contextlib.ExitStack() as stack:
         pages = None if web is None else stack.enter_context(listen_for_pages(web_host, web))
@@ -112,7 +113,7 @@ def dev(
             watch_filter=is_watched,
             raise_interrupt=True,
             yield_on_timeout=True,
-            rust_timeout=KEYBOARD_POLL_MS,
+            rust_timeout=POLL_MS,
         )
         with contextlib.suppress(KeyboardInterrupt):
             next(saves)  # Starts watching, so that no save is missed from here on.
@@ -120,12 +121,24 @@ def dev(
             if not no_console:
                 processes.start_console(opens_browser=True)
             for changes in saves:
+                _require_same_folder(root)
                 if changes:
                     forget_compiled(Path(path) for _, path in changes)
                     session.on_save()
                 else:
                     session.poll()
     return 0
+
+
+def _require_same_folder(root: Path) -> None:
+    """Raise OperatorError if the project's folder is gone. A new one of that name is not watched,
+    and may still be being filled."""
+    with contextlib.suppress(OSError):
+        if root.samefile("."):
+            return
+    raise OperatorError(
+        f"{root} was removed or replaced: change to the new folder, and run `leftfold dev` again."
+    )
 
 
 def _typed_line() -> str | None:
@@ -187,11 +200,14 @@ class Session:
     """Whether it is refused only because it would drop stored values."""
     _is_dropping: bool = field(default=False, init=False)
     _is_starting: bool = field(default=False, init=False)
+    _has_started: bool = field(default=False, init=False)
     _has_saved: bool = field(default=False, init=False)
     _checks: ForkServer = field(
         default=Factory(lambda self: check_server(self.processes.directory), takes_self=True),
         init=False,
     )
+    _next_check: Check | None = field(default=None, init=False)
+    """Its verdict on the saved code is still to come."""
     _last_check: Check | None = field(default=None, init=False)
     """It has accepted the running code, and its report is still to come."""
 
@@ -200,9 +216,8 @@ class Session:
         self.processes.prepare()
         if fresh:
             self.reset()
-            return
-        self._accepts_saved_code()
-        self._start()
+        else:
+            self._check_saved_code()
 
     def on_save(self) -> None:
         """Restart the replica. If the saved code cannot continue the log, say why and leave the
@@ -213,12 +228,13 @@ class Session:
             self._say("Saved again, so the report on the previous save is skipped.")
         self._end_last_check()
         self._has_saved = True
-        if self._accepts_saved_code():
-            self.processes.stop()
-            self._start()
+        self._check_saved_code()
 
     def poll(self) -> None:
         """Do what is due between saves."""
+        if self._next_check is not None:
+            self._poll_verdict(self._next_check)
+            return
         if self._is_starting and self.processes.is_serving:
             self._is_starting = False
             if self._last_check is not None:
@@ -231,6 +247,7 @@ class Session:
 
     def end_checks(self) -> None:
         """End their processes."""
+        self._end_next_check()
         self._end_last_check()
         self._checks.close()
 
@@ -252,8 +269,7 @@ class Session:
     def drop(self) -> None:
         """Restart with the saved code. Once it is ready, `poll` lets it drop the values."""
         self.offers_reset = self.offers_drop = False
-        self.processes.stop()
-        self._start()
+        self._restart()
         self._is_dropping = True
 
     def reset(self) -> None:
@@ -264,13 +280,14 @@ class Session:
         self.processes.stop()
         if aside := set_aside(self.processes.directory):
             self._say(f"Starting with empty data. The previous data is in {aside}.")
-        self._start()
+        self._restart()
         if had_console:
             self.processes.start_console(opens_browser=False)
 
-    def _start(self) -> None:
+    def _restart(self) -> None:
+        self.processes.stop()
         self.processes.start()
-        self._is_starting = True
+        self._is_starting = self._has_started = True
 
     def _write_types(self) -> None:
         for path, is_bigint in type_files(self.root):
@@ -284,25 +301,47 @@ class Session:
         directory = self.processes.directory
         return (directory / IDENTITY_NAME).exists() and not (directory / FRESH_NAME).exists()
 
-    def _accepts_saved_code(self) -> bool:
-        """Whether the saved code can continue the log, if there is one. If not, prints the reason."""
+    def _check_saved_code(self) -> None:
+        """Restart if there is no log, and otherwise once the saved code is known to continue it.
+        This does not wait for the verdict: the next save must be able to end an endless import."""
         assert self._last_check is None
+        self._end_next_check()
         self.offers_reset = self.offers_drop = self._is_dropping = False
         if not self._has_log():
-            return True
+            self._restart()
+            return
+        app, directory = self.processes.app, self.processes.directory
         try:
-            self._last_check = Check(
-                self._checks, self.processes.app, self.processes.directory, self.last
-            )
-            refusal = self._last_check.refusal()
+            self._next_check = Check(self._checks, app, directory, self.last)
+        except OperatorError as error:
+            self._say(f"Not reloaded. {error}")
+            self._keep_running_code()
+
+    def _poll_verdict(self, check: Check) -> None:
+        if not check.has_answered():
+            return
+        try:
+            refusal = check.refusal()
         except OperatorError as error:
             self._say(f"Not reloaded. {error}")
         else:
             if not refusal:
-                return True
+                self._last_check, self._next_check = check, None
+                self._restart()
+                return
             self._offer_remedies(refusal)
-        self._end_last_check()
-        return False
+        self._keep_running_code()
+
+    def _keep_running_code(self) -> None:
+        """If none runs yet, a replica may still serve the build that the log has."""
+        self._end_next_check()
+        if not self._has_started:
+            self._restart()
+
+    def _end_next_check(self) -> None:
+        if self._next_check is not None:
+            self._next_check.close()
+            self._next_check = None
 
     def _offer_remedies(self, refusal: str) -> None:
         self.offers_reset, self.offers_drop = True, error_texts.would_drop_values(refusal)

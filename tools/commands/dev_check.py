@@ -79,11 +79,11 @@ class Check:
         """The report, once it has arrived. Raises OperatorError."""
         return self._answer() if self.has_answered() else None
 
-    def has_answered(self, timeout_ms: int = 0) -> bool:
-        """Whether the next answer has arrived within this time, or the process has ended."""
+    def has_answered(self) -> bool:
+        """Whether the next answer has arrived, or the process has ended."""
         poll = select.poll()
         poll.register(self._answers, select.POLLIN)
-        return bool(poll.poll(timeout_ms))
+        return bool(poll.poll(0))
 
     def close(self) -> None:
         """End the process and its replays, whatever they are doing."""

@@ -8,6 +8,7 @@ and it never deletes data.
 import importlib.util
 import itertools
 import os
+import re
 import shutil
 from collections.abc import Iterable, Iterator
 from fnmatch import fnmatch
@@ -33,6 +34,31 @@ def is_source(path: Path, app: str) -> bool:
     return not any(fnmatch(part, pattern) for part in parts for pattern in TESTS)
 
 
+def is_save(path: Path, root: Path, data: Path, app: str, *, is_new: bool) -> bool:
+    """Whether a change to this path should reload the app. A folder that is moved into the project
+    causes no event for its files."""
+    relative = path.relative_to(root)
+    if _is_data(path, root, data) or any(map(_is_ignored, relative.parts)):
+        return False
+    files = itertools.chain([path], _files_under(path) if is_new else ())
+    return any(is_source(file.relative_to(root), app) for file in files)
+
+
+def _is_data(path: Path, root: Path, data: Path) -> bool:
+    """Whether it is in the data directory, or in one that was set aside. A replica keeps the sources
+    of other builds there."""
+    name = re.compile(rf"{re.escape(data.name)}(\.\d+)?")
+    folders = (each for each in (path, *path.parents) if root in each.parents)
+    return any(each.parent == data.parent and name.fullmatch(each.name) for each in folders)
+
+
+def _files_under(folder: Path) -> Iterator[Path]:
+    """Without those in ignored folders."""
+    for directory, folders, names in os.walk(folder):
+        folders[:] = itertools.filterfalse(_is_ignored, folders)
+        yield from (Path(directory, name) for name in names)
+
+
 def _is_ignored(name: str) -> bool:
     return name in IGNORED or name.startswith(".")
 
@@ -47,15 +73,13 @@ def forget_compiled(sources: Iterable[Path]) -> None:
 
 def type_files(root: Path) -> Iterator[tuple[Path, bool]]:
     """The files that `leftfold types` wrote, each with whether it was given --bigint."""
-    for directory, folders, names in os.walk(root):
-        folders[:] = itertools.filterfalse(_is_ignored, folders)
-        for path in (Path(directory, name) for name in names if name.endswith(".ts")):
-            try:
-                text = path.read_text(encoding="utf-8")
-            except (OSError, ValueError):
-                continue
-            if text.partition("\n")[0].endswith(SIGNATURE):
-                yield path, BIGINT_LINE.format("true") in text
+    for path in (file for file in _files_under(root) if file.suffix == ".ts"):
+        try:
+            text = path.read_text(encoding="utf-8")
+        except (OSError, ValueError):
+            continue
+        if text.partition("\n")[0].endswith(SIGNATURE):
+            yield path, BIGINT_LINE.format("true") in text
 
 
 def set_aside(directory: Path) -> Path | None:

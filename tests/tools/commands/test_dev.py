@@ -24,7 +24,7 @@ from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.tools.cli import call
 from leftfold.tools.commands.dev import Session
 from leftfold.tools.commands.dev_check import Check, check_server
-from leftfold.tools.commands.dev_files import forget_compiled, is_source
+from leftfold.tools.commands.dev_files import forget_compiled, is_save, is_source
 from leftfold.tools.commands.dev_processes import Processes
 from leftfold.tools.commands.run_display import PROGRESS
 from leftfold.tools.history.comparing.answer_groups import AnswerGroups
@@ -305,6 +305,56 @@ def test_an_incompatible_change_offers_empty_data_and_keeps_the_old(root: Path):
 )
 def test_tests_are_not_watched_unless_they_are_the_app(path, app, is_watched):
     assert is_source(Path(path), app) == is_watched
+
+
+@pytest.mark.parametrize(
+    ("path", "is_new", "reloads"),
+    [
+        ("rules", True, True),
+        ("rules", False, False),
+        ("leftfold-data", True, False),
+        ("leftfold-data/builds/bank.py", True, False),
+        ("leftfold-data.1/builds/bank.py", True, False),
+    ],
+)
+def test_a_new_package_is_a_save_and_the_replicas_files_are_not(root, path, is_new, reloads):
+    for name in ("rules/__init__.py", "leftfold-data/builds/bank.py"):
+        (root / name).parent.mkdir(parents=True)
+        (root / name).touch()
+
+    assert is_save(root / path, root, root / "leftfold-data", "bank:app", is_new=is_new) == reloads
+
+
+@pytest.mark.campaign
+def test_a_save_ends_an_import_that_hangs(root: Path):
+    with Dev(root, "--no-console") as dev:
+        dev.wait_for("Ready on")
+        began = root / "began"
+        (root / "bank.py").write_text(f"import signal\nopen({str(began)!r}, 'w')\nsignal.pause()\n")
+        wait_until(began.exists, "the import")
+
+        (root / "bank.py").write_text(BANK + "SAVED = 1\n")
+
+        dev.wait_for("Ready on", times=2)
+
+
+@pytest.mark.campaign
+def test_an_older_copy_that_replaces_the_project_is_left_intact(root: Path):
+    (root / "bank.py").write_text(COUNTER)
+    with Dev(root, "--web=0", "--no-console") as dev:
+        url = re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1]
+        assert add(url, {"step": 1}) == "1"
+        copy = shutil.copytree(root, root.with_name("copy"))
+        assert add(url, {"step": 10}) == "11"
+
+        root.rename(root.with_name("moved"))
+        copy.rename(root)
+
+        assert dev.process.wait(DEADLINE_S) == 1
+        assert f"{root} was removed or replaced" in dev.output.read_text()
+    with Dev(root, "--web=0", "--no-console") as dev:
+        url = re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1]
+        assert add(url, {"step": 1}) == "2"
 
 
 @pytest.mark.campaign
