@@ -267,6 +267,8 @@ class Stretch:
     is_switch: bool
     has_visits: bool
     """Whether a job is running."""
+    handlers_before: int
+    """How many handlers have run since the last slice of the current preparation."""
     end_ns: int = 0
     duration_ns: int = 0
     dearest_ns: int = 0
@@ -285,6 +287,7 @@ class LogicProcess(Process):
         self.stretches = deque(maxlen=STRETCHES_MAX)
         self.switching_until_ns = 0
         """When the last switch of the build ends, if it took time."""
+        self._handlers_since_slice = 0
         self._unsent = deque()
         self._producers = list(generation.wiring("logic").producers.values())
         self._written = []
@@ -305,14 +308,19 @@ class LogicProcess(Process):
         stretch.dearest_ns = max(stretch.dearest_ns, duration_ns)
         if stretch.is_switch:
             self.switching_until_ns = stretch.end_ns
+        if stretch.is_slice or self.logic.machine.preparation is None:
+            self._handlers_since_slice = 0
+        else:
+            self._handlers_since_slice += 1
 
     def _current_stretch(self):
         running = self.generation.position
         place = self.loop.now_ns, running.words[INDEX], running.interruptible_number()
         if not self.stretches or self.stretches[-1].place != place:
             has_visits = bool(self.logic.machine.state.jobs.running)
+            is_slice, is_switch = running.is_preparing(), running.is_changing_build()
             self.stretches.append(
-                Stretch(place, running.is_preparing(), running.is_changing_build(), has_visits)
+                Stretch(place, is_slice, is_switch, has_visits, self._handlers_since_slice)
             )
         return self.stretches[-1]
 

@@ -18,7 +18,7 @@ from leftfold import Disconnected, DiskFull, SessionExpired
 from leftfold.actors.system_messages.system_requests import NO_KEY, ReleaseHold
 
 from .checks import require
-from .loop import MS, SECOND
+from .loop import MS, SECOND, US
 
 READY_WITHIN_S = 8
 JOB_ADVANCES_WITHIN_S = 8
@@ -31,6 +31,9 @@ SLACK_NS = 25 * MS
 """For a few slices of a preparation, or batches of a job, of the intended length."""
 VISITS_PER_WAIT = 500
 """A batch of a job cannot end early, so its visits may all turn out to be slow."""
+GROWTH_PER_HANDLER_NS = 10 * US
+GROWN_SLICE_NS_MAX = 80 * MS
+"""A slice of a preparation grows to keep up with the handlers that change its actors."""
 POLL_S = 0.1
 BUSY_PAUSE_S = 0.02
 """The probe's pause while a replica starts or a job runs. A slow disk takes longer for a sync."""
@@ -126,9 +129,11 @@ class Promises:
     # Waits
 
     def _allowed_ns(self, stretch):
-        if stretch.has_visits and not stretch.is_slice:
-            return VISITS_PER_WAIT * stretch.dearest_ns
-        return self.backlog.handlers * stretch.dearest_ns
+        backlog_ns = self.backlog.handlers * stretch.dearest_ns
+        if stretch.is_slice:
+            growth_ns = stretch.handlers_before * GROWTH_PER_HANDLER_NS
+            return backlog_ns + min(growth_ns, GROWN_SLICE_NS_MAX)
+        return VISITS_PER_WAIT * stretch.dearest_ns if stretch.has_visits else backlog_ns
 
     def _check_stretches(self, replica):
         """Any client would have waited for these, even if the probe has not."""
