@@ -12,6 +12,7 @@ The supervisor locks the directory, and its four children inherit the lock. So n
 start in the directory as long as one of the five processes is alive.
 """
 
+import errno
 import hashlib
 import json
 import os
@@ -307,3 +308,11 @@ def lock_directory(directory: Path, wait_s: float = LOCK_WAIT_S) -> int:
         os.pwrite(file, f"{os.getpid()}\n".encode(), 0)
     os.set_inheritable(file, True)
     return file
+
+
+def is_displaced(directory: Path, lock: int) -> bool:
+    """Whether the directory was removed, moved or replaced since `lock_directory` returned `lock`."""
+    try:
+        return not os.path.samestat(os.stat(directory / LOCK_NAME), os.fstat(lock))
+    except OSError as error:  # The journal judges other errors of the disk.
+        return error.errno in (errno.ENOENT, errno.ENOTDIR)

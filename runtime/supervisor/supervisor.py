@@ -45,7 +45,14 @@ from ..replica import acknowledged, start_options
 from ..replica.config import ReplicaConfig
 from ..replica.durable_files import NO_SPACE
 from ..replica.environment import clean_environment, environment_warnings
-from ..replica.identity import IDENTITY_NAME, Identity, lock_directory, new_identity, open_identity
+from ..replica.identity import (
+    IDENTITY_NAME,
+    Identity,
+    is_displaced,
+    lock_directory,
+    new_identity,
+    open_identity,
+)
 from ..replica.member_key_file import save_member_keys
 from ..replica.placement import Placement, has_local_peers, is_local
 from ..replica.reporting import reporting
@@ -70,6 +77,11 @@ draining, snapshotting, output, parked and stopped. It must not block.
 DECISIVE = frozenset(("listening", "ready", "restart", "fatal"))
 """The reports that start or stop the replica. An error in handling one must not be ignored."""
 WATCH_S = 0.1
+DISPLACED = (
+    "{} was removed, moved or replaced while the replica ran, or its file `lock` was, so the "
+    "replica has stopped. Put the directory back or name its new place with --dir, and start the "
+    "replica again. If the data is gone, replace this member or restore a backup."
+)
 KILL_WAIT_S = 10.0
 RESTARTS_IN_ROW_MAX = 8
 REPAIRS_IN_ROW_MAX = 3
@@ -402,6 +414,10 @@ class Supervisor:
                             self.stalls.logic_died(status, self.memory, self.generation)
                         self.observer("died", {"process": child.name, "status": status})
                     return child.name
+            if self._is_displaced():
+                # No drain: its snapshot would go into a directory whose log does not lead to it.
+                self.failure = DISPLACED.format(self.config.directory)
+                return None
             if self.restart:
                 return None
             if drained and self.settled:
@@ -433,6 +449,9 @@ class Supervisor:
             self.stalls.poll(now, self.children[LOGIC].process.send_signal, served=self.served)
             if (self.stalls.stuck, self.stalls.migration) != before:
                 self._write_record()
+
+    def _is_displaced(self) -> bool:
+        return self.lock >= 0 and is_displaced(self.config.directory, self.lock)
 
     def _show_snapshot_progress(self) -> None:
         """Report the progress of the last snapshot, which is all that the stop still waits for."""
@@ -646,6 +665,8 @@ class Supervisor:
         self.notifier.publish(state)
 
     def _write_record(self) -> None:
+        if self._is_displaced():  # The file may be another replica's.
+            return
         record = {
             "state": self.state,
             "generation": self.generation,

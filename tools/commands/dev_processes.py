@@ -25,7 +25,7 @@ from ...runtime.client.transport.credentials import TOKEN_VARIABLE
 from ...runtime.errors import OperatorError
 from ...runtime.replica.environment import clean_environment
 from ...runtime.replica.host_address import address_text
-from ...runtime.replica.identity import LOCK_NAME, load_identity
+from ...runtime.replica.identity import load_identity
 from ..replicas.fix_sidecar import fix_sidecar
 from ..replicas.fork_server import ForkServer
 from ..replicas.sidecar import Sidecar
@@ -95,7 +95,6 @@ class Processes:
     """By the command that each forks."""
     _new_hash_seed: int = field(factory=lambda: secrets.randbits(32), init=False)
     """The seed for a directory that holds no replica yet."""
-    _locked_inode: int | None = field(default=None, init=False)
     _address: str = field(default="", init=False)
     """Where the last replica has served."""
     _fix: Sidecar | None = field(default=None, init=False)
@@ -138,20 +137,8 @@ class Processes:
         """Stop the replica and the servers, and wait until they have exited."""
         self._display.quiet_until_s = time.monotonic() + QUIET_S
         if self._running is not None:
-            if self._is_directory_replaced():
-                # A drain would write its snapshot into a directory whose log does not lead to it.
-                self._running.replica.kill()
             self._running.stop()
             self._running = None
-
-    def _is_directory_replaced(self) -> bool:
-        """Whether the data directory is no longer the one that the ready replica has locked."""
-        return self.is_ready and self._lock_inode() != self._locked_inode
-
-    def _lock_inode(self) -> int | None:
-        with suppress(OSError):
-            return (self.directory / LOCK_NAME).stat().st_ino
-        return None
 
     def close(self) -> None:
         """Stop every process."""
@@ -177,7 +164,6 @@ class Processes:
         if event == "ready":
             host, self.port = fields["address"]
             self._address = address_text((host, self.port))
-            self._locked_inode = self._lock_inode()
             self._start_servers()
             self.is_ready = True
         if event == "exited":

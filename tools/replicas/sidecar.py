@@ -119,13 +119,6 @@ class Sidecar:
                 self._restart_reason = reason
                 self._process.terminate()
 
-    def kill(self) -> None:
-        """End the child without letting it shut down. Call `stop` afterwards."""
-        with self._spawning:
-            self._stopping.set()
-        if self._process is not None:
-            self._process.kill()
-
     def stop(self) -> None:
         """Send SIGTERM, then SIGKILL after `stop_s`, and wait until the child is gone."""
         with self._spawning:

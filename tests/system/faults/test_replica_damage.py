@@ -21,7 +21,7 @@ import attrs
 import msgspec
 import pytest
 from faults.disks import mounted
-from processes.replica import RunningReplica, replica, shm_leftovers, wait_until
+from processes.replica import DEADLINE_S, RunningReplica, replica, shm_leftovers, wait_until
 from processes.wire_clients import ADD, checking_clients, connected, port_of, total_of
 from test_replica_snapshots import (
     COUNT,
@@ -323,6 +323,30 @@ def test_two_snapshots_with_swapped_names_are_both_reported_as_damaged(
     both_swapped(directory)
     message = refusal(directory, limits=SMALL)
     assert "snapshot" in message, message
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_replica_stops_when_its_directory_is_gone(
+    directory: Path, killed: KilledReplica, is_replaced: bool
+) -> None:
+    """It would acknowledge commands that no restart finds, and put its snapshot into an older copy."""
+    shutil.copytree(killed.directory, directory)
+    older = shutil.copytree(killed.directory, directory.with_name("older"))
+    names = sorted(path.relative_to(older) for path in older.rglob("*"))
+    with replica(directory, limits=SMALL) as running:
+        directory.rename(directory.with_name("moved"))
+        if is_replaced:
+            older.rename(directory)
+
+        assert running.process.wait(DEADLINE_S) == 1
+        assert f"{directory} was removed, moved or replaced" in running.output()
+    if is_replaced:
+        assert sorted(path.relative_to(directory) for path in directory.rglob("*")) == names
+    else:
+        assert not directory.exists()
+        directory.with_name("moved").rename(directory)
+    with replica(directory, limits=SMALL) as running, connected(running, killed.session) as client:
+        assert client.read()["value"] == killed.value
 
 
 # Full disks
