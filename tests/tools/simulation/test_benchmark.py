@@ -1,8 +1,8 @@
 """With its default settings, `simulate` finds most of the bugs in realistic apps, and none in the
 correct ones. `pytest -m long -s` shows the figures.
 
-The seeds are fixed, since the figures are compared. A short campaign tries the others only if the
-first falls short.
+The seeds are fixed, since the figures are compared. A short campaign looks for the bugs with the
+first seed alone.
 """
 
 import sys
@@ -37,6 +37,15 @@ MAY_BE_MISSED = {
     },
     "rental": set(),
 }
+MAY_BE_MISSED_FROM_A_FIXTURE = {
+    "market": set(),
+    "clinic": {
+        "one_appointment_too_many",
+        "move_frees_the_wrong_doctor",
+        "declined_card_replaces_the_debt",
+    },
+    "rental": set(),
+}
 """The bugs that release 0.4.0 misses with seed 0, on Python 3.11. No other one may be lost."""
 FOUND_MIN = {"billing": 8, "warehouse": 8, "tickets": 8, "market": 8, "clinic": 6, "rental": 10}
 FOUND_FROM_A_FIXTURE_MIN = {"market": 8, "clinic": 8, "rental": 10}
@@ -66,19 +75,28 @@ def is_found(app, start, seed):
     return False
 
 
-def check_median(name, directory, found_min, *, has_fixture):
+def searches_for(name, directory, *, has_fixture):
+    """The app and the fixture, by the bug that is planted in it."""
+    modules = {bug: load(name, bug, directory) for bug in bugs(name)}
+    return {
+        bug: (module.app, happy_path(name, module) if has_fixture else None)
+        for bug, module in modules.items()
+    }
+
+
+def check_none_is_lost(searches, may_be_missed):
+    assert may_be_missed <= searches.keys()
+    wanted = [bug for bug in searches if bug not in may_be_missed]
+    assert [bug for bug in wanted if not is_found(*searches[bug], seed=0)] == []
+
+
+def check_median(searches, found_min):
     """The median reaches `found_min` as soon as most seeds do, so the others need not run."""
-    searches = {}
-    for bug in bugs(name):
-        module = load(name, bug, directory)
-        searches[bug] = module.app, happy_path(name, module) if has_fixture else None
     found = []
     for seed in SEEDS:
         missed = [bug for bug, search in searches.items() if not is_found(*search, seed)]
         found.append(len(searches) - len(missed))
-        print(f"{name}, {has_fixture=}, {seed=}: found {found[-1]}, missed {missed}", flush=True)
-        if SHORT and found[0] >= found_min:
-            return
+        print(f"{seed=}: found {found[-1]}, missed {missed}", flush=True)
         if sum(count >= found_min for count in found) > len(SEEDS) / 2:
             return
     pytest.fail(f"the median of {found} is below {found_min}")
@@ -86,22 +104,23 @@ def check_median(name, directory, found_min, *, has_fixture):
 
 @pytest.mark.parametrize("name", APPS)
 def test_most_planted_bugs_are_found(name, tmp_path, no_reports):
-    assert MAY_BE_MISSED[name] <= bugs(name).keys()
-    wanted = [bug for bug in bugs(name) if bug not in MAY_BE_MISSED[name]]
-
-    lost = [bug for bug in wanted if not is_found(load(name, bug, tmp_path).app, None, seed=0)]
-
-    assert lost == []
-
-
-@pytest.mark.parametrize("name", APPS)
-def test_most_seeds_find_most_planted_bugs(name, tmp_path, no_reports):
-    check_median(name, tmp_path, FOUND_MIN[name], has_fixture=False)
+    check_none_is_lost(searches_for(name, tmp_path, has_fixture=False), MAY_BE_MISSED[name])
 
 
 @pytest.mark.parametrize("name", DEEP_APPS)
 def test_most_are_found_from_the_happy_path(name, tmp_path, no_reports):
-    check_median(name, tmp_path, FOUND_FROM_A_FIXTURE_MIN[name], has_fixture=True)
+    searches = searches_for(name, tmp_path, has_fixture=True)
+
+    check_none_is_lost(searches, MAY_BE_MISSED_FROM_A_FIXTURE[name])
+
+
+@pytest.mark.parametrize("name", APPS)
+def test_most_seeds_find_most_planted_bugs(name, tmp_path, no_reports):
+    print(f"{name}, by itself")
+    check_median(searches_for(name, tmp_path, has_fixture=False), FOUND_MIN[name])
+    if name in DEEP_APPS:
+        print(f"{name}, from a fixture")
+        check_median(searches_for(name, tmp_path, has_fixture=True), FOUND_FROM_A_FIXTURE_MIN[name])
 
 
 @pytest.mark.parametrize("name", APPS)
