@@ -72,6 +72,8 @@ def _set(world):
     for (number, key), values in world.model.state.items():
         actor = world.model.actors[number]
         for field, value in zip(actor.fields, values, strict=False):
+            if not (field.type.fits_json(value) and field.type.fits_json(field.default)):
+                continue
             whole = lambda new, field=field: f"{field.name}={argument(world, field.type, new)}"
             steps = [] if field.index == "unique" else [(whole(field.default), field.default)]
             steps += [(whole(value), value)]
