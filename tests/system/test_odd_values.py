@@ -71,4 +71,4 @@ def test_every_reader_shows_them(tmp_path):
     negated = source.replace("return odd", "return Odd(odd.cells, -odd.ratio, odd.huge)")
     (tmp_path / "negated.py").write_text(negated)
     checked = leftfold("upgrade", "--check", "negated:app", "--dir", data, cwd=tmp_path)
-    assert "'ratio': -inf" in checked.stdout, checked.stdout + checked.stderr
+    assert "ratio was inf, would be -inf" in checked.stdout, checked.stdout + checked.stderr
