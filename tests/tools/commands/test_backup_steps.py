@@ -111,6 +111,7 @@ def at_each_step(
 
 
 @pytest.mark.campaign
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("ending", ["", pytest.param(".tar", marks=pytest.mark.long)])
 def test_kill_9_at_each_step_of_a_backup(log: WrittenLog, tmp_path: Path, ending: str) -> None:
     before = files(log.directory)
@@ -143,6 +144,7 @@ def test_kill_9_at_each_step_of_a_backup(log: WrittenLog, tmp_path: Path, ending
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("ending", ["", ".tar"])
 def test_kill_9_at_each_step_of_a_restore(log: WrittenLog, tmp_path: Path, ending: str) -> None:
     backup = tmp_path / f"copy{ending}"
@@ -170,6 +172,7 @@ def test_kill_9_at_each_step_of_a_restore(log: WrittenLog, tmp_path: Path, endin
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("ending", ["", ".tar"])
 @pytest.mark.parametrize("command", ["backup", "restore"])
 def test_a_power_cut_at_each_step_of_both(
