@@ -184,7 +184,9 @@ class Careful(Actor[str]):
         pytest.param(Countdown, "Countdown.run has run 1,000,000 lines", marks=pytest.mark.long),
     ],
 )
-def test_a_bug_that_only_an_extreme_value_shows_is_found(cls, text):
+def test_a_bug_that_only_an_extreme_value_shows_is_found(cls, text, monkeypatch):
+    # The result must not depend on how busy the machine is.
+    monkeypatch.setattr("leftfold.tools.simulation.findings.SHRINKING_S", 3_600)
     with pytest.raises(SimulationFailed, match=text) as raised:
         simulate(App(actors=[cls]), determinism=False)
     assert len(raised.value.history) == 1
