@@ -53,7 +53,7 @@ def listen_for_pages(host: str, port: int) -> socket.socket:
 
 def _fork_server(command: str, environment: Callable[[], dict[str, str]]) -> ForkServer:
     """An interpreter for a `leftfold` command, which has begun its imports."""
-    program = [sys.executable, "-P", "-m", "leftfold.tools.replicas.forked_command", command]
+    program = [sys.executable, "-P", "-m", "leftfold.tools.forked_command", command]
     server = ForkServer(program, environment)
     server.prepare()
     return server

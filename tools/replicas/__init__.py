@@ -25,7 +25,6 @@ event_text.py         the wording of its events
 local_cluster.py      a cluster on this machine: its directory, its addresses, its processes
 sidecar.py            another `leftfold` command as a child process, and its JSON events
 fork_server.py        does the imports of a child once, for all of its runs
-forked_command.py     the program of such a server, for a `leftfold` command
 sidecar_code.py       the code with which such a child recovers from a crash
 web_sidecar.py        the web server as such a sidecar
 fix_sidecar.py        the FIX acceptor as such a sidecar

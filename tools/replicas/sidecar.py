@@ -62,7 +62,7 @@ class Sidecar:
     expendable: bool = field(default=False, kw_only=True)
     """Whether the kernel should kill this child first when memory runs out."""
     interpreter: "ForkServer | None" = field(default=None, kw_only=True)
-    """Forks the child (forked_command.py). Without it, the child is a new interpreter."""
+    """Forks the child (tools/forked_command.py). Without it, the child is a new interpreter."""
     _process: "subprocess.Popen[str] | Fork | None" = field(default=None, init=False)
     _thread: threading.Thread | None = field(default=None, init=False)
     _spawning: threading.Lock = field(factory=threading.Lock, init=False)

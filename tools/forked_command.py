@@ -1,6 +1,6 @@
-"""The program of a fork server (fork_server.py) for one `leftfold` command:
+"""The program of a fork server (replicas/fork_server.py) for one `leftfold` command:
 
-    python -P -m leftfold.tools.replicas.forked_command COMMAND SOCKET
+    python -P -m leftfold.tools.forked_command COMMAND SOCKET
 
 The server for `run` is started with the environment of a replica's four processes. Each of its forks
 begins by forking their template, as in shared_interpreter.py.
@@ -12,9 +12,9 @@ import sys
 from contextlib import suppress
 from importlib import import_module
 
-from ...runtime.start_time import cache_methods
-from ...runtime.supervisor import template
-from ..__main__ import main
+from ..runtime.start_time import cache_methods
+from ..runtime.supervisor import template
+from .__main__ import main
 
 LAZY_IMPORTS = {
     "web": ("leftfold.runtime.web.process", "uvloop"),
@@ -27,8 +27,8 @@ def serve_replicas() -> None:
     """Import a replica's code, and run a supervisor in each fork."""
     template.import_modules()
     _import_command("run")
-    from ...actors.clock.zones import installed_rules
-    from .fork_server import Invocation, next_fork
+    from ..actors.clock.zones import installed_rules
+    from .replicas.fork_server import Invocation, next_fork
 
     installed_rules()  # Each build that has schedules records them.
     invocation = next_fork()
@@ -45,7 +45,7 @@ def serve_replicas() -> None:
 def serve(command: str) -> None:
     """Import any other command, and run it in each fork."""
     _import_command(command)
-    from .fork_server import Invocation, next_fork
+    from .replicas.fork_server import Invocation, next_fork
 
     Invocation.read(next_fork()).adopt()
     main()
@@ -54,7 +54,7 @@ def serve(command: str) -> None:
 def _import_command(command: str) -> None:
     gc.disable()  # These imports leave no garbage.
     cache_methods()
-    from .. import cli
+    from . import cli
 
     cli.import_command([command])
     for module in LAZY_IMPORTS.get(command, ()):
