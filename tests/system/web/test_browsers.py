@@ -353,10 +353,14 @@ def test_a_page_continues_with_a_new_cluster_and_reports_unknown_outcomes(
             )
             page.run("click(1)")
             page.wait("told.length")
-            running.end()
+            os.kill(running.pid("gateway"), signal.SIGSTOP)
             page.run("window.last = click(2).catch(error => error.name); null")
+            running.end()
+            page.wait("states.at(-1)[0] !== 'live'")
+            page.run("window.unsent = click(4).catch(error => error.name); null")
             with replica(tmp_path / "two", ECHOING, port=port):
                 assert page.run("last") == "Unknown"
+                assert page.run("unsent") == "Disconnected"
                 page.wait("states.at(-1)[0] === 'live'")
                 page.run("click(3)")
                 page.wait("clicks.join() === '3' && seen.join() === '1,3'")
