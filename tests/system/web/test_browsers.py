@@ -365,7 +365,8 @@ def test_a_page_continues_with_a_new_cluster_and_reports_unknown_outcomes(
                 page.run("click(3)")
                 page.wait("clicks.join() === '3' && seen.join() === '1,3'")
                 page.wait("told.join() === '1,reset,gap,3'")
-                assert page.run("errors") == []
+                # The page's own subscription has neither `reset` nor `gap`.
+                assert page.run("errors") == ["EventsLost: Counted: the cluster was replaced"]
 
 
 @pytest.mark.campaign
