@@ -136,9 +136,7 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
         return module
     except ModuleNotFoundError as error:
         if error.name is None or not (name == error.name or name.startswith(f"{error.name}.")):
-            raise OperatorError(
-                f"Module {name} needs {error.name}, which is not installed: pip install it."
-            ) from None
+            raise OperatorError(_missing_import(name, error, where)) from None
         raise OperatorError(
             f"There is no module {error.name} in {where} or among the installed packages: go to "
             "the directory that holds it, or correct its name."
@@ -158,18 +156,38 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
         raise OperatorError(f"Module {name} cannot be imported: {_where(error)}.{hint}") from None
 
 
+def _missing_import(name: str, error: ModuleNotFoundError, directory: str) -> str:
+    """The message for a module that the app imports. It may be a library, or the app's own."""
+    if error.name is None:  # A library has raised it, with advice of its own.
+        return f"Module {name} cannot be imported: {_where(error)}."
+    package = error.name.rpartition(".")[0]
+    if package.partition(".")[0] == name.partition(".")[0]:
+        return (
+            f"Module {name} needs {error.name}, but {package} has no such module: restore its file, "
+            f"or correct the import{_line_of_the_app(error)}."
+        )
+    return (
+        f"Module {name} needs {error.name}, which is not installed, and is not in {directory}. If it "
+        "is a library, install it with pip. Otherwise restore its file, or correct the "
+        f"import{_line_of_the_app(error)}."
+    )
+
+
 def _where(error: Exception) -> str:
     """The error with the innermost line of the app."""
     text = f"{type(error).__name__}: {' '.join(str(error).split())}".rstrip(".")
-    if isinstance(error, SyntaxError):
-        return text
+    return text if isinstance(error, SyntaxError) else text + _line_of_the_app(error)
+
+
+def _line_of_the_app(error: Exception) -> str:
+    """That line in parentheses, after a space; empty if the traceback has none."""
     # Whether leftfold or the standard library raised it, the line to correct is in the app.
     own = [
         f"{frame.f_code.co_filename}:{line}"
         for frame, line in traceback.walk_tb(error.__traceback__)
         if _is_of_the_app(frame)
     ]
-    return f"{text} ({own[-1]})" if own else text
+    return f" ({own[-1]})" if own else ""
 
 
 def _is_of_the_app(frame: FrameType) -> bool:

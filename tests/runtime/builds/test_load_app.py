@@ -109,3 +109,24 @@ def test_a_mistake_in_a_definition_gets_no_hint(tmp_path, monkeypatch, statement
         load_app("shelves:app", tmp_path, failure_hint="Check the environment.")
 
     assert ("Check the environment." in str(refused.value)) == has_hint
+
+
+@pytest.mark.parametrize(
+    ("statement", "advice"),
+    [
+        ("import lost_prices", "install it with pip. Otherwise restore its file"),
+        ("from .prices import TAX", "needs kiosk.prices, but kiosk has no such module: restore"),
+        ("raise ModuleNotFoundError('install a driver')", "install a driver"),
+    ],
+)
+def test_a_missing_module_may_be_the_apps_own(tmp_path, monkeypatch, statement, advice):
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    monkeypatch.delitem(sys.modules, "kiosk", raising=False)
+    source = tmp_path / "kiosk" / "__init__.py"
+    source.parent.mkdir()
+    source.write_text(statement)
+
+    with pytest.raises(OperatorError, match=advice) as refused:
+        load_app("kiosk:app", tmp_path)
+
+    assert f"({source}:1)" in str(refused.value)
