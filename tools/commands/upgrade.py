@@ -104,6 +104,12 @@ def upgrade(
     if allow_differences and check is None:
         raise OperatorError("--allow-differences is an option of --check.")
     if check is not None:
+        if address is not None:  # No error, since scripts for earlier releases may pass both.
+            print(
+                "leftfold: warning: --check reads a replica's files, and ignores --connect. To "
+                f"check the cluster at {address}, run it on one of its machines, with --dir.",
+                file=sys.stderr,
+            )
         replica = replica_in(find_cluster(directory).directory)
         history = open_history(replica)
         if replica != directory and not json:

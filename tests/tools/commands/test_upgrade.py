@@ -132,6 +132,8 @@ def test_check_names_the_directory_that_it_picked(
     assert capsys.readouterr().err == ""
     command.upgrade(check=NAME, json=True)
     assert json.loads(capsys.readouterr().out)["directory"] == "leftfold-data"
+    command.upgrade(check=NAME, json=True, address="127.0.0.1:1")
+    assert "ignores --connect" in capsys.readouterr().err
 
 
 @pytest.mark.campaign
