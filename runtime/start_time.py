@@ -14,7 +14,9 @@ import marshal
 import os
 import stat
 import sys
+from collections.abc import Callable
 from contextlib import suppress
+from functools import lru_cache
 from importlib import import_module
 from importlib.util import source_hash
 from io import FileIO
@@ -28,6 +30,9 @@ CACHE = os.path.join(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.
 cache directory, such as that of a service, goes without it."""
 PACKAGES = (" leftfold.", " cyclopts.")
 """The packages whose methods are cached. Their number is bounded, unlike applications' classes."""
+APP_CLASSES_MAX = 512
+_compile_for_app: Callable[[str, str, str], CodeType] = lru_cache(APP_CLASSES_MAX)(compile)
+"""One process often imports several builds of an app, and most of their classes are the same."""
 
 
 def shorten_start() -> None:
@@ -64,8 +69,10 @@ def _is_private(directory: str) -> bool:
 
 def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: Any) -> CodeType:
     """Like `compile`. attrs puts the class's module and name into `filename`."""
-    if flags or options or not any(package in filename for package in PACKAGES):
+    if flags or options:
         return cast(CodeType, compile(source, filename, mode, *flags, **options))
+    if not any(package in filename for package in PACKAGES):
+        return _compile_for_app(source, filename, mode)
     if "def __hash__" in source:
         # attrs writes the hash of this text into the method, and that differs with the hash seed.
         text = filename.replace(" methods ", " hash ", 1)

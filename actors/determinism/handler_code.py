@@ -243,6 +243,8 @@ def refused(value: object) -> tuple[str, str] | None:
         return (f"{value.module}.{value.name}", remedy) if remedy else None
     if value is None or value is UNKNOWN or isinstance(value, ModuleType):
         return None
+    if _is_harmless_class(value):
+        return None
     if value is id:
         return "id", "compare objects with `is`, and name them by a field"
     if isinstance(value, Iterator):

@@ -55,6 +55,8 @@ def _member_sources(
     elif isinstance(member, ast.FunctionDef):
         for default in filter(None, (*member.args.defaults, *member.args.kw_defaults)):
             yield from _sources(default, names, tainted)
+        if not tainted:
+            return
         if any("query" in ast.unparse(decorator) for decorator in member.decorator_list):
             return  # A query may differ between replicas.
         nodes = [node for statement in member.body for node in ast.walk(statement)]

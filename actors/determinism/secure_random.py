@@ -22,6 +22,7 @@ from ..protocol.file_paths import is_installed
 
 KEY_BYTES = 32
 FLOAT_BITS = 53
+CODE_TYPES = (ModuleType, type, FunctionType)
 WRAPPERS_MAX = 4
 """How many decorators and descriptors the search unwraps to find a function."""
 REFERENTS_MAX = 256
@@ -93,7 +94,7 @@ def uses_secure_rng(actors: Iterable[type]) -> bool:
 
     while pending:
         candidate = pending.pop()
-        if id(candidate) in seen or not isinstance(candidate, ModuleType | type | FunctionType):
+        if id(candidate) in seen or not isinstance(candidate, CODE_TYPES):
             continue
         seen.add(id(candidate))
         name = (
@@ -119,7 +120,7 @@ def _mentions(code: CodeType) -> bool:
 
 def _unwrapped(value: object, depth: int) -> Iterator[object]:
     """The modules, classes and functions that a value is or wraps."""
-    if issubclass(type(value), ModuleType | type | FunctionType):
+    if issubclass(type(value), CODE_TYPES):
         yield value
     elif depth and len(referents := gc.get_referents(value)) <= REFERENTS_MAX:
         for referent in referents:

@@ -40,8 +40,10 @@ def reached_from(roots: Iterable[object], skipped: Container[object] = ()) -> li
     packages = packages_of(waiting)
     while waiting:
         for named in _named_by(waiting.pop(), packages):
+            if id(named) in reached:
+                continue
             is_other_actor = _native.ActorBase in getattr(named, "__mro__", ())
-            if id(named) not in reached and not is_other_actor and not wraps_any(named, skipped):
+            if not is_other_actor and not wraps_any(named, skipped):
                 reached[id(named)] = named
                 waiting.append(named)
     return [*reached.values()]

@@ -62,7 +62,15 @@ def test_a_changed_class_and_a_damaged_file_are_compiled_again(cache):
     assert value_of("'new'") == "new"
 
 
-def test_nothing_is_cached_for_application_classes_or_when_writing_is_impossible(
+def test_two_builds_of_an_app_share_the_methods_of_an_unchanged_class():
+    def compiled(source):
+        return start_time.compile_once(source, "<attrs generated methods bank.Account>", "eval")
+
+    assert compiled("'old'") is compiled("'old'")
+    assert eval(compiled("'new'")) == "new"
+
+
+def test_nothing_is_written_for_application_classes_or_when_writing_is_impossible(
     cache, monkeypatch
 ):
     assert value_of("1", "<attrs generated methods bank.Account>") == 1
