@@ -366,10 +366,15 @@ def read_side_file(path: Path, kind: Callable[..., _Result]) -> _Result | None:
         raise CorruptJournal(path, 0, "it does not hold what the replica wrote") from None
 
 
-def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:
+def read_segment(
+    path: Path, disk: Disk, *, with_free_space: bool = True
+) -> tuple[memoryview, OSError | None]:
     """Return a segment's content, and the error of its first unreadable block, if there is one.
 
     Such blocks appear garbled, so that recovery treats them like any other damage.
+
+    Without the free space, the content ends after the first READ_BYTES that are all zeros. No entry
+    is that large, so records can follow only if damage has zeroed those before them.
     """
     content = huge_pages(path.stat().st_size)  # Small pages would take as long as the disk.
     # The zeros after the records are read into this, so that `content` needs no pages for them.
@@ -397,6 +402,8 @@ def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:
             if piece is not target and not after_zeros:
                 target[:size] = piece[:size]
             offset += size
+            if after_zeros and size == READ_BYTES and not with_free_space:
+                break
     return content[:offset], errors[0] if errors else None
 
 

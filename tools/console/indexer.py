@@ -9,7 +9,7 @@ import sqlite3
 import sys
 import time
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import repeat
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -20,6 +20,7 @@ from ...actors.protocol.slot_layout import EntryKind, Status
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
 from ...runtime.replica.identity import FRESH_NAME
+from ...runtime.supervisor.supervisor import read_status
 from ...shm import die_with_parent
 from ..history.batches import BATCH_BYTES, BATCH_OTHERS, RUN_KINDS, StepBatch, by_value
 from ..history.builds import Builds, builds_of
@@ -44,6 +45,8 @@ UNPUBLISHED_STEPS_MAX = 500_000
 POLL_S = 0.25
 IDLE_FACTOR = 10
 """Opening a log reads all of it, so the indexer sleeps this many times as long in between."""
+START_WAIT_S_MAX = 3.0
+"""A start that takes longer may be stuck, and then the newest entries matter most."""
 EXIT_LOG_REWRITTEN = 4
 REJECTED = Status.REJECTED.name
 KINDS = {
@@ -306,6 +309,15 @@ def _journal_signature(directory: Path) -> object:
         return None
 
 
+def _wait_while_starting(directory: Path) -> None:
+    """Leave the cores to a replica that is starting. Its log may already name a new build, which the
+    indexer would import at the same time."""
+    deadline_s = time.monotonic() + START_WAIT_S_MAX
+    with suppress(OperatorError):  # A copy of a directory may have no status.
+        while read_status(directory).get("state") == "starting" and time.monotonic() < deadline_s:
+            time.sleep(POLL_S)
+
+
 def _index_forever(directory: Path, work: Path, app: str | None, *, as_json: bool) -> int:
     while (directory / FRESH_NAME).exists() and not _journal_signature(directory):
         time.sleep(POLL_S)  # The replica has just been created.
@@ -323,8 +335,9 @@ def _index_forever(directory: Path, work: Path, app: str | None, *, as_json: boo
             # Modification times are coarse, so the log is read once more after the last change.
             while (now := _journal_signature(directory)) == signature and is_settled:
                 time.sleep(POLL_S)
+            _wait_while_starting(directory)
             is_settled, signature, started_s = now == signature, now, time.process_time()
-            if not indexer.follow(open_history(directory)):
+            if not indexer.follow(open_history(directory, checks_free_space=False)):
                 return EXIT_LOG_REWRITTEN
             pause_s = max(POLL_S, IDLE_FACTOR * (time.process_time() - started_s))
 

@@ -142,12 +142,17 @@ class History:
         return error
 
 
-def open_history(directory: Path) -> History:
-    """Read the log of a replica, running or not. Raises OperatorError if there is none."""
+def open_history(directory: Path, *, checks_free_space: bool = True) -> History:
+    """Read the log of a replica, running or not. Raises OperatorError if there is none.
+
+    Checking that the rest of the last segment is blank takes most of the time for a short log. A
+    caller that opens a log again and again can leave that to the replica's recovery.
+    """
     identity = load_identity(directory)
     acknowledged = Acknowledged.read(directory)  # First, so that the log has its entry.
     snapshots = open_snapshots(directory)  # Before the segments: see start_point.py.
-    history = read_history(directory, identity, open_segments(directory / "journal"))
+    segments = open_segments(directory / "journal")
+    history = read_history(directory, identity, segments, checks_free_space=checks_free_space)
     history.acknowledged = acknowledged
     if kept := read_kept(directory):
         if history.last < kept.release.index:
@@ -159,7 +164,13 @@ def open_history(directory: Path) -> History:
     return history
 
 
-def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFile]) -> History:
+def read_history(
+    directory: Path,
+    identity: Identity,
+    segments: dict[int, OpenFile],
+    *,
+    checks_free_space: bool = True,
+) -> History:
     """Index the records of the open segments."""
     history = History(directory, identity)
     headers = history.headers
@@ -177,7 +188,7 @@ def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFi
         history.log_index.begin(oldest.first, oldest.last_term, oldest.last_time_ns)
     for segment_id, header in headers.items():
         following = headers.get(segment_id + 1)
-        _index_segment(history, header, following.sealed if following else None)
+        _index_segment(history, header, following.sealed if following else None, checks_free_space)
     return history
 
 
@@ -205,14 +216,19 @@ def _raise_descriptor_limit() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-def _index_segment(history: History, header: SegmentHeader, sealed: int | None) -> None:
+def _index_segment(
+    history: History, header: SegmentHeader, sealed: int | None, checks_free_space: bool
+) -> None:
     """Add the valid records of one segment to the index."""
     file = history.segments[header.segment_id]
     indexed = BLOCK_BYTES
     for attempt in range(SCANS_MAX):
         # Read, not mapped: the replica truncates a full segment, and a mapping would then kill this
         # process.
-        content = _read_last_segment(file) if sealed is None else memoryview(file.read())
+        if sealed is None:
+            content = _read_last_segment(file, checks_free_space)
+        else:
+            content = memoryview(file.read())
         scan = Scan(content, header.seed, sealed)
         for record in scan:
             if record.offset >= indexed and record.body:
@@ -229,10 +245,10 @@ def _index_segment(history: History, header: SegmentHeader, sealed: int | None) 
     history.extents[header.segment_id] = Extent(file.stable_path, header.seed, indexed)
 
 
-def _read_last_segment(file: OpenFile) -> memoryview:
+def _read_last_segment(file: OpenFile, with_free_space: bool) -> memoryview:
     """It is mostly zeros, for which this takes no memory. Raises OperatorError."""
     try:
-        content, error = read_segment(file.stable_path, Disk())
+        content, error = read_segment(file.stable_path, Disk(), with_free_space=with_free_space)
         if error is not None:
             raise error
     except OSError as failure:
