@@ -72,9 +72,13 @@ class Segment:
         return cls(name, size, generation, _format(mapping, size, generation), mapping)
 
     @classmethod
-    def create_unnamed(cls, name: str, size: int, generation: int = 0) -> Self:
-        """As create(), but keep the descriptor and no name."""
-        descriptor = _open_unnamed(name, HEADER_BYTES + size)
+    def create_unnamed(
+        cls, name: str, size: int, generation: int = 0, *, lazy: bool = False
+    ) -> Self:
+        """As create(), but keep the descriptor and no name. If `lazy`, each page is allocated when
+        it is first used."""
+        open_file = _open_lazy if lazy else _open_unnamed
+        descriptor = open_file(name, HEADER_BYTES + size)
         mapping = mmap.mmap(descriptor, HEADER_BYTES + size)
         memory = _format(mapping, size, generation)
         return cls(name, size, generation, memory, mapping, descriptor)
@@ -116,7 +120,7 @@ class Segment:
 
     @property
     def is_memory_file(self) -> bool:
-        """Whether create_unnamed() found no room in /dev/shm, and used a memfd."""
+        """Whether create_unnamed() used a memfd: it was lazy, or found no room in /dev/shm."""
         return os.readlink(f"/proc/self/fd/{self.descriptor}").startswith("/memfd:")
 
     def close(self) -> None:
@@ -168,6 +172,11 @@ def _open_unnamed(name: str, size: int) -> int:
             return shared.fd
         except SegmentFull:
             shared.close_fd()
+    return _open_lazy(name, size)
+
+
+def _open_lazy(name: str, size: int) -> int:
+    """The same as a memfd. Unlike /dev/shm, that cannot be full when a page is first used."""
     descriptor = memory_file(name.strip("/"))
     os.ftruncate(descriptor, size)
     return descriptor

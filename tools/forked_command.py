@@ -27,10 +27,16 @@ def serve_replicas() -> None:
     """Import a replica's code, and run a supervisor in each fork."""
     template.import_modules()
     _import_command("run")
-    from ..actors.clock.zones import installed_rules
+    from ..runtime.builds.source_archive import preload_schedules
+    from ..runtime.supervisor.started_code import imported_checksum
+    from .cli import cli
+    from .commands.dev_replica import dev_replica
     from .replicas.fork_server import Invocation, next_fork
 
-    installed_rules()  # Each build that has schedules records them.
+    del cli["run"]
+    cli.command(dev_replica, name="run")
+    preload_schedules()
+    imported_checksum()
     invocation = next_fork()
     template.fork_early()  # First, since the invocation's variables may be secrets.
     Invocation.read(invocation).adopt()

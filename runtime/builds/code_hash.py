@@ -74,10 +74,15 @@ def code_hash(app: App, module: str | None = None, code: "Code | None" = None) -
     for word in code.words():
         digest.update(word.encode() + b"\n")
     if code.has_schedules:
-        from importlib.metadata import version  # It is slow to import.
-
-        digest.update(" ".join(map(version, schedules.LIBRARIES)).encode())
+        digest.update(schedule_versions().encode())
     return digest.hexdigest()
+
+
+def schedule_versions() -> str:
+    """The versions of the libraries behind `context.schedule`."""
+    from importlib.metadata import version  # It is slow to import.
+
+    return " ".join(map(version, schedules.LIBRARIES))
 
 
 def _modules_of(app: App) -> Iterator[str]:

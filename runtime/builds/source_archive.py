@@ -26,7 +26,7 @@ from ...actors.app import App
 from ...actors.clock.zones import installed_rules
 from ...actors.protocol.build_record import Environment
 from ..errors import OperatorError
-from .code_hash import SHIPPED, Code, code_hash
+from .code_hash import SHIPPED, Code, code_hash, schedule_versions
 from .data_files import DataFiles, find_data_files
 from .libraries import versions_of
 from .load_app import import_of, settings_of
@@ -187,7 +187,8 @@ class SourceArchive:
         parts = [self.app, modules, *([self.settings] if self.settings else [])]
         packed = zlib.compress(json.dumps(parts, sort_keys=True).encode(), 9)
         if self.extras != Extras():
-            packed += zlib.compress(msgspec.msgpack.encode(self.extras, order="sorted"), 9)
+            # For the time zones, level 9 would take six times as long, and save 3 %.
+            packed += zlib.compress(msgspec.msgpack.encode(self.extras, order="sorted"))
         if len(packed) > bytes_max:
             raise OperatorError(
                 f"the app's {len(modules)} modules take {len(packed)} bytes when packed, and "
@@ -227,6 +228,12 @@ class SourceArchive:
             parts = name.split(".")
             names |= {".".join(parts[:end]) for end in range(1, len(parts))}
         return names
+
+
+def preload_schedules() -> None:
+    """Read what each build with schedules records, so that the forks of this process need not."""
+    installed_rules()
+    schedule_versions()
 
 
 def _text(file: Path) -> str:

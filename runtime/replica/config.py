@@ -257,6 +257,8 @@ class ReplicaConfig:
     """Run the common case of consensus in C (runtime/consensus/fast_path/switch.py)."""
     wall_offset_s: float = 0.0
     """Added to every reading of the wall clock, for tests and rehearsals."""
+    lazy_rings: bool = False
+    """Allocate each page of a ring when it is first used, instead of reserving all at the start."""
 
     def __attrs_post_init__(self) -> None:
         if ":" not in self.app:

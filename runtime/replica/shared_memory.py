@@ -44,7 +44,9 @@ class SharedMemory:
             for row in RINGS:
                 capacity = row.capacity_bytes(config.limits)
                 name = segment_name(config.directory, generation, row.name)
-                segment = Segment.create_unnamed(name, shm.ring_bytes(capacity), generation)
+                segment = Segment.create_unnamed(
+                    name, shm.ring_bytes(capacity), generation, lazy=config.lazy_rings
+                )
                 memory.segments[row.name] = segment
                 shm.format_ring(segment, capacity)
             size = shm.DOORBELL_BYTES * len(PROCESSES)

@@ -11,6 +11,7 @@ import os
 import shutil
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote_to_bytes
@@ -45,6 +46,13 @@ def leftfold_checksum() -> int:
     return checksum
 
 
+@cache
+def imported_checksum() -> int:
+    """The checksum of the code that this process has imported. Call it soon after the imports. A
+    fork inherits the result along with that code."""
+    return leftfold_checksum()
+
+
 def _unquoted(path: str) -> str:
     return os.fsdecode(unquote_to_bytes(path))
 
@@ -69,7 +77,7 @@ class StartedCode:
         the first generation, before the start or after it."""
         if self._leftfold is None:
             yield
-            self._leftfold = leftfold_checksum()  # By now, this delays none of the four.
+            self._leftfold = imported_checksum()  # By now, this delays none of the four.
             return
         self._require_leftfold()
         try:

@@ -311,7 +311,7 @@ class Supervisor:
         self._publish("starting")
         self.observer("starting", {"generation": self.generation})
         self.memory = SharedMemory.create(self.config, self.generation)
-        if shortage := self.memory.shortage():
+        if not self.config.lazy_rings and (shortage := self.memory.shortage()):
             self.observer("notice", {"sentence": shortage})
         logic, journal = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with logic, journal:
@@ -457,8 +457,9 @@ class Supervisor:
         """Report the progress of the last snapshot, which is all that the stop still waits for."""
         if self.state != "snapshotting":
             self._publish("snapshotting", index=self.snapshotting)
-        counters = Counters.read(self.config.directory / "counters")[JOURNAL].counters
-        written = counters["snapshot_written_bytes"]
+        # `Counters.read` would copy every histogram too.
+        with Counters.attach(self.config.directory / "counters", JOURNAL) as metrics:
+            written = metrics.counters["snapshot_written_bytes"].value
         self.observer("snapshotting", {"index": self.snapshotting, "bytes": written})
 
     def _close_journal(self) -> None:

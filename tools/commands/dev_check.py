@@ -21,11 +21,11 @@ from typing import Any
 import msgspec
 
 from ...actors import App
-from ...actors.clock.zones import installed_rules
 from ...runtime.builds.load_app import load_app
+from ...runtime.builds.source_archive import preload_schedules
 from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import load_identity
-from ..history.builds import Builds, builds_of
+from ..history.builds import Builds, builds_for_replay, newest_stored_build
 from ..history.comparing import worker
 from ..history.comparing.check_worker import try_build
 from ..history.comparing.upgrade_check import check_upgrade
@@ -106,7 +106,7 @@ def _exit_message(code: int) -> str:
 
 def main() -> int:
     """The server, and in each of its forks one check."""
-    installed_rules()  # Each build that has schedules records them.
+    preload_schedules()
     Invocation.read(next_fork()).adopt()
     app, directory, last = sys.argv[1:]
     return worker.serve(_answers(app, Path(directory), int(last)))
@@ -116,12 +116,12 @@ def _answers(app: str, directory: Path, last: int) -> Iterator[bytes]:
     requests, flush = worker.take_stdin(), b""
     load_app(app)
     # Its files stay open. A restart takes snapshots, after which the replica may remove them.
-    history = open_history(directory)
+    history = open_history(directory, checks_free_space=False)
     builds = None
     try:
-        builds = builds_of(history, local_name=app)
+        builds = builds_for_replay(history, local_name=app)
         # Imported here, for the report too: the build with which the newest state is loaded.
-        active = builds.app_of(builds.record_at(max(history.snapshots, default=0)))
+        active = builds.app_of(newest_stored_build(history) or builds.start)
     except OperatorError as error:
         refusal = str(error)
     else:
@@ -130,7 +130,8 @@ def _answers(app: str, directory: Path, last: int) -> Iterator[bytes]:
     yield msgspec.json.encode(refusal) + b"\n"
     yield flush
 
-    if requests.readline():
+    if builds is not None and requests.readline():
+        builds.find_activations(history, builds.local_app)
         report = check_upgrade(history, app, Path.cwd(), last, builds)
         yield msgspec.json.encode(report.to_dict()) + b"\n"
 

@@ -125,8 +125,7 @@ class Processes:
             return clean_environment(self._new_hash_seed)
 
     def start(self) -> None:
-        """Start the replica, and the servers once that is ready. If the log does not have the
-        old sources, the saved code replays all of it."""
+        """Start the replica, and the servers once that is ready."""
         self.is_ready = False
         self._display.recovery_began_s = None  # The last start may have failed.
         self._display.quiet_until_s = time.monotonic() + QUIET_S
@@ -187,7 +186,7 @@ class Processes:
     def _new_replica(self) -> Sidecar:
         address = ("--host", self.host, "--port", str(self.port))
         return Sidecar(
-            ["run", self.app, f"--dir={self.directory}", *address, "--accept-build", "--unlisted"],
+            ["run", self.app, f"--directory={self.directory}", *address],
             self._on_replica_event,
             environment={TOKEN_VARIABLE: ""},
             stop_s=REPLICA_STOP_S,

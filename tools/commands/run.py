@@ -125,6 +125,7 @@ def run(
     fast_path: Annotated[bool, Parameter(negative="--no-fast-path"), DEBUG] = True,
     accept_clock_step: Annotated[bool, OBSOLETE] = False,
     listed: Annotated[bool, Parameter(show=False, negative="--unlisted")] = True,
+    lazy_rings: Annotated[bool, Parameter(show=False)] = False,
 ) -> int:
     """Run a replica of an app in the foreground, until Ctrl-C.
 
@@ -284,6 +285,8 @@ def run(
         The pid of the parent process. The replica is killed as soon as that process exits.
     listed
         With --accept-build: list the replies that differ, unless the caller has done so.
+    lazy_rings
+        Allocate the memory of the rings as it is used, which makes a start quicker.
     """
     del accept_clock_step
     if end_with is not None:
@@ -364,6 +367,7 @@ def run(
         priority=options.priority or 0,
         raft_trace=raft_trace,
         fast_path=fast_path,
+        lazy_rings=lazy_rings,
         tls_certificate=renewable_path(options.tls_certificate),
         tls_key=renewable_path(options.tls_key),
         tls_authority=renewable_path(options.tls_authority),

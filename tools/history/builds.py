@@ -14,6 +14,7 @@ import sys
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import cast
 
@@ -79,6 +80,13 @@ class Builds:
     def local_record(self) -> BuildRecord:
         """The build of the app in the current directory."""
         return self.start if self.loader is None else self.loader.offered
+
+    def find_activations(self, history: History, app: App) -> None:
+        """Fill in `activations` and `stored_ids`. `app` can be any App. This takes longer with each
+        build in the log."""
+        self.activations = named_builds(history, app)
+        index, stored = _newest_stored(history)
+        self.stored_ids = index, (stored.ids if stored else None) or {}
 
     def at(self, index: int) -> App | None:
         """The App that decodes entry `index`; None, with a note on stderr, if it cannot be
@@ -183,10 +191,23 @@ def builds_of(
             table = logged.ids()
             app = _numbered(logged.local_app, table)
         return Builds(app)
+    builds = builds_for_replay(history, sources, local_name=local_name)
+    if any(_recorded(history)):
+        # Any App will do, and the local one has been imported already.
+        builds.find_activations(history, builds.local_app if local_name else builds.app)
+    return builds
+
+
+def builds_for_replay(
+    history: History, sources: Path = Path("."), *, local_name: str | None = None
+) -> Builds:
+    """Like `builds_of`, but without `find_activations`. A machine needs no more, since it learns of
+    each build from the entry that activates it."""
     before, _ = _before(history)
-    known = recorded_builds(history)
+    with_sources = (record for record in _recorded(history) if record.sources)
+    first = next(chain(with_sources, _recorded(history)), None)
     app_name = local_name or history.identity.app
-    if not known:
+    if first is None:
         with code_of_a_log():
             app = load_app(app_name, sources)
             loader = BuildLoader(app, NO_BUILD, sources.resolve(), app_name)
@@ -199,26 +220,26 @@ def builds_of(
                 load_app(app_name, sources), app_name, sources.resolve(), tried=False
             )
     except OperatorError as error:
-        if local_name is not None or not any(record.sources for record in known):
+        if local_name is not None or not first.sources:
             raise
         missing = str(error)
         # No build is the offered one, so its App is never asked for.
         loader = BuildLoader(cast(App, None), NO_BUILD, sources.resolve())
-    first = next((record for record in known if record.sources), known[0])
     is_other = before and not missing and not before.is_same_as(Build.read(first.names))
     start = loader.first_record(before) if is_other else None
-    result = Builds(None, loader, missing, start or (loader.offered if is_other else first))
-    # Any App will do, and the local one has been imported already.
-    result.activations = named_builds(history, result.local_app if local_name else result.app)
-    result.stored_ids = _stored_ids(history)
-    return result
+    return Builds(None, loader, missing, start or (loader.offered if is_other else first))
 
 
 def recorded_builds(history: History) -> list[BuildRecord]:
     """The builds that the retained log names, oldest first. None of them is imported."""
+    return list(_recorded(history))
+
+
+def _recorded(history: History) -> Iterator[BuildRecord]:
     _, (oldest, _, _) = _before(history)
-    bodies = [oldest, *(body for _, body in _whole_build_entries(history))]
-    return [record for body in bodies if (record := BuildRecord.read(body)) is not None]
+    for body in chain([oldest], (body for _, body in _whole_build_entries(history))):
+        if (record := BuildRecord.read(body)) is not None:
+            yield record
 
 
 def _whole_build_entries(history: History) -> Iterator[tuple[EntryHeader, bytes]]:
@@ -271,15 +292,21 @@ def _numbered(app: App, table: dict[str, int]) -> App:
         raise OperatorError(f"The app does not fit this log: {error}.") from None
 
 
-def _stored_ids(history: History) -> tuple[int, dict[str, int]]:
-    """The index of the newest intact snapshot, and its table of ids."""
+def newest_stored_build(history: History) -> BuildRecord | None:
+    """The active build of the newest intact snapshot, if there is one."""
+    _, stored = _newest_stored(history)
+    return None if stored is None else BuildRecord.read(stored.active)
+
+
+def _newest_stored(history: History) -> tuple[int, snapshot_format.Builds | None]:
+    """The index of the newest intact snapshot, and what it says about builds."""
     for index, file in sorted(history.snapshots.items(), reverse=True):
         with suppress(OperatorError):
             content = snapshot_content(file, history.identity, index)
             kind, _, payload = next(snapshot_format.split(content))
             is_build = kind == snapshot_format.Kind.BUILD
-            return index, (snapshot_format.decode_builds(payload).ids if is_build else None) or {}
-    return 0, {}
+            return index, snapshot_format.decode_builds(payload) if is_build else None
+    return 0, None
 
 
 def with_repeated_upgrades(

@@ -190,7 +190,8 @@ def test_config_shows_every_option_with_its_source_and_no_token(
         (0, "default"),
     ]
     flags = {name.replace("_", "-") for name in inspect.signature(run).parameters}
-    assert flags - options.keys() == {"directory", "config", "alone", "end-with", "listed"}
+    hidden = {"end-with", "listed", "lazy-rings"}
+    assert flags - options.keys() == {"directory", "config", "alone", *hidden}
 
 
 @pytest.mark.campaign
