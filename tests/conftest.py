@@ -110,9 +110,8 @@ def pytest_collection_finish() -> None:
 def unloaded_builds() -> Generator[None]:
     """A tool that loads a build from a log makes `import` find that build's modules, which also
     replace those of the bundled apps in it."""
-    modules = {
-        name: sys.modules[name] for name in [*sys.modules] if name.startswith("leftfold.actors.")
-    }
+    bundled = "leftfold.actors.", "leftfold.fix"
+    modules = {name: sys.modules[name] for name in [*sys.modules] if name.startswith(bundled)}
     finders = [*sys.meta_path]
     yield
     # It cannot be imported on Windows or macOS.
