@@ -28,6 +28,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(3600), shares_wheels]
 PROJECT = ROOT / "tests/support/container_rig/project"
 RELEASE, BROKEN_IMAGE = "A release and its rollback", "An image that does not start"
 FIVE, RESTORE, OPERATOR = "Five replicas, and back", "A restore", "An operator's command"
+OTHER_CASES = "Other cases of a restore"
 WEB = "bank-web.default.svc:8000"
 MISTAKE = "forgotten_name"
 
@@ -189,19 +190,43 @@ class TestCompose:
                 compose.wait_for_certificate(address_of(rig, host), host)
 
     def test_a_restore(self, compose: Site) -> None:
-        restore(compose)
+        restore(
+            compose,
+            in_first="docker compose exec -T bank-1",
+            list_workers="docker compose ps --quiet worker",
+            save_log=runbook(OTHER_CASES),
+        )
 
 
-def restore(site: Site) -> None:
-    """The counts go on from the backup, although the old cluster has counted further."""
+def restore(site: Site, *, in_first: str, list_workers: str, save_log: list[str]) -> None:
+    """The counts go on from the backup, although the old cluster has counted further.
+
+    No worker runs before the last step, and a second restore keeps what the first has moved aside.
+    """
+    shell = site.rig.shell
     with site.load.running():
         site.wait_for_voters(3)
-    site.follow(RESTORE)
-    assert site.rig.shell(site.load.commands["client"])
-    site.follow(RESTORE, 1)
-    site.follow(RESTORE, 2)
-    with site.load.running():
+    listings = {}
+    for old in ("/data/replica.~1~", "/data/replica.~2~"):
+        site.follow(RESTORE)
+        assert shell(site.load.commands["client"])
+        listings[old] = site.follow(RESTORE, 1)
+        assert not shell(list_workers)
+        shell("\n".join(save_log))
+        summary = shell("leftfold restore backup.tar --later backup-later.tar")
+        assert "1 effect started later" in summary
+        site.follow(RESTORE, 2)
         site.wait_for_voters(3)
+        assert not shell(list_workers)
+        site.follow(RESTORE, 3)
+        with site.load.running():
+            site.wait_for_voters(3)
+        assert shell(list_workers)
+
+    for old, listing in listings.items():
+        forgotten = shell(f"{in_first} cat {old}/forgotten.jsonl")
+        assert "Receipt" in forgotten and forgotten in listing
+        assert "Tally" in shell(f"{in_first} leftfold log {old}")
 
 
 @pytest.fixture(scope="class")
@@ -295,4 +320,9 @@ class TestKubernetes:
                 kubernetes.wait_for_certificate(host, host)
 
     def test_a_restore(self, kubernetes: Site) -> None:
-        restore(kubernetes)
+        restore(
+            kubernetes,
+            in_first="kubectl exec bank-0 --",
+            list_workers="kubectl get pod -l app.kubernetes.io/name=bank-worker -o name",
+            save_log=runbook(OTHER_CASES, block=1),
+        )
