@@ -176,7 +176,7 @@ def _open_unnamed(name: str, size: int) -> int:
 
 
 def _open_lazy(name: str, size: int) -> int:
-    """The same as a memfd. Unlike /dev/shm, that cannot be full when a page is first used."""
+    """Return a memfd of `size` zero bytes. Unlike /dev/shm, it cannot run out of room later."""
     descriptor = memory_file(name.strip("/"))
     os.ftruncate(descriptor, size)
     return descriptor

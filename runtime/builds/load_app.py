@@ -180,7 +180,7 @@ def _where(error: Exception) -> str:
 
 
 def _line_of_the_app(error: Exception) -> str:
-    """That line in parentheses, after a space; empty if the traceback has none."""
+    """The innermost line of the app, as " (file:line)"; empty if the traceback has none."""
     # Whether leftfold or the standard library raised it, the line to correct is in the app.
     own = [
         f"{frame.f_code.co_filename}:{line}"

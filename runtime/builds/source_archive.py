@@ -187,8 +187,7 @@ class SourceArchive:
         parts = [self.app, modules, *([self.settings] if self.settings else [])]
         packed = zlib.compress(json.dumps(parts, sort_keys=True).encode(), 9)
         if self.extras != Extras():
-            # For the time zones, level 9 would take six times as long, and save 3 %.
-            packed += zlib.compress(msgspec.msgpack.encode(self.extras, order="sorted"))
+            packed += zlib.compress(msgspec.msgpack.encode(self.extras, order="sorted"), 9)
         if len(packed) > bytes_max:
             raise OperatorError(
                 f"the app's {len(modules)} modules take {len(packed)} bytes when packed, and "
@@ -231,7 +230,7 @@ class SourceArchive:
 
 
 def preload_schedules() -> None:
-    """Read what each build with schedules records, so that the forks of this process need not."""
+    """Load the time zones and modules that a build with schedules needs, for later forks to share."""
     installed_rules()
     schedule_versions()
 

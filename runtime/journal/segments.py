@@ -373,8 +373,8 @@ def read_segment(
 
     Such blocks appear garbled, so that recovery treats them like any other damage.
 
-    Without the free space, the content ends after the first READ_BYTES that are all zeros. No entry
-    is that large, so records can follow only if damage has zeroed those before them.
+    Unless `with_free_space`, stop after the first piece that is all zeros. No entry is as large as
+    a piece, so records can follow only if damage has zeroed those before them.
     """
     content = huge_pages(path.stat().st_size)  # Small pages would take as long as the disk.
     # The zeros after the records are read into this, so that `content` needs no pages for them.

@@ -116,7 +116,7 @@ def _answers(app: str, directory: Path, last: int) -> Iterator[bytes]:
     requests, flush = worker.take_stdin(), b""
     load_app(app)
     # Its files stay open. A restart takes snapshots, after which the replica may remove them.
-    history = open_history(directory, checks_free_space=False)
+    history = open_history(directory)
     builds = None
     try:
         builds = builds_for_replay(history, local_name=app)

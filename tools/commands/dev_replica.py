@@ -1,7 +1,8 @@
 """The replica of `leftfold dev`: `leftfold run`, with only the options that `dev` passes.
 
 It starts at every save, and the time to parse a command line grows with the options that the command
-declares. So tools/forked_command.py serves this function as `run`.
+declares. So tools/forked_command.py registers `dev_replica` in place of `run`. It needs no option for
+the settings under `[run]`, which do not apply to a replica with --end-with.
 """
 
 from pathlib import Path

@@ -55,6 +55,8 @@ if TYPE_CHECKING:
 EXIT_OPERATOR = 1
 GIB = 1024 * MIB
 TIB = 1024 * GIB
+HIDDEN_OPTIONS = ("end_with", "listed", "lazy_rings")
+"""Other commands pass these, and no variable sets them."""
 GENERAL = Parameter(group=Group("General", sort_key=1))
 CLIENTS = Parameter(group=Group("Serving", sort_key=2))
 CLUSTER = Parameter(group=Group("Cluster", sort_key=3))
@@ -306,7 +308,8 @@ def run(
     is_checked = not is_plain or (bool(settings) and not strict)
     if is_checked:
         _checked_app(app, config_file, strict)
-    warnings = list(misspelled_variables(["dir", *inspect.signature(run).parameters]))
+    shown = [name for name in inspect.signature(run).parameters if name not in HIDDEN_OPTIONS]
+    warnings = list(misspelled_variables(["dir", *shown]))
     if replace is not None and not join:
         raise OperatorError("--replace only applies to --join: pass that too.")
     if old_sources is not None and not accept_build:

@@ -82,8 +82,8 @@ class Builds:
         return self.start if self.loader is None else self.loader.offered
 
     def find_activations(self, history: History, app: App) -> None:
-        """Fill in `activations` and `stored_ids`. `app` can be any App. This takes longer with each
-        build in the log."""
+        """Fill in `activations` and `stored_ids`. `app` can be any App. Its time grows with the
+        number of builds."""
         self.activations = named_builds(history, app)
         index, stored = _newest_stored(history)
         self.stored_ids = index, (stored.ids if stored else None) or {}
@@ -192,7 +192,7 @@ def builds_of(
             app = _numbered(logged.local_app, table)
         return Builds(app)
     builds = builds_for_replay(history, sources, local_name=local_name)
-    if any(_recorded(history)):
+    if builds.loader is not None:
         # Any App will do, and the local one has been imported already.
         builds.find_activations(history, builds.local_app if local_name else builds.app)
     return builds

@@ -142,17 +142,18 @@ class History:
         return error
 
 
-def open_history(directory: Path, *, checks_free_space: bool = True) -> History:
+def open_history(directory: Path, *, with_free_space: bool = True) -> History:
     """Read the log of a replica, running or not. Raises OperatorError if there is none.
 
-    Checking that the rest of the last segment is blank takes most of the time for a short log. A
-    caller that opens a log again and again can leave that to the replica's recovery.
+    Checking that the rest of the last segment is blank takes most of the time for a short log. Without
+    that check, a zeroed megabyte passes for the end of the log. So leave it out only to follow a log
+    that has been read whole before.
     """
     identity = load_identity(directory)
     acknowledged = Acknowledged.read(directory)  # First, so that the log has its entry.
     snapshots = open_snapshots(directory)  # Before the segments: see start_point.py.
     segments = open_segments(directory / "journal")
-    history = read_history(directory, identity, segments, checks_free_space=checks_free_space)
+    history = read_history(directory, identity, segments, with_free_space=with_free_space)
     history.acknowledged = acknowledged
     if kept := read_kept(directory):
         if history.last < kept.release.index:
@@ -169,7 +170,7 @@ def read_history(
     identity: Identity,
     segments: dict[int, OpenFile],
     *,
-    checks_free_space: bool = True,
+    with_free_space: bool = True,
 ) -> History:
     """Index the records of the open segments."""
     history = History(directory, identity)
@@ -188,7 +189,7 @@ def read_history(
         history.log_index.begin(oldest.first, oldest.last_term, oldest.last_time_ns)
     for segment_id, header in headers.items():
         following = headers.get(segment_id + 1)
-        _index_segment(history, header, following.sealed if following else None, checks_free_space)
+        _index_segment(history, header, following.sealed if following else None, with_free_space)
     return history
 
 
@@ -217,7 +218,7 @@ def _raise_descriptor_limit() -> None:
 
 
 def _index_segment(
-    history: History, header: SegmentHeader, sealed: int | None, checks_free_space: bool
+    history: History, header: SegmentHeader, sealed: int | None, with_free_space: bool
 ) -> None:
     """Add the valid records of one segment to the index."""
     file = history.segments[header.segment_id]
@@ -226,7 +227,7 @@ def _index_segment(
         # Read, not mapped: the replica truncates a full segment, and a mapping would then kill this
         # process.
         if sealed is None:
-            content = _read_last_segment(file, checks_free_space)
+            content = _read_last_segment(file, with_free_space)
         else:
             content = memoryview(file.read())
         scan = Scan(content, header.seed, sealed)

@@ -21,6 +21,7 @@ from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 
 from leftfold.actors.schema.compatibility import Incompatibility
 from leftfold.runtime.client.blocking_client import BlockingClient
+from leftfold.runtime.journal.segments import READ_BYTES
 from leftfold.tools.cli import call
 from leftfold.tools.commands.dev import Session
 from leftfold.tools.commands.dev_check import Check, check_server
@@ -396,6 +397,24 @@ def test_a_check_reads_the_code_late_and_reports_after_the_log_is_gone(root: Pat
             check.request_report()
 
             assert wait_until(check.report, "the report")["different_answers"] == 1
+
+
+@pytest.mark.campaign
+def test_a_save_does_not_stop_a_replica_whose_log_has_a_hole(root: Path):
+    source = COUNTER.replace("step: int", "step: int, note: str = ''")
+    (root / "bank.py").write_text(source)
+    with Dev(root, "--web=0", "--no-console") as dev:
+        url = re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1]
+        for _ in range(60):
+            add(url, {"step": 1, "note": "x" * 50_000})
+        with (root / "leftfold-data/journal/00000001.log").open("r+b") as segment:
+            segment.seek(READ_BYTES)
+            segment.write(bytes(READ_BYTES))
+
+        (root / "bank.py").write_text(source + "SAVED = 1\n")
+
+        dev.wait_for("Not reloaded. The journal is damaged")
+        assert add(url, {"step": 1}) == "61"
 
 
 @pytest.mark.campaign
