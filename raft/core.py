@@ -63,7 +63,7 @@ from .config import Config
 from .doubt import Doubt, LogEnd
 from .errors import ProtocolViolation, StateLost
 from .log import Log
-from .membership import Change, Membership, Refused
+from .membership import CHANGE_PENDING, Change, Membership, Refused
 from .messages import (
     CONFIGURATION,
     TERM_START,
@@ -521,7 +521,7 @@ class Raft:
             return refusal
         if self.commit < max(self._term_start_index, self.membership_index):
             # §5.4.2 for configurations: one from an earlier term could still be reinstated.
-            return Refused("The previous change, or this term's first entry, is not committed yet.")
+            return Refused(CHANGE_PENDING)
         changed = self.membership.changed(change)
         if isinstance(changed, Refused):
             return changed

@@ -42,6 +42,11 @@ _HEAD = Struct("<HHIQ")
 _MEMBER = Struct("<QHHI")
 _VOTER, _OUTGOING, _LEARNER, _JOINING = 1, 2, 4, 8
 
+CHANGE_PENDING = "The previous change, or this term's first entry, is not committed yet."
+CHANGE_IN_PROGRESS = "A membership change is in progress; try again when it is done."
+TEMPORARY_REFUSALS = CHANGE_PENDING, CHANGE_IN_PROGRESS
+"""Tools retry after these, and recognize them by their texts, which must not be reworded."""
+
 
 def _ids(ids: Iterable[int]) -> frozenset[int]:
     return frozenset(ids)
@@ -223,7 +228,7 @@ class Membership:
         both = sorted(change.remove & (added | change.promote | moved))
         longest = max((len(address) for _, address in change.add + change.move), default=0)
         if self.outgoing:
-            return "A membership change is in progress; try again when it is done."
+            return CHANGE_IN_PROGRESS
         if used:
             return (
                 f"Replica id {used[0]} has been used before, and ids are never reused: its votes "

@@ -10,10 +10,9 @@ from rich.table import Table
 from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
-from ...runtime.protocol.slots import CONTROL_MEMBERS
 from ..replicas.admin_client import Address
 from ..replicas.find_cluster import find_cluster
-from ..replicas.find_leader import ask, find_leader
+from ..replicas.find_leader import change_members, find_leader
 from ..replicas.member_releases import add_lags, add_releases, release_lines
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Seconds
@@ -82,7 +81,7 @@ def members(
                 f"{what!r} is not a replica's id or address: write a number, as in `leftfold members "
                 f"{operation} 3`."
             )
-        change = ask(leader, CONTROL_MEMBERS, **body)
+        change = change_members(leader, **body)
         leader, membership = wait_settled(
             addresses, change["index"], wait_s, joined=operation != "add"
         )

@@ -14,7 +14,6 @@ import attrs
 from ...actors.limits import Limits
 from ...runtime.errors import OperatorError
 from ...runtime.gateway.listeners import require_addresses
-from ...runtime.protocol.slots import CONTROL_MEMBERS
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.durable_files import sync_directory, write_new
 from ...runtime.replica.host_address import host_and_port
@@ -141,7 +140,7 @@ def join_cluster(
     # Imported here, because other starts need no client.
     from ...runtime.client.transport.credentials import Credentials
     from ...runtime.replica.host_address import parse_address
-    from ..replicas.find_leader import ask, find_leader
+    from ..replicas.find_leader import change_members, find_leader
     from ..replicas.member_address import advertised
     from .members import wait_settled
 
@@ -176,16 +175,13 @@ def join_cluster(
                 if member["serves"]
             ),
         ]
-        removal = ask(
-            leader, CONTROL_MEMBERS, credentials=credentials, operation="remove", id=replace
-        )
+        removal = change_members(leader, credentials=credentials, operation="remove", id=replace)
         leader, membership = wait_settled(
             addresses, removal["index"], REMOVAL_TIMEOUT_S, credentials
         )
         del others[replace]
-    addition = ask(
+    addition = change_members(
         leader,
-        CONTROL_MEMBERS,
         credentials=credentials,
         operation="add",
         address=peer_address,

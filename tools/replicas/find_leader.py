@@ -8,6 +8,7 @@ from typing import Any
 
 from attrs import define, field
 
+from ...raft.membership import TEMPORARY_REFUSALS
 from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
@@ -16,6 +17,7 @@ from .member_address import advertised, pinned
 from .token_refusals import BadToken, TokenRefusals
 
 ELECTION_WAIT_S = 10.0
+CHANGE_WAIT_S = 10.0
 POLL_S = 0.1
 REPLY_TIMEOUT_S = 5.0
 
@@ -57,6 +59,21 @@ def ask(
     ) as client:
         reply: dict[str, Any] = json.loads(client.control(control, json.dumps(body).encode()).body)
     return reply
+
+
+def change_members(
+    leader: Address, /, *, credentials: Credentials | None = None, **change: Any
+) -> dict[str, Any]:
+    """Begin a change of membership. Raft takes one at a time, so this waits a few seconds for an
+    earlier one, as when replicas join together. Raises OperatorError."""
+    deadline = time.monotonic() + CHANGE_WAIT_S
+    while True:
+        try:
+            return ask(leader, CONTROL_MEMBERS, credentials=credentials, **change)
+        except OperatorError as error:
+            if str(error) not in TEMPORARY_REFUSALS or time.monotonic() >= deadline:
+                raise
+        time.sleep(POLL_S)
 
 
 def find_leader(

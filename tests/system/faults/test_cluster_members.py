@@ -1,5 +1,6 @@
 """Members of a real cluster can return at new addresses, and learn when they have been removed."""
 
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ from processes.cluster import STEADY, Cluster, cluster
 from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.runtime.client.blocking_client import BlockingClient
+from leftfold.tools.replicas.find_leader import change_members, find_leader
 
 
 def add(running: Cluster, amount: int) -> int:
@@ -21,6 +23,20 @@ def agreed_addresses(running: Cluster) -> dict[int, str]:
     lists = [running.members(id)["members"] for id in running.replicas]
     views = [{member["id"]: member["address"] for member in members} for members in lists]
     return views[0] if all(view == views[0] for view in views) else {}
+
+
+@pytest.mark.campaign
+def test_members_that_are_added_together_take_turns(tmp_path: Path) -> None:
+    new = range(2, 6)
+    with cluster(tmp_path, count=1, **STEADY) as running, ThreadPoolExecutor(len(new)) as threads:
+        leader, _ = find_leader(running.addresses)
+        for id in new:
+            running.assign_ports(id)
+
+        def add_member(id: int) -> int:
+            return change_members(leader, operation="add", address=running.peers[id])["id"]
+
+        assert sorted(threads.map(add_member, new)) == list(new)
 
 
 @pytest.mark.long
