@@ -27,8 +27,8 @@ def agreed_addresses(running: Cluster) -> dict[int, str]:
 
 @pytest.mark.campaign
 def test_members_that_are_added_together_take_turns(tmp_path: Path) -> None:
-    new = range(2, 6)
-    with cluster(tmp_path, count=1, **STEADY) as running, ThreadPoolExecutor(len(new)) as threads:
+    new = range(4, 8)
+    with cluster(tmp_path, **STEADY) as running, ThreadPoolExecutor(len(new)) as threads:
         leader, _ = find_leader(running.addresses)
         for id in new:
             running.assign_ports(id)
