@@ -366,15 +366,10 @@ def read_side_file(path: Path, kind: Callable[..., _Result]) -> _Result | None:
         raise CorruptJournal(path, 0, "it does not hold what the replica wrote") from None
 
 
-def read_segment(
-    path: Path, disk: Disk, *, with_free_space: bool = True
-) -> tuple[memoryview, OSError | None]:
+def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:
     """Return a segment's content, and the error of its first unreadable block, if there is one.
 
     Such blocks appear garbled, so that recovery treats them like any other damage.
-
-    Unless `with_free_space`, stop after the first piece that is all zeros. No entry is as large as
-    a piece, so records can follow only if damage has zeroed those before them.
     """
     content = huge_pages(path.stat().st_size)  # Small pages would take as long as the disk.
     # The zeros after the records are read into this, so that `content` needs no pages for them.
@@ -402,8 +397,6 @@ def read_segment(
             if piece is not target and not after_zeros:
                 target[:size] = piece[:size]
             offset += size
-            if after_zeros and size == READ_BYTES and not with_free_space:
-                break
     return content[:offset], errors[0] if errors else None
 
 

@@ -337,7 +337,7 @@ def _index_forever(directory: Path, work: Path, app: str | None, *, as_json: boo
                 time.sleep(POLL_S)
             _wait_while_starting(directory)
             is_settled, signature, started_s = now == signature, now, time.process_time()
-            if not indexer.follow(open_history(directory, with_free_space=False)):
+            if not indexer.follow(open_history(directory)):
                 return EXIT_LOG_REWRITTEN
             pause_s = max(POLL_S, IDLE_FACTOR * (time.process_time() - started_s))
 

@@ -142,18 +142,12 @@ class History:
         return error
 
 
-def open_history(directory: Path, *, with_free_space: bool = True) -> History:
-    """Read the log of a replica, running or not. Raises OperatorError if there is none.
-
-    Checking that the rest of the last segment is blank takes most of the time for a short log. Without
-    that check, a zeroed megabyte passes for the end of the log. So leave it out only to follow a log
-    that has been read whole before.
-    """
+def open_history(directory: Path) -> History:
+    """Read the log of a replica, running or not. Raises OperatorError if there is none."""
     identity = load_identity(directory)
     acknowledged = Acknowledged.read(directory)  # First, so that the log has its entry.
     snapshots = open_snapshots(directory)  # Before the segments: see start_point.py.
-    segments = open_segments(directory / "journal")
-    history = read_history(directory, identity, segments, with_free_space=with_free_space)
+    history = read_history(directory, identity, open_segments(directory / "journal"))
     history.acknowledged = acknowledged
     if kept := read_kept(directory):
         if history.last < kept.release.index:
@@ -165,13 +159,7 @@ def open_history(directory: Path, *, with_free_space: bool = True) -> History:
     return history
 
 
-def read_history(
-    directory: Path,
-    identity: Identity,
-    segments: dict[int, OpenFile],
-    *,
-    with_free_space: bool = True,
-) -> History:
+def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFile]) -> History:
     """Index the records of the open segments."""
     history = History(directory, identity)
     headers = history.headers
@@ -189,7 +177,7 @@ def read_history(
         history.log_index.begin(oldest.first, oldest.last_term, oldest.last_time_ns)
     for segment_id, header in headers.items():
         following = headers.get(segment_id + 1)
-        _index_segment(history, header, following.sealed if following else None, with_free_space)
+        _index_segment(history, header, following.sealed if following else None)
     return history
 
 
@@ -217,19 +205,14 @@ def _raise_descriptor_limit() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-def _index_segment(
-    history: History, header: SegmentHeader, sealed: int | None, with_free_space: bool
-) -> None:
+def _index_segment(history: History, header: SegmentHeader, sealed: int | None) -> None:
     """Add the valid records of one segment to the index."""
     file = history.segments[header.segment_id]
     indexed = BLOCK_BYTES
     for attempt in range(SCANS_MAX):
         # Read, not mapped: the replica truncates a full segment, and a mapping would then kill this
         # process.
-        if sealed is None:
-            content = _read_last_segment(file, with_free_space)
-        else:
-            content = memoryview(file.read())
+        content = _read_last_segment(file) if sealed is None else memoryview(file.read())
         scan = Scan(content, header.seed, sealed)
         for record in scan:
             if record.offset >= indexed and record.body:
@@ -246,10 +229,10 @@ def _index_segment(
     history.extents[header.segment_id] = Extent(file.stable_path, header.seed, indexed)
 
 
-def _read_last_segment(file: OpenFile, with_free_space: bool) -> memoryview:
+def _read_last_segment(file: OpenFile) -> memoryview:
     """It is mostly zeros, for which this takes no memory. Raises OperatorError."""
     try:
-        content, error = read_segment(file.stable_path, Disk(), with_free_space=with_free_space)
+        content, error = read_segment(file.stable_path, Disk())
         if error is not None:
             raise error
     except OSError as failure:

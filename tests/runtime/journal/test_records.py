@@ -22,7 +22,6 @@ from leftfold.runtime.journal.records import (
     encode_record_header,
 )
 from leftfold.runtime.journal.segments import READ_BYTES, Disk, read_segment
-from leftfold.runtime.replica.config import TransportLimits
 
 HEADER = SegmentHeader(OWNER.cluster_id, OWNER.replica_id, 7, 1, 0, 0, 0, b"a salt of 16 b..")
 BATCHES = [(1, 1), (2, 4), (5, 5), (6, 12), (13, 14)]
@@ -265,17 +264,3 @@ def test_a_segment_is_read_whole_wherever_its_zeros_are(tmp_path, pieces):
     read, error = read_segment(tmp_path / "segment", Disk())
 
     assert (bytes(read) == content, error) == (True, None)
-
-
-@pytest.mark.parametrize(("pieces", "count"), [("x...", 2), ("xx..", 3), ("xx", 2)])
-def test_a_read_without_the_free_space_ends_after_one_blank_piece(tmp_path, pieces, count):
-    content = b"".join(bytes(READ_BYTES - 1) + bytes([piece == "x"]) for piece in pieces)
-    (tmp_path / "segment").write_bytes(content)
-
-    read, error = read_segment(tmp_path / "segment", Disk(), with_free_space=False)
-
-    assert (bytes(read) == content[: count * READ_BYTES], error) == (True, None)
-
-
-def test_no_entry_can_be_mistaken_for_free_space():
-    assert TransportLimits().entry_bytes_max < READ_BYTES // 2
