@@ -19,7 +19,7 @@ from attrs import frozen
 
 FIRST = 1
 """The cluster version of the first release."""
-NEWEST = 10
+NEWEST = 11
 """This release knows the versions from FIRST to NEWEST."""
 
 
