@@ -15,8 +15,8 @@ from leftfold.tools.cli import COMMANDS
 QUICK = set(
     zip(
         cycle(RELEASES),
-        ("piece", "ledger", "exchange", "tickets", "piece", "ledger"),
-        ("killed", "stopped", "killed", "backup", "stopped", "backup"),
+        ("piece", "ledger", "exchange", "tickets", "piece", "ledger", "exchange"),
+        ("killed", "stopped", "killed", "backup", "stopped", "backup", "stopped"),
     )
 )
 """A sample that covers each release, each way of ending, and each app that test_released_plain.py does
