@@ -99,6 +99,9 @@ COLLECT_EVERY_BYTES = 1024 * 1024
 short: at most a millisecond per 10,000 new objects."""
 JOB_STEP_BYTES = 64
 """For that purpose, a step of a job counts as a small command."""
+COLLECT_EVERY_NS = 25_000_000
+"""A small request can leave any amount of garbage, but needs time to make it. So the youngest
+generation is also collected this often, while there is work."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
 SLEEP_NS = 100_000_000
@@ -155,6 +158,7 @@ class Logic:
     digests_first: int = field(default=0, init=False)
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
     uncollected_bytes: int = field(default=0, init=False)
+    collected_ns: int = field(default=0, init=False)
     replaying: bool = field(default=True, init=False)
     skips: list[tuple[int, int]] = field(factory=list[tuple[int, int]], init=False)
     quarantine_reports: QuarantineReports = field(init=False)
@@ -368,6 +372,7 @@ class Logic:
                 self._end_replay()
             if entry.kind == EntryKind.CHECK:
                 group = Group.read(bytes(body))
+                self._collect_young()  # The fork freezes all objects.
                 self.digest_child.begin(self.machine, group)
                 if not self.digest_child.pid:
                     self._write(self.applied, NO_STATE_DIGEST)
@@ -522,6 +527,7 @@ class Logic:
                 part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
                 answers, done = self.query_guard.answer(self.machine, run, part_bytes)
                 self._write(self.egress, answers)
+                self._collect(done)
             run = run[done:]
 
     # Snapshots
@@ -534,6 +540,7 @@ class Logic:
             # snapshot's low-priority child may not have exited yet.
             self.child.process.kill()
             self._collect_children()
+        self._collect_young()  # Frozen garbage would stay for good.
         gc.freeze()  # A collection would write to the pages shared with the child, and copy them.
         began_ns = monotonic_ns()
         reason = self.child.begin(self.machine, request, self._write_to_journal)
@@ -657,11 +664,19 @@ class Logic:
                 self.applied, pack_active_build(evolve(self._active_build(), no_way_back=reason))
             )
 
-    def _collect(self, applied_bytes: int) -> None:
-        self.uncollected_bytes += applied_bytes
+    def _collect(self, request_bytes: int) -> None:
+        """Collect garbage if that is due, after entries or queries of this size."""
+        self.uncollected_bytes += request_bytes
         if self.uncollected_bytes >= COLLECT_EVERY_BYTES:
-            self.uncollected_bytes = 0
-            self.machine.collect_garbage(1)
+            self._collect_young()
+        elif monotonic_ns() - self.collected_ns >= COLLECT_EVERY_NS:
+            self.machine.collect_garbage(0)
+            self.collected_ns = monotonic_ns()
+
+    def _collect_young(self) -> None:
+        """The oldest generation is never collected, since that would scan the whole state."""
+        self.machine.collect_garbage(1)
+        self.uncollected_bytes, self.collected_ns = 0, monotonic_ns()
 
     def _write(self, producer: Producer, run: bytes | bytearray) -> None:
         """Write a run in pieces that fit, waiting for space: the only place where logic waits for
