@@ -38,6 +38,11 @@ class Url(NamedTuple):
         """The servers and the path, without credentials."""
         return self.hosts + self.path.rstrip("/")
 
+    def parameter(self, name: str) -> str | None:
+        """The decoded value of a parameter in the query. A `+` stands for itself."""
+        found = re.search(rf"(?:^|&){name}=([^&]*)", self.query)
+        return found and unquote(found[1], errors="surrogateescape")
+
     @property
     def encoded(self) -> str:
         """The full URL, percent-encoded for a library."""

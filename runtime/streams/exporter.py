@@ -3,7 +3,7 @@
 On each connection the sink is asked where it ends, and each write names the end that it expects. So
 exporter, sink and leader may die at any time, and two exporters never write the same event. The
 retention hold only keeps the cluster from dropping events: it follows the sink, which is the source
-of truth.
+of truth. Only a file whose events have all been rotated away is taken to end where the hold says.
 
 If events are missing, or the sink ends with one that this cluster never emitted, the exporter exits
 with the reason, and an operator decides where to resume.
@@ -19,7 +19,7 @@ from typing import TypeVar
 
 from attrs import define, field
 
-from ...actors.limits import HOLD_AGE_NS, HOLD_BYTES
+from ...actors.limits import HOLD_AGE_NS, HOLD_BYTES, SECOND_NS
 from ...actors.machine_state.streams import Hold, SinkEnd
 from ...actors.post import is_hold_of_posts
 from ...actors.system_messages.system_requests import (
@@ -33,7 +33,16 @@ from ..client.service_client import NotUnderstood, Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .records import EventRecords, RawEvent, Record, events_of, position_text
-from .stream import BATCH_MAX, HasLocks, Sink, SinkMoved, SinkWarning, Unacceptable, keep_open
+from .stream import (
+    BATCH_MAX,
+    HasLocks,
+    Rotates,
+    Sink,
+    SinkMoved,
+    SinkWarning,
+    Unacceptable,
+    keep_open,
+)
 
 T = TypeVar("T")
 
@@ -41,6 +50,8 @@ RENEW_S = 1.0
 """How often the hold is moved, and an idle sink is asked whether it still has its end."""
 RENEW_BYTES = 1 << 20
 """The hold is also moved after this many bytes, which the replicas can then free."""
+STALLED_S = 60.0
+"""How often the hold of an export that makes no progress is renewed, at the least."""
 SLOW_S = 3.0
 """The operator is told when a sink takes longer than this to answer."""
 STOP_S = 2.0
@@ -71,17 +82,38 @@ class Exporter:
     _unreleased_bytes: int = field(default=0, init=False)
     _is_synced: bool = field(default=False, init=False)
     """Whether `position` belongs to `_end`."""
+    _changing_hold: asyncio.Lock = field(factory=asyncio.Lock, init=False)
 
     async def run(self) -> None:
         """Export, until the task is cancelled. Raises OperatorError."""
         outage = self.cluster.outage_of(self.sink.location)
+        renewing = asyncio.create_task(self._renew_while_stalled())
         try:
             await keep_open(self.sink, outage, lambda: self._export(outage), writing=True)
         except asyncio.CancelledError:
+            renewing.cancel()
             if self.written and self._is_synced and self.position != self._hold_position:
                 with suppress(TimeoutError, OperatorError):
                     await asyncio.wait_for(self._move_hold(), STOP_S)
             raise
+        finally:
+            renewing.cancel()
+
+    async def _renew_while_stalled(self) -> None:
+        """Keep the hold from expiring while events wait for the sink. This needs no sink, which may
+        have been unreachable since the start."""
+        before = None
+        while True:
+            await asyncio.sleep(min(STALLED_S, self.hold_age_max_ns / SECOND_NS / 8))
+            # The export itself meets any such error, and ends with it.
+            with suppress(OperatorError):
+                async with self._changing_hold:
+                    overview = await self.cluster.query(ReadOverview())
+                    hold = overview.holds.get(self.hold_name)
+                    has_backlog = bool(overview.held_bytes.get(self.hold_name))
+                    if hold is not None and hold == before and has_backlog and not hold.dropped:
+                        await self._keep_hold(hold.position, hold.sink_end)
+                    before = hold
 
     async def _export(self, outage: Outage) -> None:
         await self._resume()
@@ -190,11 +222,26 @@ class Exporter:
         self._is_synced = False
         overview = await self.cluster.query(ReadOverview())
         hold = overview.holds.get(self.hold_name)
-        self._end = await self._watched(self.sink.end())
+        self._end = await self._find_end(hold)
         is_new = hold is None and self._end is None and self.after == BEFORE_ALL
         self.position = max(self.after, await self._position_of(hold))
         await self._move_hold(accept_gap=is_new or self.accept_gap)
         self.accept_gap, self._is_synced = False, True
+        if self._end is None and hold is not None and hold.sink_end is not None:
+            self.cluster.report(
+                "warning",
+                f"{self.sink.location} is empty, although it had the events up to "
+                f"{position_text(hold.sink_end.position)}. It is refilled with those after "
+                f"{position_text(self.position)}.",
+            )
+
+    async def _find_end(self, hold: Hold | None) -> SinkEnd | None:
+        """Where the sink ends, or where it ended before its last events were rotated away."""
+        end = await self._watched(self.sink.end())
+        known = [end for end in (self._end, hold and hold.sink_end) if end is not None]
+        if end is None and known and isinstance(self.sink, Rotates):
+            return self.sink.assume_end(max(known, key=lambda end: end.position))
+        return end
 
     async def _position_of(self, hold: Hold | None) -> Position:
         end = self._end
@@ -272,10 +319,17 @@ class Exporter:
                     return position
         return None
 
-    async def _move_hold(self, *, accept_gap: bool = False) -> None:
+    async def _keep_hold(
+        self, position: Position, end: SinkEnd | None, *, accept_gap: bool = False
+    ) -> Position | None:
+        """Returns where the hold is now; None if the events after `position` are gone."""
         limits = self.hold_bytes_max, self.hold_age_max_ns
-        request = KeepHold(self.hold_name, self.position, accept_gap, self._end, *limits)
-        position = (await self.cluster.ask_or_end(request)).position
+        request = KeepHold(self.hold_name, position, accept_gap, end, *limits)
+        return (await self.cluster.ask_or_end(request)).position
+
+    async def _move_hold(self, *, accept_gap: bool = False) -> None:
+        async with self._changing_hold:
+            position = await self._keep_hold(self.position, self._end, accept_gap=accept_gap)
         if position is None:
             raise await self._gap()
         if position != self.position:

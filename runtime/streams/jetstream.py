@@ -61,9 +61,11 @@ LIMITS = (
 
 def _login_of(url: Url) -> dict[str, Any]:
     """The user and the password in a URL, or its token. nats-py would not unquote them."""
-    if url.password is not None:
-        return {"user": url.user, "password": url.password}
-    return {"token": url.user} if url.user else {}
+    user = url.user or url.parameter("user") or url.parameter("username") or ""
+    password = url.parameter("password") if url.password is None else url.password
+    if password is not None:
+        return {"user": user, "password": password} if user else {"token": password}
+    return {"token": user} if user else {}
 
 
 class _Client(Client):

@@ -6,7 +6,8 @@ message's position is its line number; empty lines are skipped.
 
 An empty file continues where the newest rotated file next to it ends: FILE.1, FILE-20261225,
 FILE.2.gz. So logrotate may move the file, or copy and truncate it, whether or not the exporter is
-running.
+running. Once the last rotated file with an event has been deleted, the exporter says where the file
+ends.
 """
 
 import codecs
@@ -14,9 +15,11 @@ import fcntl
 import gzip
 import os
 import re
+import time
 import zlib
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import takewhile
 from pathlib import Path
 from typing import BinaryIO, ClassVar
 
@@ -26,11 +29,13 @@ from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
 from ..replica.durable_files import sync_directory
 from .records import Record, parse_position
-from .stream import BATCH_MAX, Message, SinkMoved, Unacceptable, number_of
+from .stream import BATCH_MAX, Message, Rotated, SinkMoved, Unacceptable, number_of
 
 LINE_BYTES_MAX = 4 << 20
 LINE_START = b'{"position":"'
 NOT_UTF_8 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, b"\x1f\x8b")
+OTHER_COMPRESSIONS = (".bz2", ".lz4", ".xz", ".zst")
+"""Files with these suffixes show that there was a rotation, but are not read."""
 
 
 class _Line(msgspec.Struct):
@@ -44,18 +49,25 @@ def _end_of(line: bytes) -> SinkEnd:
     return SinkEnd(parse_position(parsed.position), parsed.time_ns)
 
 
-def _rotated_end(path: Path) -> SinkEnd | None:
-    """The last event in the rotated files. Of the compressed ones only the newest is read."""
+def _rotated_files(path: Path) -> list[Path]:
+    """The rotated files next to this one, newest first."""
     stem, suffix = re.escape(path.stem), re.escape(path.suffix)
-    pattern = re.compile(rf"({stem}{suffix}[-._]\d[-\d_T]*|{stem}\.\d+{suffix})(\.gz)?")
-    rotated = [
-        candidate for candidate in path.parent.iterdir() if pattern.fullmatch(candidate.name)
-    ]
+    compressions = "|".join(map(re.escape, (".gz", *OTHER_COMPRESSIONS)))
+    pattern = re.compile(rf"({stem}{suffix}[-._]\d[-\d_T]*|{stem}\.\d+{suffix})({compressions})?")
+    rotated = (other for other in path.parent.iterdir() if pattern.fullmatch(other.name))
+    return sorted(rotated, key=lambda other: other.stat().st_mtime_ns, reverse=True)
+
+
+def _is_readable(rotated: Path) -> bool:
+    return rotated.suffix not in OTHER_COMPRESSIONS
+
+
+def _rotated_end(rotated: list[Path]) -> SinkEnd | None:
+    """The last event in these files, unless one that cannot be read may have a later one. Of the
+    compressed ones, only the newest with an event is read."""
     ends: list[SinkEnd] = []
     has_compressed = False
-    for candidate in sorted(
-        rotated, key=lambda candidate: candidate.stat().st_mtime_ns, reverse=True
-    ):
+    for candidate in takewhile(_is_readable, rotated):
         is_compressed, last = candidate.suffix == ".gz", b""
         if is_compressed and has_compressed:
             continue
@@ -87,7 +99,10 @@ class JsonLines:
         self._end: SinkEnd | None = None
         self._moved_end: SinkEnd | None = None
         """The end of a file that was moved while it was open, perhaps to another directory."""
-        self._size = self._lines = 0
+        self._end_when_empty: SinkEnd | None = None
+        """What the first line of this file follows."""
+        self._may_be_rotated_away = False
+        self._size = self._lines = self._written_ns = 0
 
     async def open(self, *, writing: bool) -> None:
         if self._path.exists() and not self._path.is_file():
@@ -136,17 +151,36 @@ class JsonLines:
                 f"{self.location} ends with a line that no exporter has written: name another file."
             ) from None
         if self._end is None:
-            ends = filter(None, (_rotated_end(self._path), self._moved_end))
-            self._end = max(ends, key=lambda end: end.position, default=None)
+            self._recover_empty()
         self._size = self._file.truncate(size - len(torn))
         os.fsync(self._file.fileno())
         sync_directory(self._path.parent)
+
+    def _recover_empty(self) -> None:
+        """Find the end of an empty file in the rotated ones."""
+        rotated = _rotated_files(self._path)
+        ends = filter(None, (_rotated_end(rotated), self._moved_end))
+        self._end = max(ends, key=lambda end: end.position, default=None)
+        self._may_be_rotated_away = bool(rotated)
+        if self._end is None and rotated and self._has_lost_lines(rotated[0]):
+            self._end, self._may_be_rotated_away = self._end_when_empty, False
+        self._end_when_empty = self._end
+
+    def _has_lost_lines(self, newest_rotated: Path) -> bool:
+        """Whether the last write came too late for the last rotation, as it does between the two
+        steps of `copytruncate`."""
+        return _is_readable(newest_rotated) and newest_rotated.stat().st_mtime_ns < self._written_ns
+
+    def assume_end(self, known: SinkEnd) -> SinkEnd | None:
+        if self._may_be_rotated_away:
+            self._end = self._end_when_empty = known
+        return self._end
 
     async def end(self) -> SinkEnd | None:
         if (size := self._size_now()) != self._size:
             is_moved = size < 0 and os.fstat(self._file.fileno()).st_nlink > 0
             self._moved_end = self._end if is_moved else None
-            raise ConnectionError("it was rotated, or changed by another program")
+            raise Rotated if size <= 0 else ConnectionError("another program has changed it")
         return self._end
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
@@ -159,10 +193,11 @@ class JsonLines:
         self._size += length
         while rest:
             rest = rest[self._file.write(rest) :]
+        self._written_ns = time.time_ns()
         if self._file.tell() == length < self._size:
             # It was truncated just before this write, and its copy may lack earlier lines.
             self._file.truncate(0)
-            raise SinkMoved
+            raise Rotated
         os.fdatasync(self._file.fileno())
         self._end = records[-1].as_end()
         return self._end

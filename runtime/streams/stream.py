@@ -14,7 +14,7 @@ from zlib import crc32
 
 from ...actors.limits import STREAM_NAME_BYTES_MAX
 from ...actors.machine_state.streams import SinkEnd
-from ..client.service_client import Outage
+from ..client.service_client import RETRY_S, Outage
 from ..errors import OperatorError
 from .address import with_environment
 from .records import Record
@@ -50,6 +50,10 @@ class SinkMoved(Exception):
 
     def __str__(self) -> str:
         return "its last messages are gone, or another exporter writes to it"
+
+
+class Rotated(Exception):
+    """The sink has been rotated, which is routine. It must be opened again."""
 
 
 class Unacceptable(Exception):
@@ -107,6 +111,16 @@ class HasLocks(Protocol):
 
     async def cause_of_delay(self) -> str:
         """Who blocks the request that is under way; empty if that is not known."""
+        ...
+
+
+@runtime_checkable
+class Rotates(Protocol):
+    """A sink that may be empty because rotation has removed all of its records."""
+
+    def assume_end(self, known: SinkEnd) -> SinkEnd | None:
+        """After `end` has returned None: if rotation explains that, end at `known` from now on.
+        Returns the end."""
         ...
 
 
@@ -177,11 +191,14 @@ async def keep_open(
         try:
             await _open(stream, writing)
             return await work()
+        except Rotated:
+            failure = None
         except (OSError, SinkMoved, *stream.errors) as error:
             failure = error
         finally:
             await stream.close()
-        await outage.wait(failure)
+        # The pause after a rotation lets the program that does it finish.
+        await (asyncio.sleep(RETRY_S) if failure is None else outage.wait(failure))
 
 
 async def _open(stream: Stream, writing: bool) -> None:

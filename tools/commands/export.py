@@ -69,7 +69,7 @@ def export(
     hold_mib
         How many MiB of events the cluster retains for this export while it lags.
     hold_days
-        How many days the cluster retains events for this export.
+        How many days the cluster retains events for this export while no exporter runs.
     after
         Skip the events up to this position, INDEX.ORDINAL.NUMBER.
     accept_gap

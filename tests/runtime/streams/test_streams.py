@@ -9,8 +9,10 @@ import json
 import os
 import shutil
 import subprocess
+from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import arrivals
 import pytest
@@ -20,7 +22,7 @@ from services.external_services import SERVERS, FoldedCluster, Nats, PgBouncer, 
 
 from leftfold.actors import ledger, tickets
 from leftfold.actors.limits import Limits
-from leftfold.actors.system_messages.system_requests import ReadSource
+from leftfold.actors.system_messages.system_requests import ReadOverview, ReadSource
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.streams.dead_letter_file import DeadLetterFile
 from leftfold.runtime.streams.exporter import Exporter
@@ -138,6 +140,7 @@ def test_a_sink_that_loses_its_events_is_refilled_while_idle(link):
     exporter = link.exporter(once=False)
     asyncio.run(main())
 
+    assert sum("It is refilled" in line for line in link.cluster.logged) == 1
     assert link.exported() == [1, 2, 3, 4]
 
 
@@ -431,11 +434,19 @@ def test_waiting_for_a_stream_can_time_out(link):
         run(link.importer())
 
 
-def test_a_password_from_the_environment_may_have_any_characters(tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    "url",
+    [
+        "nats://ann:$PASSWORD@{}",
+        "nats://ann@{}?password=$PASSWORD",
+        "nats://{}?user=ann&password=$PASSWORD",
+    ],
+)
+def test_a_password_from_the_environment_may_have_any_characters(tmp_path, monkeypatch, url):
     monkeypatch.setenv("PASSWORD", "a/b#c@d,e%41")
     server = Nats(tmp_path)
     server.command += ["--user", "ann", "--pass", os.environ["PASSWORD"]]
-    server.url = server.url.replace("//", "//ann:$PASSWORD@")
+    server.url = url.format(server.url.removeprefix("nats://"))
     with server:
         link = Link(server)
         link.emit(1)
@@ -618,6 +629,111 @@ def test_logrotate_neither_repeats_nor_loses_an_event(link, directives, tmp_path
     )
     lines = b"".join(contents).splitlines()
     assert [json.loads(line)["fields"]["cents"] for line in lines] == [1, 2, 3, 4, 5]
+    assert link.cluster.logged == []
+
+
+def rotate_away(path, suffix=""):
+    """Leave what a quiet week of logrotate leaves: empty files only."""
+    path.unlink()
+    for name in (path.name, f"{path.name}.1{suffix}"):
+        path.with_name(name).touch()
+
+
+@on("file")
+@pytest.mark.parametrize("suffix", ["", ".gz", ".zst"])
+def test_a_restarted_export_continues_after_its_events_were_rotated_away(link, suffix):
+    link.emit(3)
+    run(link.exporter())
+    rotate_away(link.path, suffix)
+    run(link.exporter())
+    link.emit(1)
+    run(link.exporter())
+
+    assert link.exported() == [4] and link.cluster.logged == []
+
+
+@on("file")
+def test_a_running_export_knows_its_end_better_than_its_hold(link, monkeypatch):
+    async def main():
+        task = asyncio.create_task(exporter.run())
+        for count in (1, 2):
+            link.emit(1)
+            await until(lambda count=count: exporter.written == count, task)
+        rotate_away(link.path, ".zst")
+        link.emit(1)
+        await until(lambda: exporter.written >= 3, task)
+        task.cancel()
+        await asyncio.wait([task])
+
+    monkeypatch.setattr("leftfold.runtime.streams.exporter.RENEW_S", 60)
+    exporter = link.exporter(once=False)
+    asyncio.run(main())
+
+    assert link.exported() == [3] and link.cluster.logged == []
+
+
+@on("file")
+def test_an_event_between_the_two_steps_of_copytruncate_is_written_again(link):
+    async def main():
+        task = asyncio.create_task(exporter.run())
+        await until(lambda: exporter.written == 1, task)
+        os.truncate(link.path, 0)
+        await until(lambda: exporter.written == 2, task)
+        task.cancel()
+        await asyncio.wait([task])
+
+    link.emit(3)
+    run(link.exporter())
+    rotate_away(link.path)
+    link.emit(1)
+    exporter = link.exporter(once=False)
+    asyncio.run(main())
+
+    assert link.exported() == [4]
+
+
+@on("file")
+def test_a_new_export_beside_empty_rotated_files_gets_every_event(link):
+    run(link.exporter())
+    rotate_away(link.path)
+    link.emit(2)
+    run(link.exporter())
+
+    assert link.exported() == [1, 2] and link.cluster.logged == []
+
+
+@on("file")
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_hold_outlasts_its_days_while_the_exporter_waits_for_the_sink(
+    link, monkeypatch, is_restarted
+):
+    def hold():
+        return link.cluster.fold.ask_system(ReadOverview()).holds["hold"]
+
+    async def main():
+        task = asyncio.create_task(exporter.run())
+        if not is_restarted:
+            await until(lambda: exporter.written == 1, task)
+        with pytest.MonkeyPatch.context() as outage:
+            for method in ("open", "end"):
+                outage.setattr(exporter.sink, method, AsyncMock(side_effect=OSError("it is down")))
+            link.emit(10)
+            for _ in range(4):
+                renewed_ns = hold().renewed_ns
+                link.cluster.fold.advance(timedelta(days=3))
+                await until(lambda before=renewed_ns: hold().renewed_ns > before, task)
+        await until(lambda: len(link.lines()) == 12, task)
+        task.cancel()
+        await asyncio.wait([task])
+
+    monkeypatch.setattr("leftfold.runtime.streams.exporter.STALLED_S", 0.01)
+    link.emit(1)
+    run(link.exporter())
+    link.emit(1)
+    exporter = link.exporter(once=False)
+    asyncio.run(main())
+
+    assert link.exported() == list(range(1, 13)) and not hold().dropped
 
 
 @pytest.mark.long
