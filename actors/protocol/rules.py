@@ -244,6 +244,10 @@ class Rules:
     errors_reworded = Rule(10)
     """Some errors of handlers, of clients' commands and of operators' requests name their cause or a
     remedy more plainly. Before, they had other texts."""
+    values_compared = Rule(11)
+    """A strict build is refused if loading would change a stored value, or if a retained event no
+    longer fits. Enums and NamedTuples are read by name, and a removed field leaves every pending
+    message (machine/upgrade/). Before, a value counted as kept if it could be decoded."""
 
 
 def __getattr__(name: str) -> int:
