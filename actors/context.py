@@ -27,6 +27,7 @@ from .access.private_events import AUDIENCE_BYTES_MAX, encode_audience
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits
+from .codec.message_codec import codec_for
 from .determinism.secure_random import SecureRandom
 from .effect import Effect, named_key, patience_ns
 from .errors import (
@@ -261,6 +262,9 @@ class Context:
     )
     # In a migration, this is told each timer's id, and its `at`, `cron` or `every`.
     _on_timer_set: OnTimerSet | None = attrs.field(default=None, init=False, repr=False)
+    _checks_outgoing: bool = attrs.field(
+        default=_by_rule("outgoing_values_checked", True, False), init=False, repr=False
+    )
 
     @property
     def position(self) -> tuple[int, int]:
@@ -423,8 +427,9 @@ class Context:
                 )
             raise ContextMisuse(f"{actor.name} emits {name}: declare it, @actor(emits=({name},))")
         self._check_constraints(event)
-        body = self._encode_body(event)
-        self._check_size(event, body)
+        body = self._encode_readable(event, id)
+        if len(body) > self._limits.message_bytes_max // 2:
+            self._check_size(event, body)
         self._check_room()
         if to is None and actor.audience is None:
             self._outputs.append((actor.id, self._key, id, body))
@@ -673,8 +678,10 @@ class Context:
         if len(timers.by_id) >= timers_max and not self._replaces_timer():
             raise self._no_timers_left(f"more than {self._limits.timers_max} timers")
         effect = message if type(message) is PendingEffect else None
-        # Our own record needs none of the conversions and warnings of the app's messages.
-        body = self._encode_body(message) if effect is None else encode_64_bits(effect)
+        if effect is None:
+            body = self._encode_readable(message, message_id)
+        else:  # Our own record needs none of the conversions and checks of the app's messages.
+            body = encode_64_bits(effect)
         if len(body) > self._limits.message_bytes_max // 2:
             self._check_size(message, body)
         position = (self._index, self._position[1]) if self._own_timer_ids else None
@@ -715,6 +722,24 @@ class Context:
     def _encode(self, message: object) -> bytes:
         body = self._encode_body(message)
         self._check_size(message, body)
+        return body
+
+    def _encode_readable(
+        self, message: object, id: int, failure: type[TypeError] = Undecodable
+    ) -> bytes:
+        """The body of an event, a timer or a reply. Raises if its receiver could not decode it."""
+        if not self._checks_outgoing:
+            return self._encode_body(message)
+        codec = codec_for(type(message))
+        if codec is not None and (body := codec.encode(message)):  # C writes no wrong value.
+            return body
+        body = self._encode_body(message)
+        try:
+            self._app.decode(id, body)
+        except MemoryError:
+            raise
+        except Exception as error:
+            raise failure(f"{type(message).__qualname__} has a wrong value: {error}") from error
         return body
 
     def _check_constraints(self, message: object) -> None:

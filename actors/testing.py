@@ -8,9 +8,9 @@
     fold.check_replay()                 # the log again, restored from a snapshot at each entry
 
 Each call becomes one entry of a recorded log. Commands behave as they do on a replica. In addition,
-strict mode raises StrictViolation for a query that writes to the state, for a reply or an event
-that its receiver could not decode, and for a write that bypasses the undo log. Warnings to the
-author (app_warnings.py) are issued as Python warnings once their entry is in the log.
+strict mode raises StrictViolation for a query that writes to the state, and for a write that
+bypasses the undo log. Warnings to the author (app_warnings.py) are issued as Python warnings once
+their entry is in the log.
 """
 
 import warnings

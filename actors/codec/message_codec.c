@@ -308,14 +308,14 @@ static PyObject *decode_all(PyObject *self, PyObject *payload)
 static PyObject *encode(PyObject *self, PyObject *message)
 {
     struct message_codec *codec = (struct message_codec *)self;
-    uint8_t text[CODEC_TEXT_BYTES];
+    uint8_t text[CODEC_REPLY_BYTES];
     if (Py_TYPE(message) != codec->type) {
         PyErr_SetString(PyExc_TypeError, "a message of another class");
         return NULL;
     }
     if (!has_slots(self))
         return NULL;
-    size_t length = codec_encode(codec, message, text);
+    size_t length = codec_encode_within(codec, message, text, sizeof text);
     return length ? bytes_from(text, length) : Py_NewRef(Py_None);
 }
 

@@ -96,10 +96,10 @@ static inline int write_array_head(uint8_t **at, const uint8_t *end, size_t coun
                       : count <= UINT16_MAX && write_number(at, end, 0xdc, count, 2);
 }
 
-/* Dispatch on the value's actual class, as msgspec does, not on the field's declared type. */
-static inline int write_value(uint8_t **at, const uint8_t *end, PyObject *value)
+/* `kind`: the value's `kind_of`, or 0 to decline it. */
+static inline int write_of_kind(uint8_t **at, const uint8_t *end, PyObject *value, unsigned int kind)
 {
-    switch (value ? kind_of(value) : 0) {
+    switch (kind) {
     case HOLDS_INT: {
         int overflow;
         int64_t number = PyLong_AsLongLongAndOverflow(value, &overflow);
@@ -125,6 +125,12 @@ static inline int write_value(uint8_t **at, const uint8_t *end, PyObject *value)
     }
 }
 
+/* Dispatch on the value's actual class, as msgspec does, not on the field's declared type. */
+static inline int write_value(uint8_t **at, const uint8_t *end, PyObject *value)
+{
+    return write_of_kind(at, end, value, value ? kind_of(value) : 0);
+}
+
 /* A copy of fixed length needs no call. */
 static inline int write_name(uint8_t **at, const uint8_t *end, const struct codec_field *field)
 {
@@ -139,17 +145,24 @@ static inline int write_name(uint8_t **at, const uint8_t *end, const struct code
 int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct typed_field *field, PyObject *value);
 int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *list,
                unsigned int lists);
+int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *value);
 
-/* A value of the codec's field with this number, nested in this many lists; NULL: it is not set. */
+/* A value of the codec's field with this number, nested in this many lists; NULL: it is not set. A value that may not fit
+ * the field is unusual. */
 static inline int write_nested(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number,
                                PyObject *value, unsigned int lists)
 {
     if (lists)
         return write_list(at, end, codec, number, value, lists);
-    enum form form = codec->fields[number].form;
-    if (form && value && Py_TYPE(value) == codec->typed[number].type && !kind_of(value)) /* a literal is plain */
-        return write_typed(at, end, form, &codec->typed[number], value);
-    return write_value(at, end, value);
+    if (!value)
+        return 0;
+    const struct codec_field *field = &codec->fields[number];
+    unsigned int kind = kind_of(value);
+    if (kind & field->holds)
+        return write_of_kind(at, end, value, kind);
+    if (!kind && field->form && Py_TYPE(value) == codec->typed[number].type)
+        return write_typed(at, end, field->form, &codec->typed[number], value);
+    return write_other(at, end, codec, number, value);
 }
 
 static inline int write_field_value(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number,

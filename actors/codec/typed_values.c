@@ -194,7 +194,7 @@ int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *cod
                unsigned int lists)
 {
     if (!list || !PyList_Check(list))
-        return write_value(at, end, list);
+        return 0;
     Py_ssize_t count = Py_SIZE(list);
     int done = count <= end - *at && write_array_head(at, end, (size_t)count);
     Py_INCREF(list); /* an allocation may run finalizers, which may replace or shorten it */
@@ -202,6 +202,17 @@ int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *cod
         done = item < Py_SIZE(list) && write_nested(at, end, codec, number, PyList_GetItem(list, item), lists - 1);
     Py_DECREF(list);
     return done;
+}
+
+/* A plain value that is not of a kind that its field holds, and yet is surely read back: a literal, the value of an enum's
+ * member, or an integer for a float or a Decimal. */
+int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *value)
+{
+    const struct codec_field *field = &codec->fields[number];
+    unsigned int kind = kind_of(value);
+    int fits = field->form == FORM_ENUM ? kind & (HOLDS_INT | HOLDS_STR) && PyDict_Contains(codec->typed[number].read, value) == 1
+                                        : kind == HOLDS_INT && (field->holds & HOLDS_FLOAT || field->form == FORM_DECIMAL);
+    return fits && write_of_kind(at, end, value, kind);
 }
 
 static int write_decimal(uint8_t **at, const uint8_t *end, PyObject *decimal)

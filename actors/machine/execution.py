@@ -44,6 +44,7 @@ from ..machine_state.pending_effects import EFFECT, PendingEffect
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
 from ..machine_state.timers import Dropped, Timer
+from ..message import is_boxed
 from ..post import POST, EncodedCommand, Post, hold_name
 from ..protocol.build_record import environment_of
 from ..protocol.entry_rules import RUNNING_ENTRY, EntryRules
@@ -144,7 +145,7 @@ class Executor(ABC):
         self._call_mode = query_mode | (_native.CHECKED_CALLS if checks_calls else 0)
         self.context = self._new_context(seed)
         self.outputs: list[Output] = self.context._outputs
-        self.encode = self.context._encode_body
+        self.encode = _reply_encoder(app, self.context)
         if self._call_mode:
             check_interpreter(with_sets=app.has_sets)
             handler_calls.install(actor.cls for actor in app.actor_types.values())
@@ -676,7 +677,7 @@ class Executor(ABC):
     def _emit(
         self, actor_type: int, key: bytes, id: int, body: bytes, number: int, audience: bytes = b""
     ) -> None:
-        if self._strict and id != POST:
+        if self._strict and id != POST and not self._rules.outgoing_values_checked:
             strict_mode.check_decodes(self._app, id, body)
         position = (self.context._index, self._position[1], number)
         version = self._app.versions.get(id, 0) | len(audience) << AUDIENCE_SHIFT
@@ -722,6 +723,23 @@ class Executor(ABC):
 
     def _text(self, status: Status, text: object) -> Answer:
         return status, 0, encoded_text(text, self._limits.reason_bytes_max)
+
+
+def _reply_encoder(app: App, context: Context) -> Callable[[object], bytes]:
+    """It raises for a reply that its client could not decode. A boxed reply needs no check: it had
+    one when its method returned (plain/methods.py)."""
+    routes = (*app.commands.values(), *app.queries.values())
+    replies = (reply for route in routes for reply in route.replies.items())
+    ids = {cls: id for cls, id in replies if id and not is_boxed(cls)}
+    if not ids or not context._checks_outgoing:
+        return context._encode_body
+
+    def encode(reply: object) -> bytes:
+        if id := ids.get(type(reply)):
+            return context._encode_readable(reply, id, WrongReply)
+        return context._encode_body(reply)
+
+    return encode
 
 
 CODES: dict[type[BaseException], Code] = {

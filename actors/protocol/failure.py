@@ -21,7 +21,7 @@ class Code(StrEnum):
     REJECTED_LATE = "A102"  # Rejected after a send, an event or a timer
     REJECTED_INSIDE = "A103"  # Rejected by a timer's method or by the receiver of a send
     WRONG_REPLY = "A104"  # the reply is of a class that the command does not declare
-    UNDECODABLE = "A105"  # a message it sent, or put into a timer, holds a wrong value
+    UNDECODABLE = "A105"  # an event, a timer or another message of it holds a wrong value
     REFUSED_CALL = "A110"  # the handler reached the clock, randomness, I/O or the like
     WRONG_VALUE = "A111"  # it left a value in the state that does not fit the declared type
     ORPHANED = "A112"  # a post has returned to an actor that was deleted
@@ -38,7 +38,7 @@ class WrongReply(TypeError):
 
 
 class Undecodable(TypeError):
-    """A message that was sent, or put into a timer, cannot be decoded again."""
+    """A message that was sent, emitted or put into a timer cannot be decoded again."""
 
 
 class WrongValue(TypeError):

@@ -248,6 +248,9 @@ class Rules:
     """A strict build is refused if loading would change a stored value, or if a retained event no
     longer fits. Enums and NamedTuples are read by name, and a removed field leaves every pending
     message (machine/upgrade/). Before, a value counted as kept if it could be decoded."""
+    outgoing_values_checked = Rule(11)
+    """A wrong value in an event, a timer or a reply of a message class fails the handler that produces
+    it. Before, it took effect, and the receiver could not decode it."""
 
 
 def __getattr__(name: str) -> int:

@@ -1,9 +1,12 @@
-"""A log whose handlers put a float where an int is declared."""
+"""A log whose handlers put a float where an int is declared, of a cluster version that allowed it."""
 
 from pathlib import Path
 
+import attrs
 from imported_modules import imports_undone
 
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import OUTGOING_VALUES_CHECKED
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.builds.load_app import load_app
 from samples.upgraded_shop import NAME, record_of, write_sources
@@ -43,7 +46,8 @@ def write_wrong_values(path: Path) -> Path:
         app = load_app(NAME, code)
         (meter,) = (actor.cls for actor in app.actor_types.values())
         log = WrittenLog(path / "data", app, NAME)
-        log.append(EntryKind.TERM_START, [record_of(code)])
+        record = attrs.evolve(BuildRecord.read(record_of(code)), rules=OUTGOING_VALUES_CHECKED - 1)
+        log.append(EntryKind.TERM_START, [record.encode()])
         log.commands(log.open_session())
         calls = meter.wrong_timer(), meter.wrong_event(), meter.wrong_reply()
         log.commands(*(log.command("a", call) for call in calls))
