@@ -15,7 +15,6 @@ import fcntl
 import gzip
 import os
 import re
-import time
 import zlib
 from collections.abc import Sequence
 from contextlib import suppress
@@ -169,7 +168,9 @@ class JsonLines:
     def _has_lost_lines(self, newest_rotated: Path) -> bool:
         """Whether the last write came too late for the last rotation, as it does between the two
         steps of `copytruncate`."""
-        return _is_readable(newest_rotated) and newest_rotated.stat().st_mtime_ns < self._written_ns
+        return (
+            _is_readable(newest_rotated) and newest_rotated.stat().st_mtime_ns <= self._written_ns
+        )
 
     def assume_end(self, known: SinkEnd) -> SinkEnd | None:
         if self._may_be_rotated_away:
@@ -193,7 +194,7 @@ class JsonLines:
         self._size += length
         while rest:
             rest = rest[self._file.write(rest) :]
-        self._written_ns = time.time_ns()
+        self._written_ns = os.fstat(self._file.fileno()).st_mtime_ns
         if self._file.tell() == length < self._size:
             # It was truncated just before this write, and its copy may lack earlier lines.
             self._file.truncate(0)
