@@ -55,6 +55,7 @@ class Lib:
     WIRE_ANSWER_PART: Final[int]
     WIRE_PROOF: Final[int]
     WIRE_SECRET: Final[int]
+    WIRE_PROGRESS: Final[int]
     WIRE_ROSTER: Final[int]
     WIRE_ROSTER_BYTES_MAX: Final[int]
     WIRE_ENTRY: Final[int]

@@ -40,6 +40,7 @@ class SlotType(IntEnum):
     ROSTER = 26
     PROOF = 27
     SECRET = 28
+    PROGRESS = 29
     # Between the processes of a replica. runtime/protocol/slots.h defines these and the later ones;
     # they are here only because `leftfold.actors.testing` has released them. Add none.
     ENTRY = 32

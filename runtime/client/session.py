@@ -359,6 +359,8 @@ class Session(SessionCore):
                 self.subscriptions.take_subscribed(frame)
             case frames.Refused():
                 self._take_refused(frame)
+            case frames.Progress():
+                self.subscriptions.take_progress(frame.position)
             case frames.Lost():
                 self.subscriptions.take_lost(frame)
             case _:

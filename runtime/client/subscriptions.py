@@ -1,7 +1,8 @@
 """The subscriptions of a session: each event arrives once and in order, from whichever replica.
 No I/O.
 
-Each subscription knows the position of its last event. After a reconnect, to the same replica or to
+Each subscription knows the position up to which it has all of its events: that of the last one, or a
+later one that the gateway has reported while it was quiet. After a reconnect, to the same replica or to
 another, it asks for the events after it, and ignores duplicates. If the cluster no
 longer keeps them, the reader gets EventsLost. If the reader is slower than the events, the
 subscription is stopped, and started again when its queue is empty (I10).
@@ -267,6 +268,12 @@ class Subscriptions:
         for subscription in list(self._by_number.values()):
             if subscription.live and (selected := subscription.select(events)):
                 self._queue(subscription, selected)
+
+    def take_progress(self, position: Position) -> None:
+        """A live subscription has queued all that it was sent: one without room is stopped."""
+        for subscription in list(self._by_number.values()):
+            if subscription.live:
+                subscription.position = max(subscription.position or BEFORE_ALL, position)
 
     def take_lost(self, frame: frames.Lost) -> None:
         """The requested events are no longer retained."""

@@ -335,6 +335,7 @@ void connection_hang_up(struct gateway *gateway, struct connection *connection)
 void gateway_stop(struct gateway *gateway, uint64_t now_ns)
 {
     gateway->now_ns = now_ns;
+    gateway_send_progress(gateway);
     for (uint32_t number = 0; number < gateway->used; number++) {
         struct connection *connection = &gateway->connections[number];
         if (connection->state == CONNECTION_GREETING || connection->state == CONNECTION_OPEN)
@@ -397,6 +398,7 @@ void gateway_expire(struct gateway *gateway, uint64_t now_ns)
             connection_done(gateway, connection);
     }
     gateway_expire_roster(gateway);
+    gateway_send_due_progress(gateway);
 }
 
 /* --- input */

@@ -6,7 +6,8 @@
  * taken, so a full ring slows the clients down.
  *
  * Sending: each answer goes to the connection that last used its session. An event goes once to
- * every connection that has a live subscription for it.
+ * every connection that has a live subscription for it. At intervals, PROGRESS tells subscribers how
+ * far the events have got, so that a quiet subscription can resume from a recent position.
  *
  * Guarantees: whatever a client sends, the gateway neither crashes nor exceeds its limits (I10). If
  * a client breaks a rule or does not read, the gateway sends it what is queued and an error with
@@ -139,7 +140,8 @@ int64_t gateway_feed(struct gateway *gateway, uint32_t number, const uint8_t *by
  * -1: the run is malformed, which is a bug of ours. */
 int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t bytes,
                         uint64_t now_ns);
-/* Close the connections that have exceeded hello_ns, idle_ns or linger_ns. */
+/* Close the connections that have exceeded hello_ns, idle_ns or linger_ns, and send the notices
+ * that are due. */
 void gateway_expire(struct gateway *gateway, uint64_t now_ns);
 /* Close all connections, with an error saying that the replica is stopping. */
 void gateway_stop(struct gateway *gateway, uint64_t now_ns);
@@ -197,6 +199,9 @@ enum connection_state {
     CONNECTION_FREE = 0, CONNECTION_GREETING, CONNECTION_OPEN, CONNECTION_CLOSING, CONNECTION_DONE
 };
 
+/* As in an EVENT slot and a PROGRESS frame. */
+struct event_position { uint64_t index; uint32_t ordinal, number; };
+
 struct connection {
     int fd;
     uint32_t generation;               /* tells apart the connections that use one number in turn */
@@ -209,6 +214,7 @@ struct connection {
     uint8_t reads_details;               /* it gets the class and the fields of a rejection */
     uint8_t reads_parts;                 /* it gets large answers */
     uint8_t reads_roster;                /* it gets each new ROSTER */
+    uint8_t reads_progress;              /* it gets PROGRESS while it has subscriptions */
     uint8_t has_challenged;              /* its first HELLO held a challenge */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
@@ -220,6 +226,7 @@ struct connection {
     uint64_t since_ns;                   /* when it was accepted; while CLOSING, when that began */
     uint64_t received_ns;
     uint64_t event_serial;               /* the last event that was sent on it */
+    struct event_position progress;      /* of the last PROGRESS that was sent on it */
     uint64_t sample_request, sample_ns;
     uint8_t sample_session[16];
     const struct client_protocol *protocol;
@@ -244,6 +251,9 @@ struct gateway {
     uint64_t scratch_bytes;   /* its capacity */
     uint64_t read_ahead_bytes;  /* of all connections */
     uint64_t event_serial;
+    struct event_position progress;  /* all events up to here have been delivered */
+    uint64_t progress_ns;     /* when the subscribers were last told */
+    uint64_t progress_bytes;  /* of the events since then */
     uint64_t now_ns;
     uint64_t retained_bytes;  /* retained events for one subscriber, still to come */
     uint32_t retained_number, retained_generation;
@@ -303,6 +313,10 @@ void connection_release(struct gateway *gateway, struct connection *connection);
 
 /* If consensus has stopped repeating its roster, tell the clients that there is no leader here. */
 void gateway_expire_roster(struct gateway *gateway);
+/* Send PROGRESS to the subscribers that have not heard of the current position. */
+void gateway_send_progress(struct gateway *gateway);
+/* The same, if enough time or enough events have passed. */
+void gateway_send_due_progress(struct gateway *gateway);
 
 /* read_ahead.c */
 

@@ -7,6 +7,10 @@ enum { ROSTER_STALE_NS = 1000000000 }; /* Consensus repeats it five times a seco
 enum { WELCOME_REPLICA_AT = 32 };
 /* A proxy's health checks may take this long to notice a new leader. */
 static const uint64_t PROXY_LAG_NS = 10000000000;
+/* PROGRESS follows after this time, or sooner after these bytes of events: at most a sixteenth of
+ * what the cluster retains by default, however small the events are. */
+static const uint64_t PROGRESS_NS = 5000000000, PROGRESS_BYTES = 256 * 1024;
+enum { EVENT_POSITION_AT = 8, SUBSCRIBED_INDEX_AT = 32 };
 
 static void sample_end(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
 {
@@ -49,6 +53,10 @@ static void route_answer(struct gateway *gateway, const uint8_t *slot)
             subscriptions_start(&gateway->subscriptions, subscription);
         gateway->retained_number = route->connection;
         gateway->retained_generation = connection->generation;
+        /* This replica may have published no event since it started. */
+        uint64_t index = wire_u64(slot + SUBSCRIBED_INDEX_AT);
+        gateway->progress = (struct event_position){index, UINT32_MAX, UINT32_MAX};
+        connection->progress = (struct event_position){0};
     }
     connection->protocol->deliver(gateway, connection, slot);
     if (type == WIRE_REPLY && route->closing && request == 0)
@@ -88,13 +96,43 @@ static int deliver_event(struct gateway *gateway, const uint8_t *slot, uint64_t 
     struct fan fan = {gateway, slot};
     gateway->event_serial++;
     subscriptions_match(&gateway->subscriptions, slot, fan_to, &fan);
+    memcpy(&gateway->progress, slot + EVENT_POSITION_AT, sizeof gateway->progress);
+    gateway->progress_bytes += size;
     return 0;
 }
 
+void gateway_send_progress(struct gateway *gateway)
+{
+    if (gateway->retained_bytes)
+        return; /* It would overtake them. */
+    gateway->progress_ns = gateway->now_ns;
+    gateway->progress_bytes = 0;
+    uint8_t frame[WIRE_HEADER_BYTES + sizeof gateway->progress];
+    wire_header(frame, sizeof frame, WIRE_PROGRESS, 0);
+    memcpy(frame + WIRE_HEADER_BYTES, &gateway->progress, sizeof gateway->progress);
+    for (uint32_t number = 0; number < gateway->used; number++) {
+        struct connection *connection = &gateway->connections[number];
+        /* A subscription that waits for its answer is not sent the events that pass meanwhile. */
+        if (connection->state != CONNECTION_OPEN || !connection->reads_progress ||
+            memcmp(&connection->progress, &gateway->progress, sizeof gateway->progress) == 0 ||
+            !subscriptions_are_live(&gateway->subscriptions, number))
+            continue;
+        connection->progress = gateway->progress;
+        connection_send(gateway, connection, frame, sizeof frame);
+    }
+}
+
+void gateway_send_due_progress(struct gateway *gateway)
+{
+    if (gateway->progress_bytes >= PROGRESS_BYTES || gateway->now_ns >= gateway->progress_ns + PROGRESS_NS)
+        gateway_send_progress(gateway);
+}
+
 /* Logic has restored a later state, so this replica never published the events in between.
- * Subscribers must reconnect, and resume after the last event that they received. */
+ * Subscribers must reconnect, and resume from before that gap. */
 static void hang_up_subscribers(struct gateway *gateway)
 {
+    gateway_send_progress(gateway);
     for (uint32_t number = 0; number < gateway->used; number++) {
         struct connection *connection = &gateway->connections[number];
         if (connection->state == CONNECTION_OPEN && gateway->subscriptions.first[number])

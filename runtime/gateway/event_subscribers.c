@@ -100,6 +100,14 @@ struct subscription *subscriptions_find(const struct subscriptions *set, uint32_
     return subscription;
 }
 
+int subscriptions_are_live(const struct subscriptions *set, uint32_t connection)
+{
+    const struct subscription *subscription = set->first[connection];
+    while (subscription && subscription->live)
+        subscription = subscription->next;
+    return set->first[connection] && !subscription;
+}
+
 void subscriptions_start(struct subscriptions *set, struct subscription *subscription)
 {
     set->live += !subscription->live;

@@ -48,6 +48,8 @@ void subscriptions_destroy(struct subscriptions *set);
 int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint8_t *frame);
 struct subscription *subscriptions_find(const struct subscriptions *set, uint32_t connection,
                                         const uint8_t *session, uint64_t request);
+/* Whether the connection has subscriptions, and all of them are live. */
+int subscriptions_are_live(const struct subscriptions *set, uint32_t connection);
 void subscriptions_start(struct subscriptions *set, struct subscription *subscription);
 void subscriptions_remove(struct subscriptions *set, struct subscription *subscription);
 void subscriptions_drop(struct subscriptions *set, uint32_t connection);

@@ -74,6 +74,7 @@ static void pong(struct gateway *gateway, struct connection *connection, const u
     uint8_t answer[WIRE_PING_BYTES];
     connection->reads_details |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_DETAILS) != 0;
     connection->reads_parts |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PARTS) != 0;
+    connection->reads_progress |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PROGRESS) != 0;
     if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_SECRET)
         send_secret(gateway, connection);
     if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_ROSTER) {

@@ -43,6 +43,8 @@ READS_ROSTER = 0x2000
 """The client wants the Roster, now and whenever it changes."""
 READS_SECRET = 0x1000
 """The client wants the Secret for its token (member_proof.py)."""
+READS_PROGRESS = 0x800
+"""The client wants Progress for its subscriptions."""
 ANY_CLUSTER = bytes(16)
 LAST_REQUEST_MAX = 1 << 62
 """No session gets this far, and a client's signed 64-bit numbers can still count on from it."""
@@ -65,6 +67,7 @@ REFUSED = Struct("<IHH16sQ")
 UNSUBSCRIBE = Struct("<IHH16sQ")
 ROSTER = Struct("<IHHQQQ")
 SECRET = Struct("<IHH8s32s")
+PROGRESS = Struct("<IHHQII")
 
 Position: TypeAlias = tuple[int, int, int]
 """The position of an event: the log index of its entry, the ordinal of the command in the entry,
@@ -212,6 +215,14 @@ class Lost:
 
 
 @define
+class Progress:
+    """The connection's live subscriptions have been sent all of their events up to this position.
+    Older replicas send none."""
+
+    position: Position
+
+
+@define
 class Refused:
     """The replica did not add the request to the log.
 
@@ -274,6 +285,7 @@ Frame: TypeAlias = (
     | EventFrame
     | Subscribed
     | Lost
+    | Progress
     | Refused
     | Error
     | Pong
@@ -353,6 +365,8 @@ def decode(frame: bytes) -> Frame:
         case SlotType.EVENTS_LOST:
             _, _, _, session, request, *floor = EVENTS_LOST.unpack_from(frame)
             return Lost(session, request, (floor[0], floor[1], floor[2]), bool(tag & 1))
+        case SlotType.PROGRESS:
+            return Progress(PROGRESS.unpack_from(frame)[3:])
         case SlotType.REFUSED:
             _, _, _, session, request = REFUSED.unpack_from(frame)
             hint = frame[REFUSED.size :].decode(errors="replace")
@@ -379,6 +393,7 @@ FIXED_BYTES: dict[int, int] = {
     SlotType.EVENT: EVENT.size,
     SlotType.SUBSCRIBED: SUBSCRIBED.size,
     SlotType.EVENTS_LOST: EVENTS_LOST.size,
+    SlotType.PROGRESS: PROGRESS.size,
     SlotType.REFUSED: REFUSED.size,
     SlotType.ERROR: HEADER.size,
     SlotType.PONG: PING.size,
@@ -417,7 +432,7 @@ def greeting(
 ) -> bytes:
     """HELLO, and then the features that this client supports. They are in the tag of a PING, which
     older gateways ignore."""
-    features = READS_DETAILS | READS_PARTS | READS_ROSTER
+    features = READS_DETAILS | READS_PARTS | READS_ROSTER | READS_PROGRESS
     if reads_secret:
         features |= READS_SECRET
     return hello(cluster_id, token) + PING.pack(PING.size, SlotType.PING, features, 0)

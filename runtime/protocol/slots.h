@@ -34,6 +34,7 @@ enum wire_type {
     WIRE_ROSTER = 26,
     WIRE_PROOF = 27,
     WIRE_SECRET = 28,
+    WIRE_PROGRESS = 29,
     /* between the processes of a replica */
     WIRE_ENTRY = 32,
     WIRE_HARD_STATE = 33,
@@ -175,6 +176,7 @@ enum {
     WIRE_READS_PARTS = 0x4000,   /* likewise: it can join the parts of a large answer */
     WIRE_READS_ROSTER = 0x2000,  /* likewise: it wants the ROSTER, now and whenever it changes */
     WIRE_READS_SECRET = 0x1000,  /* likewise: it wants the SECRET for its token */
+    WIRE_READS_PROGRESS = 0x800, /* likewise: it wants PROGRESS for its subscriptions */
     WIRE_ROSTER_LEADER_AT = 16,
     WIRE_ROSTER_BYTES_MAX = 2048,
     WIRE_FIRST_PART = 1,         /* in the tag of an ANSWER_PART */

@@ -8,6 +8,7 @@ browser_connection.py  one WebSocket: what the browser may send, and how fast
 browser_protocol.py    what browser and web server send each other
 websocket.py           writes to a WebSocket without waiting, and notices its silence
 short_pauses.py        collects garbage in small steps
+page_events.py         its subscriptions to events
 page_spans.py          OpenTelemetry spans for its commands and queries
 http_api.py            commands, queries and events as JSON; json_requests.py validates them
 extreme_numbers.py     NaN and other numbers that a stranger may not send

@@ -9,7 +9,7 @@ meanwhile; events are not queued for it (event_stream.py), and the cluster's win
 
 import asyncio
 import contextlib
-from functools import lru_cache, partial
+from functools import partial
 from hashlib import blake2b
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, cast
@@ -29,8 +29,6 @@ from .actor_quota import Sent
 from .browser_protocol import (
     ABSENT,
     CANCEL_WILL,
-    EVENTS,
-    EVENTS_HEAD,
     LIVE,
     PATCHED,
     PRESENT,
@@ -47,7 +45,6 @@ from .browser_protocol import (
     Renew,
     Stop,
     Subscribe,
-    Subscribed,
     Sync,
     Synced,
     Token,
@@ -60,36 +57,26 @@ from .browser_protocol import (
     text_of,
 )
 from .cluster_calls import NO_ROOM
-from .event_stream import Cursor
 from .exposure import LOGIN_NEEDED
 from .live_answers import LiveAnswers
 from .live_queries import Request
 from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
+from .page_events import PageEvents
 from .page_spans import PageSpans
 from .presence import owner_of, page_owners
 from .quotas import BYTES_PER_REQUEST
-from .websocket import WebSocket, encoded
+from .websocket import WebSocket
 
 if TYPE_CHECKING:
     from .process import WebServer
 
 SESSION = slice(8, 24)
-RUN_BYTES_MAX = 64 * 1024
-"""How many bytes of events are sent at once. More follow when the browser has room."""
 FRAMES_PER_STEP = 256
 SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
 FAILURES_MAX = 4_096
 TOO_MANY_PAGES = "This user has opened too many pages within an hour."
 TOO_LARGE = "the request is too large"
-MESSAGES_KEPT = 256
-"""Pages number their subscriptions themselves, so a broadcast takes one message for each number."""
-
-
-@lru_cache(MESSAGES_KEPT)
-def _events_message(number: int, count: int, events: bytes) -> bytes:
-    head = EVENTS_HEAD.pack(EVENTS_HEAD.size + len(events), EVENTS, 0, number, count)
-    return encoded(WSMsgType.BINARY, head + events)
 
 
 class BrowserConnection:
@@ -106,7 +93,7 @@ class BrowserConnection:
         on somebody else's page does not continue that user's session."""
         self.caller = b""
         self.follows_builds = False
-        self.subscriptions: dict[int, Cursor] = {}
+        self.events = PageEvents(socket, self.send_text, self._flush_soon)
         self.live: set[int] = set()
         self._quota = server.quotas.of("")
         self._account = ""
@@ -204,7 +191,7 @@ class BrowserConnection:
         return owner_of(self.caller, self.session)
 
     def _leave(self) -> None:
-        for number in [*self.subscriptions, *self.live]:
+        for number in [*self.events.cursors, *self.live]:
             self._stop(number)
         if self._page is not None:
             self.server.presence.disconnect(self._page[0])
@@ -398,10 +385,10 @@ class BrowserConnection:
 
     def _limit_reason(self, number: int) -> str:
         """Why the page may not subscribe to more, if it may not. Raises Violation."""
-        if number in self.live or number in self.subscriptions:
+        if number in self.live or number in self.events.cursors:
             raise Violation("Two subscriptions have the same number.")
         count_max = self.server.limits.subscriptions_max
-        if len(self.subscriptions) + len(self.live) >= count_max:
+        if len(self.events.cursors) + len(self.live) >= count_max:
             return f"A page has at most {count_max} subscriptions and live queries."
         return ""
 
@@ -460,24 +447,11 @@ class BrowserConnection:
         if reason := self._limit_reason(message.number):
             self.send_text(Failed(message.number, "TooManyRequests", reason))
             return 0
-        topic, after = (message.message, key), message.after
-        if after is None:
-            serial = stream.serial_of_last(max(0, message.last), topic, self.caller)
-            cursor = Cursor(stream, topic, serial, caller=self.caller)
-        else:
-            cursor = Cursor.after(stream, topic, after, self.caller)
-        gap = cursor.skip_gap()
-        self.subscriptions[message.number] = cursor
-        cursor.watch(self._flush_soon)
-        if after is None or gap:
-            after = stream.position_before(cursor.serial)
-        self.send_text(Subscribed(message.number, after, gap))
-        self._flush_soon()
-        return stream.end - cursor.serial
+        return self.events.subscribe(message, stream, key, self.caller)
 
     def _stop(self, number: int) -> None:
-        if number in self.subscriptions:
-            self.subscriptions.pop(number).close()
+        if number in self.events.cursors:
+            self.events.stop(number)
         elif number in self.live:
             self.live.remove(number)
             self._quota.live_queries -= 1
@@ -538,7 +512,7 @@ class BrowserConnection:
     def _send_pending(self) -> None:
         self._send_out()
         if self.socket.draining is not None:
-            if not self._behind and self._has_more:
+            if not self._behind and self.events.has_more:
                 self._behind = True
                 self.send_text(Behind(True))
             return
@@ -546,10 +520,9 @@ class BrowserConnection:
             self._send(WSMsgType.BINARY, self._answers.take())
         if self._sync is not None:
             self._send_synced(*self._sync)
-        for number, cursor in self.subscriptions.items():
-            if cursor.has_more and self._has_room:
-                self._send_events(number, cursor)
-        if self._behind and self._has_room and not self._has_more:
+        if self._closing is None:
+            self.events.send()
+        if self._behind and self._has_room and not self.events.has_more:
             self._behind = False
             self.send_text(Behind(False))
 
@@ -561,22 +534,9 @@ class BrowserConnection:
         if self._sync is None:
             self.server.syncing.discard(self)
 
-    def _send_events(self, number: int, cursor: Cursor) -> None:
-        if cursor.skip_gap():
-            self.send_text(Subscribed(number, cursor.stream.floor, gap=True))
-        events, count = cursor.read(RUN_BYTES_MAX)
-        if count and self._closing is None:
-            self.socket.send_encoded(_events_message(number, count, events))
-        if cursor.has_more:
-            self._flush_soon()
-
     @property
     def _has_room(self) -> bool:
         return self.socket.draining is None
-
-    @property
-    def _has_more(self) -> bool:
-        return any(cursor.has_more for cursor in self.subscriptions.values())
 
     def _send_out(self) -> None:
         if self._out:

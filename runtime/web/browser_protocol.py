@@ -180,7 +180,8 @@ class Lost(msgspec.Struct, tag="lost"):
 
 
 class Subscribed(msgspec.Struct, tag="subscribed"):
-    """The events after this position follow."""
+    """The events after this position follow. It is repeated as the position advances, so that a quiet
+    subscription can resume from a recent one."""
 
     number: int
     after: Position

@@ -28,6 +28,8 @@ class EventFeed:
     """Whether an unreadable event of this index has to be skipped; if not, a newer build may read it."""
     caught_up: Callable[[], None]
     """Called whenever all streams have all retained events."""
+    progressed: asyncio.Event = field(factory=asyncio.Event, init=False)
+    """Set when the cluster has reported progress, which readers should hear of too."""
     session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
     streams: dict[int, EventStream] = field(factory=dict[int, EventStream], init=False)
     is_paused: bool = field(default=True, init=False)
@@ -92,10 +94,15 @@ class EventFeed:
         return next((stream for stream in self.streams.values() if stream.number == number), None)
 
     def take(self, frame: frames.Frame) -> None:
-        """Handle an event, or the answer to a subscription."""
+        """Handle an event, a report of progress, or the answer to a subscription."""
         match frame:
             case frames.EventFrame():
                 self._take_event(frame)
+            case frames.Progress():
+                for stream in self.streams.values():
+                    if stream.live:
+                        stream.position = max(stream.position, frame.position)
+                self.progressed.set()
             case frames.Refused():
                 asyncio.get_running_loop().call_later(RETRY_S, self._retry, frame.request)
             case frames.Lost():

@@ -78,7 +78,7 @@ class EventStream:
     kept_max: int
     kept_bytes_max: int
     position: Position = BEFORE_ALL
-    """The position of the last event received, listed or not."""
+    """All events up to here have been received, listed or not."""
     floor: Position = BEFORE_ALL
     """The position of the last event that is no longer retained."""
     first: int = field(default=0, init=False)
@@ -236,6 +236,7 @@ class Cursor:
     """The position that the reader asked for, until the stream has reached it: another web server,
     or the answer to a query, may have been ahead of this stream."""
     caller: bytes = b""
+    _reported: Position = field(default=BEFORE_ALL, init=False)
     _wake: Callable[[], Any] | None = field(default=None, init=False)
     _is_idle: bool = field(default=False, init=False)
     """Whether it has read to the end, and has not been woken since. Then the events that were
@@ -275,6 +276,21 @@ class Cursor:
         )
         self._note_if_idle()
         return events, count
+
+    def new_position(self) -> Position | None:
+        """The position up to which all events have been read; None unless it has advanced since the
+        last call. It never passes a gap that `skip_gap` has yet to report."""
+        stream, serial = self.stream, self.serial
+        if self._after is not None:
+            if not stream.floor <= self._after <= stream.position:
+                return None
+            serial = stream.serial_after(self._after)
+        elif self._is_idle:
+            serial = max(serial, stream.announced)
+        if serial < stream.first or (position := stream.position_before(serial)) <= self._reported:
+            return None
+        self._reported = position
+        return position
 
     def watch(self, wake: Callable[[], Any]) -> None:
         """Call `wake` whenever there may be more to read, until `close`."""

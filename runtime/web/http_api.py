@@ -19,6 +19,7 @@ from urllib.parse import unquote
 
 import msgspec
 from aiohttp import web
+from attrs import define, field
 
 from ...actors.codec.json_values import encode_json
 from ...actors.limit_warnings import REQUEST_REMEDY
@@ -30,7 +31,6 @@ from ..client import tracing
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 from ..protocol.restore_point import last_shared_index
-from .browser_connection import RUN_BYTES_MAX
 from .cluster_calls import ANSWER_S_MAX, NO_ROOM, NoRoom, Response, TooLarge, system_reply
 from .event_stream import Cursor
 from .exposure import LOGIN_NEEDED, Unreadable
@@ -46,6 +46,7 @@ from .json_requests import (
 )
 from .logins import READ_ONLY, Login, LoginFailed, LoginRequest, LoginWatch
 from .openapi import openapi
+from .page_events import RUN_BYTES_MAX
 
 if TYPE_CHECKING:
     from .process import WebServer
@@ -76,6 +77,19 @@ class Client(NamedTuple):
     login: Login
     account: str
     """Whose limits it uses; empty if there are none."""
+
+
+@define(eq=False)
+class Wakeup:
+    """What a stream of server-sent events waits for."""
+
+    arrived: asyncio.Event = field(factory=asyncio.Event)
+    is_progress_due: bool = False
+
+    def report_progress(self) -> None:
+        """Have the stream send its position as an id without data, if it has advanced."""
+        self.is_progress_due = True
+        self.arrived.set()
 
 
 def login_request(request: web.Request) -> LoginRequest:
@@ -312,10 +326,11 @@ class HttpApi:
                 watch = LoginWatch(server.logins, token, login_request(request), login, end)
                 watch.start()
                 cleanup.callback(watch.stop)
-                server.streams.add(end)
-                cleanup.callback(server.streams.remove, end)
+                wakeup = Wakeup()
+                server.streams[end] = wakeup.report_progress
+                cleanup.callback(server.streams.pop, end)
                 await response.prepare(request)
-                await self._stream(response, cursor, after, has_gap)
+                await self._stream(response, cursor, wakeup, after, has_gap)
         if request.transport is not None and request.transport.get_write_buffer_size():
             request.transport.abort()  # The client does not read.
         return response
@@ -339,9 +354,14 @@ class HttpApi:
         return Cursor.after(stream, (id, key), after, caller), after, has_gap
 
     async def _stream(
-        self, response: web.StreamResponse, cursor: Cursor, after: Position, has_gap: bool
+        self,
+        response: web.StreamResponse,
+        cursor: Cursor,
+        wakeup: Wakeup,
+        after: Position,
+        has_gap: bool,
     ) -> None:
-        arrived = asyncio.Event()
+        arrived = wakeup.arrived
         cursor.watch(arrived.set)
         try:
             # The browser remembers an id without data, so it resumes here even before any event.
@@ -351,6 +371,9 @@ class HttpApi:
                 if cursor.skip_gap():
                     text += self._id(cursor.stream.floor) + GAP
                 text += self._texts(cursor.read(RUN_BYTES_MAX)[0])
+                if wakeup.is_progress_due and (position := cursor.new_position()):
+                    text += self._id(position) + b"\n"
+                wakeup.is_progress_due = False
                 if text:
                     await asyncio.wait_for(response.write(text), self._server.limits.slow_s_max)
                     text = b""

@@ -54,7 +54,12 @@ POLL_DELAY_S = 0.002
 """From a reply or an event to the poll. The poll wakes the replica's processes, which on a small
 machine would take the CPU from the proxy or browser that is about to read that reply. uvloop
 may run a timer up to a millisecond early."""
+PROGRESS_READERS, PROGRESS_PAUSE_S = 100, 0.05
+"""How many readers of events hear of progress at a time, and the pause after them."""
+PROGRESS_MIN_S = 0.5
+"""The shortest pause before they hear of it again."""
 ANSWERS = SlotType.REPLY, SlotType.ANSWER
+FOR_THE_FEED = SlotType.EVENT, SlotType.PROGRESS
 UNREADABLE = b"the web server cannot decode the reply: restart it with the active build of the app"
 
 
@@ -97,8 +102,9 @@ class WebServer:
         """By session in the cluster."""
         self.syncing: set[BrowserConnection] = set()
         """The browsers that wait for their live queries to reach an index."""
-        self.streams: set[Callable[[], None]] = set()
-        """For each open stream of server-sent events, the function that closes it."""
+        self.streams: dict[Callable[[], None], Callable[[], None]] = {}
+        """For each open stream of server-sent events, the function that closes it, and the one that
+        has it report its progress."""
         self._builds = ActiveBuild(
             app, config.app, self.calls, config.app_build, config.app_directory
         )
@@ -316,7 +322,7 @@ class WebServer:
         for kind, frame in received:
             session = frame[SESSION]
             has_changed |= kind in (SlotType.EVENT, SlotType.REPLY)
-            if kind == SlotType.EVENT or session == self.feed.session:
+            if kind in FOR_THE_FEED or session == self.feed.session:
                 self.feed.take(frames.decode(frame))
             elif session == self.live.session:
                 self.live.take(frames.decode(frame), asyncio.get_running_loop().time())
@@ -348,6 +354,18 @@ class WebServer:
             self.poll_soon()
         for connection in self.syncing:
             self.flush_soon(connection)
+
+    async def _pass_on_progress(self) -> None:
+        while True:
+            await self.feed.progressed.wait()
+            self.feed.progressed.clear()
+            pages = (each.events for each in self.browsers.values() if each.events.cursors)
+            reports = [*(page.report_progress for page in pages), *self.streams.values()]
+            for at in range(0, len(reports), PROGRESS_READERS):
+                for report in reports[at : at + PROGRESS_READERS]:
+                    report()
+                await asyncio.sleep(PROGRESS_PAUSE_S)
+            await asyncio.sleep(PROGRESS_MIN_S)
 
     # Changes and builds
 
@@ -430,7 +448,7 @@ class WebServer:
         config = self.config
         work = [self.link.run, self._follow_changes, self.silence.run, collect_in_steps]
         work += [self.presence.report_connected, self.presence.report_new]
-        work.append(self.logins.follow_token_file)
+        work += [self.logins.follow_token_file, self._pass_on_progress]
         tls = None
         if config.tls_certificate:
             certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))

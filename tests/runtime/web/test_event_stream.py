@@ -154,3 +154,19 @@ def test_readers_share_the_frames_that_they_may_all_receive():
     assert read(b"ann") is read(b"bob") == event(1) + event(2) + event(3)
     assert read(b"cy") == event(1) + event(2)
     assert read(b"an") == read(b"") == event(1)
+
+
+def test_a_readers_position_passes_only_what_it_has_read_or_need_not_read() -> None:
+    events = stream(event(1), event(2, key=b"ETH"))
+    cursor = Cursor.after(events, (TRADED, b"BTC"), (0, 0, 0))
+    ahead = Cursor.after(events, (TRADED, b"BTC"), (5, 0, 1))
+    assert cursor.new_position() is ahead.new_position() is None
+
+    assert not cursor.skip_gap() and cursor.read(1000)[1] == 1
+    take(events, event(6, HIDDEN))
+    assert cursor.new_position() == ahead.new_position() == (6, 0, 1)
+    assert cursor.new_position() is None
+
+    events.lost((9, 0, 1))
+    assert cursor.new_position() is ahead.new_position() is None
+    assert cursor.skip_gap() and ahead.skip_gap()

@@ -55,9 +55,11 @@ def test_events_resume_after_the_last_event_id(server: RunningWebServer) -> None
         return connection, response
 
     def next_event(response: http.client.HTTPResponse) -> tuple[str, Any]:
-        while not (line := response.readline()).startswith(b"id: "):
-            assert line == b"\n"
-        return line[4:].decode().strip(), json.loads(response.readline().removeprefix(b"data: "))
+        last = b""
+        while not (line := response.readline()).startswith(b"data: "):
+            assert line == b"\n" or line.startswith(b"id: ")
+            last = line
+        return last[4:].decode().strip(), json.loads(line.removeprefix(b"data: "))
 
     def trade(number: int) -> None:
         for id, side in ((2 * number, "buy"), (2 * number + 1, "sell")):

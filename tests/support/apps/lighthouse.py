@@ -1,0 +1,45 @@
+"""An app for quiet subscribers and idle pages: rare events among many others, and guests."""
+
+from leftfold import Actor, App, command, event, query
+
+
+@event
+class Flashed:
+    pass
+
+
+@event(web=True)
+class Sounded:
+    why: str
+
+
+class Lamp(Actor[str], emits=[Flashed]):
+    @command
+    def flash(self, count: int) -> None:
+        for _ in range(count):
+            self.context.emit(Flashed())
+
+
+class Horn(Actor[str], emits=[Sounded]):
+    @command(web=True)
+    def sound(self, why: str) -> None:
+        self.context.emit(Sounded(why))
+
+
+class Logbook(Actor[str]):
+    lines: list[str] = []  # noqa: RUF012
+
+    @command(web=True)
+    def write(self, line: str) -> None:
+        self.lines.append(line)
+
+    @command(web=True)
+    def leave(self) -> None:
+        self.lines.append("left")
+
+    @query(web=True)
+    def read(self) -> list[str]:
+        return self.lines
+
+
+app = App(actors=[Lamp, Horn, Logbook], name="lighthouse")
