@@ -48,12 +48,14 @@ from .browser_protocol import (
     Sync,
     Synced,
     Token,
+    UseSession,
     Violation,
     decoded,
     frames_of,
     hello_of,
     key_of,
     reply_frame,
+    session_of,
     text_of,
 )
 from .cluster_calls import NO_ROOM
@@ -86,8 +88,9 @@ class BrowserConnection:
         self.server, self.socket, self._request = server, socket, request
         self._flush_soon = partial(server.flush_soon, self)
         socket.on_writable = self._flush_soon
+        self.visitor = b""
+        """The session of the Hello, which a page repeats on each connection, whichever it uses."""
         self.session = b""
-        """Empty until Hello."""
         self.address = b""
         """The session in the cluster. It differs for each caller, so that a user who logs in
         on somebody else's page does not continue that user's session."""
@@ -167,9 +170,8 @@ class BrowserConnection:
             self.refuse(TOO_MANY_PAGES, again=True)
             return False
         self._quota, self.caller = quota, login.caller.encode()
-        self.session = self.address = session
-        if self.caller:
-            self.address = blake2b(session + self.caller, digest_size=16).digest()
+        self.visitor = self.session = session
+        self.address = self._address_of(session)
         self._login = LoginWatch(
             server.logins,
             hello.token,
@@ -185,10 +187,13 @@ class BrowserConnection:
         server.greeted(self)
         return True
 
+    def _address_of(self, session: bytes) -> bytes:
+        return blake2b(session + self.caller, digest_size=16).digest() if self.caller else session
+
     @property
     def owner(self) -> bytes:
         """The owner of the page's wills."""
-        return owner_of(self.caller, self.session)
+        return owner_of(self.caller, self.visitor)
 
     def _leave(self) -> None:
         for number in [*self.events.cursors, *self.live]:
@@ -245,6 +250,8 @@ class BrowserConnection:
                 self.server.syncing.add(self)
                 self.server.poll_soon()
                 self._flush_soon()
+            case UseSession(id):
+                self._use_session(session_of(id))
             case Page(id):
                 self._name_page(id.encode())
             case FollowBuilds():
@@ -254,11 +261,21 @@ class BrowserConnection:
                 raise Violation("Only the first message may name the session: use /leftfold.js.")
         return 1
 
+    def _use_session(self, session: bytes) -> None:
+        """The page's session has expired, or may have. All else goes on as it is."""
+        if not self._quota.take_session(session, asyncio.get_running_loop().time()):
+            self.refuse(TOO_MANY_PAGES, again=True)
+            return
+        former, self.session, self.address = self.address, session, self._address_of(session)
+        self._failures.clear()
+        self.server.moved(self, former)
+        self.send_text(UseSession(session.hex()))
+
     def _name_page(self, id: bytes) -> None:
         if self._page is not None:
             raise Violation("This connection has already named its page.")
-        # Without a caller, only the session connects a page with the one before the reload.
-        self._page = page_owners(self.caller, id if self.caller else self.session)
+        # Without a caller, only the visitor connects a page with the one before the reload.
+        self._page = page_owners(self.caller, id if self.caller else self.visitor)
         self.server.presence.connect(self._page[0])
         if not self._quota.take_session(self._page[0], asyncio.get_running_loop().time()):
             self.refuse(TOO_MANY_PAGES, again=True)

@@ -66,11 +66,19 @@ CLOSE_REASON_BYTES_MAX = 123
 
 
 class Hello(msgspec.Struct, tag="hello", forbid_unknown_fields=True):
-    """The first message. `session` has 32 hexadecimal digits, which the browser chooses."""
+    """The first message. `session` has 32 hexadecimal digits, which the browser chooses. It is also
+    the *visitor*: what a guest is known by, even after UseSession."""
 
     version: int
     session: str
     token: str = ""
+
+
+class UseSession(msgspec.Struct, tag="session", forbid_unknown_fields=True):
+    """The frames that follow are in this session, and requests of the former one get no more answers.
+    The web server sends it back after the last of those."""
+
+    id: str
 
 
 class Subscribe(msgspec.Struct, tag="subscribe", forbid_unknown_fields=True):
@@ -124,7 +132,7 @@ class Page(msgspec.Struct, tag="page", forbid_unknown_fields=True):
     id: Annotated[str, msgspec.Meta(max_length=32)]
 
 
-FromBrowser = Hello | Subscribe | Access | Stop | Token | Sync | FollowBuilds | Page
+FromBrowser = Hello | UseSession | Subscribe | Access | Stop | Token | Sync | FollowBuilds | Page
 decode_text = msgspec.json.Decoder(FromBrowser).decode
 encode_text = msgspec.json.Encoder().encode
 
@@ -143,8 +151,9 @@ class Welcome(msgspec.Struct, tag="welcome"):
     """A command that is first sent after this message gets a higher log index."""
     presence: bool = True
     """Older web servers take neither Page, PRESENT nor ABSENT."""
-    features: tuple[str, ...] = ("access", "builds", "patches", "together")
-    """Older ones take no Access, FollowBuilds or PATCHED, and send each live answer as it comes."""
+    features: tuple[str, ...] = ("access", "builds", "patches", "together", "sessions")
+    """Older ones take no Access, FollowBuilds, PATCHED or UseSession, and send each live answer as it
+    comes."""
 
 
 class Build(msgspec.Struct, tag="build"):
@@ -231,10 +240,15 @@ def hello_of(message: str | bytes) -> tuple[Hello, bytes]:
         raise Violation(
             "This page and the web server have different versions of /leftfold.js: reload it."
         )
+    return hello, session_of(hello.session)
+
+
+def session_of(digits: str) -> bytes:
+    """The session in a text message. Raises Violation."""
     with contextlib.suppress(ValueError):
-        session = bytes.fromhex(hello.session)
+        session = bytes.fromhex(digits)
         if len(session) == 16 and any(session):
-            return hello, session
+            return session
     raise Violation("A session id must be 32 hexadecimal digits, not all 0.")
 
 

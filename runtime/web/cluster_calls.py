@@ -2,12 +2,13 @@
 
 Each is sent again on every new connection, and after a refusal, until it is answered or its task is
 cancelled; only an HTTP client's command fails if the cluster has no room for it. A command has a
-session of its own, so it is applied once. Nothing is ever sent that would make a replica close the
-shared connection.
+session of its own, so it is applied once; an HTTP client's is never resent once that session may have
+expired. Nothing is ever sent that would make a replica close the shared connection.
 """
 
 import asyncio
 import secrets
+import time
 from collections.abc import Callable
 from functools import cache
 from typing import Any, TypeVar
@@ -29,6 +30,9 @@ RETRY_S = 0.25
 """The delay before a temporarily refused request is resent."""
 ANSWER_S_MAX = 30.0
 """How long an HTTP request waits for the cluster."""
+RESEND_S_MAX = 1_800.0
+"""Half of a session's life. A request gets this old only if the machine was suspended, which stops
+its timers."""
 NO_ROOM = "The cluster has no room, and has not accepted this command: try again later."
 
 
@@ -54,6 +58,7 @@ class Call:
     """The frames of an empty command with the same number, if it ends with NoRoom rather than
     waiting for room."""
     retry: asyncio.TimerHandle | None = None
+    sent_at_s: float = field(factory=lambda: time.time())
     was_resent: bool = False
     no_room: NoRoom | None = None
     """Set once `frames` are those of the stand-in."""
@@ -101,7 +106,7 @@ class ClusterCalls:
         may_fail: bool = False,
     ) -> Response:
         """The reply to a command. An explicit `session` stays open, and keeps that reply.
-        Raises TooLarge, and NoRoom if it `may_fail`."""
+        Raises TooLarge; and if it `may_fail`, NoRoom, or TimeoutError for an unknown outcome."""
         self._check_size(key, len(body))
         used = session or secrets.token_bytes(16)
         opening = frames.open_session(used, caller)
@@ -158,9 +163,14 @@ class ClusterCalls:
         if call.retry is not None:
             call.retry.cancel()
             call.retry = None
-        if not call.answer.done():
-            call.was_resent = True
-            self.send(call.frames)
+        if call.answer.done():
+            return
+        if call.stand_in and time.time() - call.sent_at_s > RESEND_S_MAX:
+            # Its frames would open the expired session again, and it could run twice.
+            call.answer.set_exception(TimeoutError())
+            return
+        call.was_resent = True
+        self.send(call.frames)
 
     def take(self, kind: int, frame: bytes) -> None:
         """Handle a REPLY, an ANSWER or a REFUSED. Number 0 is the opening of a command's session."""

@@ -21,9 +21,9 @@ BATCH_S = 0.05
 WRAPPER_BYTES = 128
 
 
-def owner_of(caller: bytes, session: bytes) -> bytes:
+def owner_of(caller: bytes, visitor: bytes) -> bytes:
     """Whose wills a connected page postpones: its caller's, or without a caller its own."""
-    name = b"caller " + caller if caller else b"session " + session
+    name = b"caller " + caller if caller else b"session " + visitor
     return blake2b(name, digest_size=OWNER_BYTES).digest()
 
 

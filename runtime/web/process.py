@@ -14,6 +14,7 @@ import ssl
 import sys
 from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 from aiohttp import web
@@ -48,6 +49,7 @@ from .routes import Routes
 from .short_pauses import collect_in_steps
 from .websocket import SilenceWatch
 
+K = TypeVar("K")
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
 """The poll interval: its minimum, and its maximum with a stale live query and with no live query."""
 POLL_DELAY_S = 0.002
@@ -100,6 +102,8 @@ class WebServer:
         self.writable.set()
         self.browsers: dict[bytes, BrowserConnection] = {}
         """By session in the cluster."""
+        self._visitors: dict[tuple[bytes, bytes], BrowserConnection] = {}
+        """The same, by caller and visitor."""
         self.syncing: set[BrowserConnection] = set()
         """The browsers that wait for their live queries to reach an index."""
         self.streams: dict[Callable[[], None], Callable[[], None]] = {}
@@ -138,23 +142,26 @@ class WebServer:
     # For the connections
 
     def greeted(self, connection: BrowserConnection) -> None:
-        """A browser has named its session. Any earlier connection of that session is closed."""
-        earlier = self.browsers.get(connection.address)
-        if earlier is not None:
-            earlier.refuse("A newer connection has taken over this session.")
-        self.browsers[connection.address] = connection
+        """A browser has named its session. Any earlier connection of that page is closed."""
+        _take_over(self._visitors, (connection.caller, connection.visitor), connection)
+        _take_over(self.browsers, connection.address, connection)
         self.presence.connect(connection.owner)
         if not self._has_leader:
             connection.send_text(Lost(self.link.disconnect_reason, connection.caller.decode()))
         elif self.caught_up.is_set():
             self._send_welcome(connection)
 
+    def moved(self, connection: BrowserConnection, former_address: bytes) -> None:
+        """A browser goes on in another session."""
+        _release(self.browsers, former_address, connection)
+        _take_over(self.browsers, connection.address, connection)
+
     def closed(self, connection: BrowserConnection) -> None:
         """A connection that was greeted is gone."""
         self.presence.disconnect(connection.owner)
         self.syncing.discard(connection)
-        if self.browsers.get(connection.address) is connection:
-            del self.browsers[connection.address]
+        _release(self._visitors, (connection.caller, connection.visitor), connection)
+        _release(self.browsers, connection.address, connection)
 
     def flush_soon(self, connection: BrowserConnection) -> None:
         """Send a browser's queued output at the end of this loop iteration."""
@@ -496,3 +503,14 @@ class WebServer:
                 f"Cannot listen on {host}:{port}: {error.strerror}. Choose another port with {option}."
             ) from None
         return runner.addresses[sockets][1]
+
+
+def _take_over(held: dict[K, BrowserConnection], key: K, connection: BrowserConnection) -> None:
+    if (earlier := held.get(key)) is not None:
+        earlier.refuse("A newer connection has taken over this session.")
+    held[key] = connection
+
+
+def _release(held: dict[K, BrowserConnection], key: K, connection: BrowserConnection) -> None:
+    if held.get(key) is connection:
+        del held[key]

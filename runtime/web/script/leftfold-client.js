@@ -154,7 +154,7 @@ export class Client {
     socket.onopen = ifCurrent(() => {
       this.httpOnlyUrls.delete(url);
       socket.onclose = ifCurrent(() => this.reconnect("the connection was closed"));
-      this.text({ type: "hello", version: VERSION, session: this.session.id, token });
+      this.text({ type: "hello", version: VERSION, session: this.requests.beginConnection(), token });
     });
     socket.onmessage = ifCurrent(({ data }) => {
       this.heard_ms = Date.now();
@@ -304,6 +304,7 @@ export class Client {
       case "failed":
         this.subscriptions.get(message.number)?.fail(new LeftfoldError(message.name, message.why));
         break;
+      case "session": this.requests.confirmSession(message.id); break;
       case "build": this.releases.takeBuild(message.checksum); break;
       case "renew": this.sendNewToken(); break;
       case "synced": this.live.takeSynced(message.index); break;
@@ -324,6 +325,8 @@ export class Client {
     outbox.useCaller(message.caller);
     if (outbox.isOfAnother(message.caller)) return this.changeCaller(message.caller);
     this.caller = this.session.caller = message.caller;
+    this.features = featuresOf(message);
+    if (!this.requests.nameSession()) return;
     this.identified = true;
     this.session.cluster = message.cluster;
     this.window = message.window;
@@ -334,7 +337,6 @@ export class Client {
       .map(([id, description]) => [`${description.kind} ${description.actor} ${description.name}`, [id, description]]));
     this.ready = true;
     this.tries = 0;
-    this.features = featuresOf(message);
     const starting = this.fresh ? this.subscriptions.all() : [];
     if (this.fresh) {
       this.requests.isPageNamed = false;
@@ -400,7 +402,9 @@ export class Client {
 
   close() {
     if (this.closed) return;
-    if (this.session.opened && this.outbox.waiting.size === 0) this.send(this.request(TYPE.CLOSE, 0, 0));
+    const { id, opened } = this.session;
+    const isOver = opened && this.outbox.waiting.size === 0;
+    if (isOver && this.requests.namedSession === id) this.send(this.request(TYPE.CLOSE, 0, 0));
     this.closed = true;
     clearInterval(this.watchdog);
     this.listening.abort();
@@ -413,9 +417,10 @@ export class Client {
 
   // For requests and subscriptions
 
-  /** A frame in the page's session. */
+  /** A frame in the connection's session. */
   request(type, id, number, call, unanswered) {
-    if (this.decoded?.id !== this.session.id) this.decoded = { id: this.session.id, bytes: unhex(this.session.id) };
+    const session = this.requests.namedSession;
+    if (this.decoded?.id !== session) this.decoded = { id: session, bytes: unhex(session) };
     return requestFrame(this.decoded.bytes, type, id, number, call, unanswered);
   }
 

@@ -2,7 +2,7 @@
  *
  * Each command runs exactly once, whatever happens to the network, the web server or the leader: it has a number in
  * the page's session, and is sent again with that number until it is answered. The outbox (leftfold-session.js) keeps
- * it meanwhile.
+ * it meanwhile. A session that has expired, or may have, is replaced on the same connection, unnoticed by the page.
  */
 
 import { TYPE } from "./leftfold-frames.js";
@@ -21,6 +21,8 @@ export class Requests {
   opening = false;              // whether the cluster has been asked to open the session
   flushing = false;             // whether a flush is scheduled
   isPageNamed = false;          // whether this connection has told the web server the page's id
+  namedSession = "";            // the session that this connection has last named, which its frames must be in
+  confirmedSession = "";        // the session that the replies which arrive now belong to
   resendTimer = null;
 
   /** @param {import("./leftfold-client.js").Client} client */
@@ -116,13 +118,20 @@ export class Requests {
   /** Send the commands that have not been sent on this connection. They are stored first, so that a page that is
    *  reloaded meanwhile knows their numbers, and that they may have run. */
   flush() {
-    const { outbox, ready, session } = this.client;
+    const { outbox, features } = this.client;
+    if (this.client.ready && features.includes("sessions") && outbox.needsNewSession) {
+      outbox.replaceSession(() => null);
+      this.changeSession();
+    }
+    const { session } = outbox;
+    const ready = this.client.ready && this.isSessionConfirmed;
     const commands = ready && session.opened ? outbox.takeSendable(this.client.window) : [];
     outbox.save();
     if (!ready || outbox.waiting.size === 0) return;
     if (!session.opened) {
       if (!this.opening) this.client.send(this.client.request(TYPE.OPEN, 0, 0));
       this.opening = true;
+      session.used_ms ??= Date.now();
       return;
     }
     const { answered } = outbox;
@@ -155,6 +164,45 @@ export class Requests {
     this.resendTimer ??= setTimeout(() => { this.resendTimer = null; this.resend(); }, RETRY_MS);
   }
 
+  // Changing the session
+
+  get isSessionConfirmed() { return this.confirmedSession === this.client.session.id; }
+
+  /** A connection begins in the visitor's first session. */
+  beginConnection() { return this.namedSession = this.confirmedSession = this.client.session.visitor; }
+
+  /** Move the connection to the current session. Returns false if it has to be replaced instead, because the web server
+   *  is an older one. */
+  nameSession() {
+    const { client } = this;
+    const { session } = client;
+    if (this.namedSession === session.id) return true;
+    if (!client.features.includes("sessions")) {
+      session.visitor = session.id;
+      client.reconnect("the session was replaced");
+      return false;
+    }
+    client.text({ type: "session", id: this.namedSession = session.id });
+    return true;
+  }
+
+  /** The answers to the queries of the former session may be lost. */
+  changeSession() {
+    if (this.nameSession()) for (const query of [...this.queries.values()]) this.sendQuery(query);
+  }
+
+  confirmSession(id) {
+    this.confirmedSession = id;
+    this.resend();
+  }
+
+  /** A presence does not report an unknown outcome, but repeats its commands. */
+  expire(reason, isAllUnknown = false) {
+    const hasFailed = this.client.outbox.expire(reason, isAllUnknown);
+    this.changeSession();
+    if (hasFailed) this.client.leaving.enterAgain();
+  }
+
   // Replies
 
   takeAnswer({ id, number, error, body }) {
@@ -164,6 +212,7 @@ export class Requests {
   }
 
   takeReply(reply) {
+    if (!this.isSessionConfirmed) return;
     const command = this.client.outbox.waiting.get(reply.number);
     if (reply.number === 0) this.opened(reply.error);
     else if (command) this.answer(command, reply);
@@ -193,6 +242,7 @@ export class Requests {
       this.flushSoon();
     } else {
       if (isNewer) session.at = [index, ordinal];
+      session.used_ms = command.sent_ms ?? session.used_ms;
       this.written = Math.max(this.written, index);
       outbox.waiting.delete(command.number);
       Object.assign(command, { index, isInDoubt: false });
@@ -214,15 +264,10 @@ export class Requests {
       if (query) setTimeout(() => this.sendQuery(query), RETRY_MS);
       return;
     }
+    if (!this.isSessionConfirmed) return;
     if (reason === DISK_FULL && this.client.ready) this.client.setState("behind", COMMANDS_WAIT);
     const command = this.client.outbox.waiting.get(number);
     if (command?.sent === 1 && !command.isResumed) command.sent = 0; // It is in no log.
     this.resendLater();
-  }
-
-  /** A connection belongs to one session. */
-  expire(reason, isAllUnknown = false) {
-    this.client.outbox.expire(reason, isAllUnknown);
-    this.client.reconnect(reason);
   }
 }

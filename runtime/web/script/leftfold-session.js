@@ -9,11 +9,14 @@ import { Store } from "./leftfold-storage.js";
 import { LeftfoldError, guarded, hex, pack, unhex, unpack } from "./leftfold-values.js";
 
 const UNNUMBERED_MAX = 100_000; // far more than a user can issue in an outage, so only a loop reaches it
+const IDLE_MS = 30 * 60_000;    // half of a session's life, which leaves a command the other half to arrive
 const FNV_OFFSET = 0xcbf29ce484222325n, FNV_PRIME = 0x100000001b3n;
 
 export const randomId = () => hex(crypto.getRandomValues(new Uint8Array(16)));
-/** `last` is the number of the newest command, and `at` the log position of the newest reply. */
-const emptySession = () => ({ id: randomId(), opened: false, last: 0, at: [0, 0] });
+/** `last` is the number of the newest command, and `at` the log position of the newest reply. The `visitor` is the id
+ *  of the user's first session, by which web servers know a guest. Once the session is being opened, `used_ms` is a
+ *  time since which the cluster has used it. */
+const emptySession = (id = randomId()) => ({ id, visitor: id, opened: false, last: 0, at: [0, 0] });
 const unknown = reason => new LeftfoldError("Unknown", `${reason}: this command may or may not have run`);
 const callerChanged = () => new LeftfoldError("CallerChanged", "the login changed before this command was sent");
 
@@ -103,10 +106,13 @@ export class Outbox {
     const item = this.inherited;
     if (!item) return;
     const held = await this.takeLocks(item);
+    const hasSession = held.has(item.id);
+    const { visitor = item.id } = item;
+    // The original of a duplicated tab may still be that visitor, in a later session.
+    const isVisitor = hasSession && (held.has(visitor) || await this.store.hold(visitor));
     if (this.store.closed) return;
     this.inherited = null;
-    const hasSession = held.has(item.id);
-    if (hasSession) this.continueSession(item);
+    if (hasSession) this.continueSession({ ...item, visitor: isVisitor ? visitor : item.id });
     // A tab that has continued the session has also taken over the commands of the pages in between.
     const isOwn = ({ holder }) => held.has(holder) && (hasSession || locksLeftBy(item).includes(holder));
     const earlier = (item.unnumbered ?? []).filter(isOwn).map(stored => this.resumed({ ...stored, sent: 0 }));
@@ -128,8 +134,8 @@ export class Outbox {
   }
 
   /** An older script has not noted which commands are unsent, so each of its commands counts as sent. */
-  continueSession({ id, caller, opened, last, at, cluster, waiting = [], lost = [] }) {
-    this.session = { id, caller, opened, last, at, cluster };
+  continueSession({ id, visitor, caller, opened, used_ms, last, at, cluster, waiting = [], lost = [] }) {
+    this.session = { id, visitor, caller, opened, used_ms, last, at, cluster };
     for (const { key, body, isUnsent, ...stored } of waiting) {
       const command = this.resumed({ ...stored, key: unhex(key), body: unhex(body), sent: isUnsent ? 0 : 1 });
       this.waiting.set(command.number, command);
@@ -317,6 +323,14 @@ export class Outbox {
     return oldest - 1;
   }
 
+  /** Whether commands should move to a new session before they are sent. In an expired one, a lost connection would
+   *  put them in doubt. A resumed command stays, since a duplicate of this tab may have sent it. */
+  get needsNewSession() {
+    const { opened, used_ms = -Infinity } = this.session;
+    if (!opened || this.waiting.size === 0 || Math.abs(Date.now() - used_ms) < IDLE_MS) return false;
+    return [...this.waiting.values()].every(({ sent, isResumed }) => !sent && !isResumed);
+  }
+
   /** The commands to send now, which count as sent. Save the outbox before sending them. */
   takeSendable(window) {
     const last = Math.min(this.answered + window, this.session.last);
@@ -325,7 +339,7 @@ export class Outbox {
     for (; this.nextToSend <= last; this.nextToSend++) {
       const command = this.waiting.get(this.nextToSend);
       if (!command) continue;
-      command.sent++;
+      if (command.sent++ === 0) command.sent_ms = Date.now();
       commands.push(command);
     }
     return commands;
@@ -357,22 +371,26 @@ export class Outbox {
   /** Continue in a new session. `failure(command)` is the error of a command that cannot move there. */
   replaceSession(failure, caller = this.session.caller) {
     const commands = [...this.waiting.values()];
-    const { cluster } = this.session;
+    const former = this.session;
     this.waiting.clear();
     this.beginSession(caller);
-    this.session.cluster = cluster;
+    this.session.cluster = former.cluster;
+    if (caller === former.caller) this.session.visitor = former.visitor;
     for (const command of commands) {
       const error = failure(command);
       if (error) command.reject(error);
-      else this.number(Object.assign(command, { sent: 0 }));
+      else this.number(Object.assign(command, { sent: 0, isInDoubt: false }));
     }
     this.save();
   }
 
   /** The session is gone. A command that was sent once, just now, has not run; the outcome of one that was sent earlier
-   *  is unknown. With `isAllUnknown`, the outcome of every command is unknown. */
+   *  is unknown. With `isAllUnknown`, the outcome of every command is unknown. Returns whether any has failed. */
   expire(reason, isAllUnknown) {
-    this.replaceSession(({ isInDoubt }) => (isAllUnknown || isInDoubt) && unknown(reason));
+    const isUnknown = ({ isInDoubt }) => isAllUnknown || isInDoubt;
+    const hasFailed = [...this.waiting.values()].some(isUnknown);
+    this.replaceSession(command => isUnknown(command) && unknown(reason));
+    return hasFailed;
   }
 
   /** Even an unsent command fails: it may name a key that the new cluster has given to something else. */

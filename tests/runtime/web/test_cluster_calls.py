@@ -1,6 +1,7 @@
 """An HTTP client is told that its command found no room only if it was certainly not executed."""
 
 import asyncio
+import time
 
 import pytest
 
@@ -43,3 +44,25 @@ async def outcome(reason, stand_in_status=None):
 )
 def test_a_command_without_room_ends(reason, stand_in_status, expected):
     assert asyncio.run(outcome(reason, stand_in_status)) == expected
+
+
+def test_a_command_is_not_resent_after_a_suspension_that_may_have_outlasted_its_session(
+    monkeypatch,
+):
+    async def suspended():
+        sent = []
+        calls = ClusterCalls(sent.append)
+        command = asyncio.create_task(calls.command(7, 0, b"key", b"command", b"", may_fail=True))
+        query = asyncio.create_task(calls.query(8, 0, b"key", b"query", b""))
+        await asyncio.sleep(0)
+        sent.clear()
+        later_s = time.time() + 3_600
+        monkeypatch.setattr(time, "time", lambda: later_s)
+        calls.send_all()
+        with pytest.raises(TimeoutError):
+            await command
+        query.cancel()
+        return b"".join(sent)
+
+    resent = asyncio.run(suspended())
+    assert b"query" in resent and b"command" not in resent

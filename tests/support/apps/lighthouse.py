@@ -1,6 +1,6 @@
 """An app for quiet subscribers and idle pages: rare events among many others, and guests."""
 
-from leftfold import Actor, App, command, event, query
+from leftfold import Actor, App, Guest, command, event, query
 
 
 @event
@@ -26,7 +26,7 @@ class Horn(Actor[str], emits=[Sounded]):
         self.context.emit(Sounded(why))
 
 
-class Logbook(Actor[str]):
+class Logbook(Actor[str], allow="anyone"):
     lines: list[str] = []  # noqa: RUF012
 
     @command(web=True)
@@ -43,3 +43,8 @@ class Logbook(Actor[str]):
 
 
 app = App(actors=[Lamp, Horn, Logbook], name="lighthouse")
+
+
+def who(token: str) -> object:
+    """A token is a name, and anyone without one is a guest."""
+    return token or Guest()

@@ -28,6 +28,7 @@ const OUT_OF_ORDER = 4, SESSION_EXPIRED = 5, ANSWER_FORGOTTEN = 11;
 
 class World {
   now_ms = 0;
+  slept_ms = 0;                 // passes for Date, but not for timers
   timers = new Set();
   history = [];
   calls = [];
@@ -35,6 +36,7 @@ class World {
   locks = new Map();            // by name: the requests, of which the first holds it
   sessions = new Map();
   sockets = new Set();
+  visitors = new Set();
   index = 0;
   cluster = "c1";
   isServerUp = true;
@@ -45,6 +47,7 @@ class World {
   constructor(seed) {
     this.seed = seed * 7919 + 1;
     this.waitsForLogin = seed % 2 === 1;
+    this.features = seed % 3 ? ["sessions"] : [];  // or an older web server
     this.admitsGuests = this.random() < 0.5;
     this.hasOneUser = this.random() < 0.3;
     this.rotatesTokens = !this.hasOneUser && this.random() < 0.5;
@@ -80,6 +83,7 @@ class World {
   // The web server and the cluster
 
   receive(socket, message) {
+    if (socket.isForgotten) return;
     if (typeof message === "string") return this.greet(socket, JSON.parse(message));
     const view = new DataView(message.buffer, message.byteOffset);
     for (let at = 0; at < message.length; at += view.getUint32(at, true)) {
@@ -91,7 +95,13 @@ class World {
   }
 
   greet(socket, hello) {
+    if (hello.type === "session") {
+      assert(this.features.includes("sessions"), "an older web server would refuse this");
+      socket.address = `${hello.id} ${socket.caller}`;
+      return socket.tell(hello);
+    }
     if (hello.type !== "hello") return;
+    this.visitors.add(hello.session);
     if (!hello.token && !this.admitsGuests) return socket.tell({ type: "refused", why: "A token is needed.", login: true });
     socket.caller = hello.token.split(".")[0];
     socket.address = `${hello.session} ${socket.caller}`;
@@ -101,11 +111,12 @@ class World {
   tellState(socket) {
     const { caller } = socket;
     if (caller === undefined) return;
-    socket.tell(this.isClusterUp ? { type: "welcome", cluster: this.cluster, window: 4, frame_bytes_max: 9999, schema, caller, index: this.index }
+    socket.tell(this.isClusterUp ? { type: "welcome", cluster: this.cluster, window: 4, frame_bytes_max: 9999, schema, caller, index: this.index, features: this.features }
       : { type: "lost", why: "", caller });
   }
 
   execute(socket, type, id, number, frame) {
+    assert(socket.address.startsWith(Buffer.from(frame).toString("hex", 8, 24)), "a frame is in another session");
     const replies = this.sessions.get(socket.address);
     const reply = (status, text = "") => {
       const view = new DataView(new Uint8Array([...new Uint8Array(48), ...Buffer.from(text)]).buffer);
@@ -162,6 +173,7 @@ class World {
       [`token service up: ${isUp}`, () => { this.areTokensUp = isUp; }],
       ["connections drop", () => this.sockets.forEach(socket => socket.drop())],
       ["idle sessions expire", () => this.expireSessions()],
+      ["the machine sleeps", () => this.sleep()],
     ];
     const [text, action] = this.pick(steps);
     this.note(text);
@@ -171,6 +183,33 @@ class World {
   /** It takes an hour without commands, so none that has been opened but not yet used is affected. */
   expireSessions() {
     for (const [address, replies] of this.sessions) if (replies.length) this.sessions.delete(address);
+  }
+
+  /** A NAT forgets the connections meanwhile. */
+  sleep() {
+    this.slept_ms += 2 * 3_600_000;
+    this.expireSessions();
+    for (const socket of this.sockets) socket.isForgotten = true;
+  }
+
+  /** Between its calls, a page sleeps, or its session expires unnoticed. No call fails, and it stays the same visitor. */
+  async playIdleHours() {
+    const [tab] = this.tabs;
+    this.features = ["sessions"];
+    this.setServer(true);
+    this.setCluster(true);
+    tab.renew("ann");
+    await this.run(5000);
+    for (let round = 0; round < 4; round++) {
+      for (let count = this.pick([1, 2, 6]); count > 0; count--) tab.call();
+      await this.run(10_000);
+      if (round === 0) this.visitors = new Set([...this.visitors].slice(-1));
+      this.pick([() => this.sleep(), () => this.expireSessions()])();
+      if (this.random() < 0.3) tab.reload();
+    }
+    assert.deepEqual(this.order, [...this.calls.keys()]);
+    assert(this.calls.every(({ told }) => told.join() === "ran"), "a call has failed");
+    assert.equal(this.visitors.size, 1, "the page has become another visitor");
   }
 
   async play() {
@@ -373,7 +412,7 @@ class Tab {
     const query = async () => ({ held: [...world.locks].filter(([, requests]) => requests.length).map(([name]) => ({ name })) });
     const math = Object.create(Math, { random: { value: () => world.random() } });
     const connect = load({ document, reportError, addEventListener, removeEventListener }, document, { locks: { request, query } }, storage, Socket, { timeout: ms => ms },
-      { now: () => world.now_ms, [Symbol.hasInstance]: () => false }, math, after, timer => world.timers.delete(timer), every, () => {});
+      { now: () => world.now_ms + world.slept_ms, [Symbol.hasInstance]: () => false }, math, after, timer => world.timers.delete(timer), every, () => {});
     this.app = connect({
       url: "ws://model",
       waitForLogin: world.waitsForLogin,
@@ -452,7 +491,7 @@ for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); see
   try {
     await (seed % 25 ? world.play() : world.playOutdatedCopy());
     world.check(totals);
-    for (const story of ["playEndedLogin", "playCallAfterLogout", "playRestore"]) {
+    for (const story of ["playEndedLogin", "playCallAfterLogout", "playRestore", "playIdleHours"]) {
       world = new World(seed);
       await world[story]();
       world.check(totals);

@@ -1,0 +1,68 @@
+"""A page outlives its sessions: its calls succeed, and its user neither leaves nor notices."""
+
+import pytest
+from browsers.node import run_in_node
+from processes.replica import replica
+from processes.web_server import web_server
+
+pytestmark = pytest.mark.campaign
+
+APP = "lighthouse:app"
+GRACE_S = 2
+
+PAGE = """
+    const app = connect(token), [client] = app[Symbol.for("leftfold.address")];
+    const book = app.Logbook(token || "guest"), write = line => book.ask("write", { line });
+    book.presence("write", "leave", { enterFields: { line: "entered" } });
+    await until(async () => (await outcome(book.query("read"))).includes("entered"));
+    await book.onLeave("write", { line: "gone" });
+    const states = [], sessions = new Set([client.session.id]);
+    app.status(state => states.push(state));
+
+    // The cluster forgets the session, as it does while the page's machine is paused.
+    client.send(client.request(4, 0, 0));
+    await Promise.all([write("one"), write("two"), book.query("read")]);
+    sessions.add(client.session.id);
+
+    // The page wakes up, and its connection is dead.
+    const { now } = Date, quiet = [...states];
+    client.send(client.request(4, 0, 0));
+    Date.now = () => now() + 3_600_000;
+    const { socket } = client;
+    socket.send = () => {};
+    const written = write("three");
+    await null;
+    client.reconnect("the web server is silent");
+    await written;
+    sessions.add(client.session.id);
+
+    // A page that goes now leaves later than any former self of this one could.
+    const other = connect(), witness = `witness ${token}`;
+    await other.Logbook(witness).onLeave("leave");
+    other.close();
+    await until(async () => (await outcome(app.Logbook(witness).query("read"))).includes("left"));
+    const lines = await book.query("read");
+    app.close();
+    const reader = connect().Logbook(token || "guest");
+    await until(async () => (await reader.query("read")).length === lines.length + 2);
+    return { quiet, sessions: sessions.size, lines };"""
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("idle")
+    options = "--grace-s", str(GRACE_S), "--caller", "lighthouse:who"
+    with (
+        replica(directory / "data", APP) as running,
+        web_server(directory, f"127.0.0.1:{running.port}", *options, app=APP) as web,
+    ):
+        yield web
+
+
+@pytest.mark.parametrize("token", ["", "ann"])
+def test_a_page_goes_on_in_a_new_session_and_leaves_only_when_it_is_closed(server, token):
+    seen = run_in_node(server, f"const token = {token!r}; {PAGE}")
+
+    # A presence enters again on each connection.
+    lines = ["entered", "one", "two", "three", "entered"]
+    assert seen == {"quiet": ["live"], "sessions": 3, "lines": lines}
