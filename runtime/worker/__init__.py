@@ -5,6 +5,9 @@ functions.py        finds the functions that are marked with @runs
 cancellations.py    tells running attempts that their effects were cancelled
 slots.py            shares the concurrency between effect classes and hosts
 threads.py          the pool of threads for `def` functions
+hung_calls.py       which calls have lost their slots, and when the worker must restart
+places.py           the function and the line where a call waits
+watchdog.py         ends the process if its event loop is blocked, or if it cannot exit
 trials.py          when an effect that may kill workers runs alone
 webhook.py          the function of the effect that comes with leftfold
 webhook_secrets.py  the keys that sign a webhook, by its receiver

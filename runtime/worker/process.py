@@ -43,6 +43,16 @@ from ..client.log_ids import LogIds
 from ..client.service_client import Poll, ServiceClient
 from ..redaction import redact
 from .cancellations import Cancellations
+from .hung_calls import (
+    HUNG_LEASES,
+    HUNG_MAX,
+    LEASE_MIN_S,
+    LOST_LEASES,
+    HungCall,
+    HungCalls,
+    WorkerHangs,
+)
+from .places import place_of, stack_of_coroutine, stack_of_thread
 from .slots import Slot, Slots
 from .threads import Threads
 from .trials import Trials
@@ -73,9 +83,13 @@ class Worker:
         factory=dict[asyncio.Task[None], Slot], init=False
     )
     _attempt_ended: asyncio.Event = field(factory=asyncio.Event, init=False)
-    _overdue_reports: dict[Attempt, asyncio.Task[Any]] = field(
-        factory=dict[Attempt, asyncio.Task[Any]], init=False
+    _overdue: dict[Attempt, asyncio.Task[None]] = field(
+        factory=dict[Attempt, asyncio.Task[None]], init=False
     )
+    """The tasks that follow the attempts which have outlived their leases."""
+    _awaited: dict[Attempt, object] = field(factory=dict[Attempt, object], init=False)
+    """The coroutines of the async functions that are running."""
+    _hung: HungCalls = field(init=False)
     _threads: Threads = field(factory=Threads, init=False)
     _slots: Slots = field(init=False)
     _trials: Trials = field(factory=Trials, init=False)
@@ -90,7 +104,15 @@ class Worker:
         self._by_class = {
             self.app.messages[id]: function for id, function in self.functions.items()
         }
-        self._slots = Slots(self.concurrency, {}, self.concurrency_per_host)
+        self._hung = HungCalls(max(HUNG_MAX, self.concurrency))
+        self._slots = Slots(
+            self.concurrency, {}, self.concurrency_per_host, hung=self._hung.limited
+        )
+
+    @property
+    def lease_s(self) -> float:
+        """The longest lease of the effects that it runs."""
+        return max(options_of(cls).lease_s for cls in self._by_class)
 
     async def _refresh_ids(self) -> None:
         """Run the effects that the log has an id for. Attempts that have begun keep theirs."""
@@ -110,21 +132,20 @@ class Worker:
         self._unknown = unknown
 
     async def run(self) -> None:
-        """Work until the task is cancelled. Then wait for the attempts that have begun, unless it is
-        cancelled again."""
+        """Work until the task is cancelled, or raise WorkerHangs. In both cases, first wait for the
+        attempts that have begun, unless it is cancelled again."""
         asyncio.get_running_loop().set_task_factory(_new_task)
         watching = asyncio.create_task(self._cancellations.watch())
         try:
             await self._lease_effects()
-        except asyncio.CancelledError:
+        except (asyncio.CancelledError, WorkerHangs):
             self._collect()
             if self._attempts:
                 notice = (
                     f"Waiting for {len(self._attempts)} effects; Ctrl-C again stops immediately."
                 )
                 self.cluster.report("info", notice)
-                lease_s = max(options_of(self.app.messages[id]).lease_s for id in self.functions)
-                await asyncio.wait(self._attempts, timeout=lease_s)
+                await asyncio.wait(self._attempts, timeout=self.lease_s)
             raise
         finally:
             watching.cancel()
@@ -137,6 +158,7 @@ class Worker:
                 await self._refresh_ids()
                 refresh_s = time.monotonic() + IDS_S
             self._collect()
+            self._hung.check()
             if not self.functions:
                 await poll.wait(found_work=False)
                 continue
@@ -188,6 +210,10 @@ class Worker:
             self._release(self._attempts.pop(task))
             if not task.cancelled():
                 task.result()
+        for task in [task for task in self._hung.by_task if task.done()]:
+            self._hung.remove(task)
+            if not task.cancelled():
+                task.result()
 
     async def _attempt(self, pending: PendingEffect) -> None:
         try:
@@ -207,22 +233,23 @@ class Worker:
     async def _run(self, pending: PendingEffect, attempt: Attempt) -> Outcome | BaseException:
         """What the effect's function returns or raises, whatever that is."""
         lease_s = options_of(self.app.messages[pending.message_id]).lease_s
+        task = asyncio.current_task()
+        assert task is not None
         overdue = asyncio.get_running_loop().call_later(
-            lease_s + OVERDUE_S, self._report_overdue, pending, attempt, lease_s
+            lease_s + OVERDUE_S, self._note_overdue, pending, attempt, task
         )
         try:
             # Tasks and threads inherit the same mutable context, which a function may change.
             with decimal.localcontext():
                 return await self._outcome(pending, attempt)
         except BaseException as error:
-            task = asyncio.current_task()
-            if task is None or task.cancelling():  # The worker is ending.
+            if task.cancelling():  # The worker is ending.
                 raise
             return error
         finally:
             overdue.cancel()
-            if report := self._overdue_reports.pop(attempt, None):
-                report.cancel()
+            if follower := self._overdue.pop(attempt, None):
+                follower.cancel()
 
     async def _run_and_report(self, pending: PendingEffect) -> None:
         with self._cancellations.of(pending.key) as attempt:
@@ -249,16 +276,46 @@ class Worker:
             warning = f"{self._name(pending)} had already ended when its {cls.__name__} arrived."
             self.cluster.report("warning", warning)
 
-    def _report_overdue(self, pending: PendingEffect, attempt: Attempt, lease_s: float) -> None:
-        """A thread that outlives its lease must not be taken for one that has killed its worker."""
+    def _note_overdue(
+        self, pending: PendingEffect, attempt: Attempt, task: asyncio.Task[Any]
+    ) -> None:
         self._trials.end(pending.key, time.monotonic())
-        reason = f"no result within the lease of {lease_s:g} s"
-        report = self.cluster.ask(FailEffect(pending.key, pending.attempts, reason))
-        self._overdue_reports[attempt] = asyncio.create_task(report)
+        self._overdue[attempt] = asyncio.create_task(self._follow_overdue(pending, attempt, task))
+
+    async def _follow_overdue(
+        self, pending: PendingEffect, attempt: Attempt, task: asyncio.Task[Any]
+    ) -> None:
+        """Follow a call that outlives its lease (hung_calls.py). This is cancelled when it ends."""
+        cls = self.app.messages[pending.message_id]
+        function, lease_s = self._by_class[cls], options_of(cls).lease_s
+        place = self._place_of(attempt, function)
+        reason = f"no result within the lease of {lease_s:g} s: it is still in {place}"
+        self.cluster.report("warning", f"{self._name(pending)} has {reason}.")
+        # Without this report, the cluster would take it for a call that has killed its worker.
+        await self.cluster.ask(FailEffect(pending.key, pending.attempts, shortened(reason)))
+
+        lease_s = max(lease_s, LEASE_MIN_S)
+        await asyncio.sleep((HUNG_LEASES - 1) * lease_s)
+        place, limit = self._place_of(attempt, function), concurrency_of(function, cls)
+        self._release(self._attempts.pop(task))
+        self._hung.add(task, HungCall(pending.message_id, cls.__name__, place, limit))
+        self._attempt_ended.set()
+        warning = f"{self._name(pending)} hangs in {place}, and loses its slot: give it a timeout."
+        self.cluster.report("warning", warning)
+
+        await asyncio.sleep((LOST_LEASES - HUNG_LEASES) * lease_s)
+        self._hung.lose(task)
+        self._attempt_ended.set()
+
+    def _place_of(self, attempt: Attempt, function: Function) -> str:
+        stack = stack_of_coroutine(self._awaited.get(attempt)) or stack_of_thread(
+            self._threads.thread_with(running_attempt, attempt)
+        )
+        return place_of(stack, [function])
 
     async def _call(self, function: Function, effect: object, attempt: Attempt) -> object:
-        """Call an effect's function. A thread cannot be cancelled when its lease expires: it keeps
-        its slot, and its result is still used if it is the first."""
+        """Call an effect's function. A thread cannot be cancelled when its lease expires, and its
+        result is still used if it is the first."""
         token = running_attempt.set(attempt)
         try:
             if inspect.iscoroutinefunction(function):
@@ -266,9 +323,11 @@ class Worker:
             else:
                 result = await self._threads.call(function, effect, attempt.key)
             if inspect.isawaitable(result):
+                self._awaited[attempt] = result
                 return await _in_own_task(_within_lease(result, function, effect, attempt))
             return result
         finally:
+            self._awaited.pop(attempt, None)
             running_attempt.reset(token)
 
     async def _outcome(self, pending: PendingEffect, attempt: Attempt) -> Outcome:
@@ -308,7 +367,10 @@ class Worker:
     def _line_of(self, pending: PendingEffect, error: BaseException) -> str:
         """The last line of the function's own file that the error passed through."""
         code = getattr(self.functions[pending.message_id], "__code__", None)
-        for frame in reversed(traceback.extract_tb(error.__traceback__)):
+        stack = traceback.extract_tb(error.__traceback__)
+        if isinstance(error.__cause__, asyncio.CancelledError):  # Its lease has ended.
+            stack += traceback.extract_tb(error.__cause__.__traceback__)
+        for frame in reversed(stack):
             if code is not None and frame.filename == code.co_filename:
                 return f" ({frame.filename}:{frame.lineno})"
         return ""
@@ -326,11 +388,12 @@ async def _within_lease(
             if is_interruptible(function, type(effect)):
                 attempt.interrupt = lambda: None if lease.expired() else lease.reschedule(0)
             return await result
-    except TimeoutError:
+    except TimeoutError as timeout:
         if lease.expired() and attempt.interrupt and attempt.is_cancelled:
             raise InterruptedError("the effect was cancelled") from None
         if lease.expired():
-            raise TimeoutError(f"no result within the lease of {lease_s:g} s") from None
+            reason = f"no result within the lease of {lease_s:g} s"
+            raise TimeoutError(reason) from timeout.__cause__
         raise
     finally:
         attempt.interrupt = None

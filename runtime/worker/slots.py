@@ -37,6 +37,8 @@ class Slots:
     """By message id, for every class that the worker runs."""
     per_host: int | None = None
     """A fixed limit instead of the share."""
+    hung: Counter[int] = field(factory=Counter[int], kw_only=True)
+    """By message id: the calls that have no slot, but count toward the limit of their class."""
     used: int = field(default=0, init=False)
     by_key: Counter[str] = field(factory=Counter[str], init=False)
     _by_class: Counter[int] = field(factory=Counter[int], init=False)
@@ -71,7 +73,7 @@ class Slots:
     def _free_for(self, id: int) -> int:
         if id not in self.limits:
             return self.total - self.used
-        if self._by_class[id] >= self.limits[id]:
+        if self._by_class[id] + self.hung[id] >= self.limits[id]:
             return 0
         reserve = self.total // (2 * len(self.limits))
         others = (

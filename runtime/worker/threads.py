@@ -4,9 +4,9 @@ They are used again, so a function can keep a database connection in a `threadin
 connection may break, or be closed while it is idle. So all threads are replaced after a function has
 raised, and after a pause: a retry never inherits what made its last attempt fail.
 
-A call never waits for a thread, so a function that hangs delays no other. The worker's slots limit
-the calls, and with them the threads and both queues. `ThreadPoolExecutor` would not do, because its
-threads keep the process from ending while a function hangs.
+A call never waits for a thread, so a function that hangs delays no other. The worker limits its slots
+and its hung calls, and with them the threads and both queues. `ThreadPoolExecutor` would not do,
+because its threads keep the process from ending while a function hangs.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from queue import SimpleQueue
+from typing import Any
 
 from attrs import define, field
 
@@ -56,6 +57,8 @@ class Threads:
         factory=deque[tuple[_Generation, _Call]], init=False
     )
     _is_waking_loop: bool = field(default=False, init=False)
+    _running: dict[int, _Call] = field(factory=dict[int, _Call], init=False)
+    """By the identifier of their thread."""
 
     async def call(self, function: Callable[..., object], *arguments: object) -> object:
         """Call a function with the task's context variables, such as the precision of `decimal`."""
@@ -82,6 +85,11 @@ class Threads:
             raise RuntimeError("the function raised StopIteration") from call.error  # noqa: TRY004
         raise call.error
 
+    def thread_with(self, variable: contextvars.ContextVar[Any], value: object) -> int | None:
+        """The identifier of the thread whose call has this value in a context variable."""
+        running = self._running.copy().items()
+        return next((ident for ident, call in running if call.context.get(variable) is value), None)
+
     def retire(self) -> None:
         """Let each thread end after the calls that were made so far. Later calls get new threads."""
         for _ in range(self._generation.threads):
@@ -89,11 +97,14 @@ class Threads:
         self._generation = _Generation()
 
     def _serve(self, generation: _Generation, loop: asyncio.AbstractEventLoop) -> None:
+        ident = threading.get_ident()
         while call := generation.calls.get():
+            self._running[ident] = call
             try:
                 call.result = call.context.run(call.function, *call.arguments)
             except BaseException as error:  # noqa: BLE001 (the function's)
                 call.error = error
+            del self._running[ident]
             self._ended.append((generation, call))
             # Waking the loop takes a system call, so one serves all calls that end meanwhile.
             if not self._is_waking_loop:

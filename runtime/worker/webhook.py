@@ -5,6 +5,8 @@ specifies, so that the receiver can check it with one of their libraries. Secret
 and never get into the log. Redirects are not followed.
 """
 
+from __future__ import annotations
+
 import base64
 import hmac
 import time
@@ -17,6 +19,7 @@ from attrs import frozen
 
 from ...actors.effect import PermanentError, RetryAfter
 from ...actors.webhook import Response, Webhook
+from ..errors import OperatorError
 from ..protocol.release import VERSION
 from .webhook_secrets import Secrets
 
@@ -27,6 +30,11 @@ TRY_AGAIN = frozenset((408, 425, 429))
 
 def new_client() -> httpx.AsyncClient:
     """An HTTP client without limits: the lease bounds the time, and the worker the connections."""
+    if not hasattr(httpx, "AsyncClient"):
+        raise OperatorError(
+            f"Webhooks need an async client, which httpx {httpx.__version__} lacks: install "
+            "'httpx<1', or leftfold with its extra [webhooks]."
+        )
     return httpx.AsyncClient(timeout=None, limits=httpx.Limits(max_connections=None))
 
 

@@ -11,6 +11,7 @@ from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.worker.functions import marked_functions
 from ...runtime.worker.process import Function, Worker
+from ...runtime.worker.watchdog import Watchdog
 from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
 from ..terminal.service import Service
@@ -79,7 +80,8 @@ def work(
         service.report("info", f"Running {names} for {connect}.{remainder}")
 
         async def run() -> None:
-            async with resources:
+            watchdog = Watchdog(functions.values(), worker.lease_s, service.report)
+            async with watchdog.watching(), resources:
                 await worker.run()
 
         service.run(run, "Effects finished: {finished}.", lambda: {"finished": worker.finished})
@@ -94,8 +96,8 @@ def _webhook_function(resources: AsyncExitStack, file: Path | None, service: Ser
         raise OperatorError(
             f"{error.name} is not installed: install leftfold with its extra [webhooks]."
         ) from None
+    client = webhook.new_client()
     default = signing_keys(os.environ.get(SECRET_VARIABLE, ""))
     secrets = Secrets(default, file, lambda text: service.report("warning", text))
-    client = webhook.new_client()
     resources.push_async_callback(client.aclose)
     return webhook.WebhookSender(client, secrets).send

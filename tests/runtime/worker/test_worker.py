@@ -94,7 +94,8 @@ def test_an_effect_whose_thread_always_hangs_leaves_room_for_others():
             worker.cluster.fold.advance(seconds=2)
         worker.cluster.fold.ask("b", Buy(1))
         await until(lambda: worker.finished, task)
-        assert rows(worker)[0].attempts == 2 and "has not ended" in worker.cluster.logged[0]
+        assert rows(worker)[0].attempts == 2
+        assert any("has not ended" in line for line in worker.cluster.logged)
 
     worker = worker_with(charge, 1)
     asyncio.run(main())

@@ -1,0 +1,142 @@
+"""Ends a worker's process when a call that hangs keeps the worker from doing so itself.
+
+An async function that makes a blocking call stops the event loop, and with it every lease's timer and
+the handling of signals. Calls of `asyncio.to_thread` that hang use up the loop's few threads. Either
+also keeps Python from exiting. So a thread of its own watches both, and enforces a deadline once the
+worker is stopping. It counts its own ticks and reads no clock: a machine that was paused has not hung.
+"""
+
+import asyncio
+import os
+import signal
+import threading
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection
+from contextlib import asynccontextmanager, suppress
+from math import ceil, inf
+
+from attrs import define, field
+
+from ..client.service_client import Report
+from .hung_calls import LEASE_MIN_S, LOST_LEASES, WorkerHangs
+from .places import place_of, stack_of_thread
+
+TICK_S = 0.5
+USUAL_TICKS = 3
+"""A probe that works answers within this many ticks."""
+EXIT_S = 5.0
+"""How long the process may take to exit, once it has no attempt to wait for."""
+SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+@define(eq=False)
+class _Probe:
+    """Something that all async functions share."""
+
+    what: str
+    thread: Callable[[], int | None]
+    """Returns a thread that shows why it does not answer."""
+    silent_ticks: int = 0
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether its answer is late."""
+        return self.silent_ticks >= USUAL_TICKS
+
+    async def repeat(self, use: Callable[[], Awaitable[object]]) -> None:
+        """Show that it answers, until the task is cancelled."""
+        while True:
+            await use()
+            self.silent_ticks = 0
+            await asyncio.sleep(TICK_S)
+
+
+@define(eq=False)
+class Watchdog:
+    """For the worker that has the main thread of its process."""
+
+    functions: Collection[object]
+    lease_s: float
+    """The longest lease of their effects."""
+    report: Report
+    _probes: list[_Probe] = field(factory=list[_Probe], init=False)
+    _ticks_left: float = field(default=inf, init=False)
+    _is_signalled: bool = field(default=False, init=False)
+    _failure: str = field(default="", init=False)
+
+    @asynccontextmanager
+    async def watching(self) -> AsyncGenerator[None]:
+        """Watch while the block runs. After that, the process has EXIT_S to end."""
+        loop = _Probe("The event loop", lambda: threading.main_thread().ident)
+        pool = _Probe("Every thread of asyncio.to_thread", _thread_of_the_loop)
+        self._probes = [loop, pool]
+        tasks = (
+            asyncio.create_task(loop.repeat(lambda: asyncio.sleep(0))),
+            asyncio.create_task(pool.repeat(lambda: asyncio.to_thread(lambda: None))),
+        )
+        for signum in SIGNALS:
+            # The loop's own handler still runs, because it is woken through a file descriptor.
+            if signal.getsignal(signum) is not signal.SIG_IGN:
+                signal.signal(signum, lambda *_: self._note_signal())
+        threading.Thread(target=self._watch, name="watchdog", daemon=True).start()
+        try:
+            yield
+        except Exception as error:
+            self._failure = str(error)
+            raise
+        finally:
+            self._probes = []
+            self._end_within(EXIT_S)
+            for task in tasks:
+                task.cancel()
+
+    def _note_signal(self) -> None:
+        self._end_within(TICK_S * 2 if self._is_signalled else self.lease_s + EXIT_S)
+        self._is_signalled = True
+
+    def _end_within(self, seconds: float) -> None:
+        self._ticks_left = min(self._ticks_left, seconds / TICK_S)
+
+    def _watch(self) -> None:
+        while self._ticks_left > 0:
+            time.sleep(TICK_S)
+            self._ticks_left -= 1
+            self._check_probes()
+        if self._failure:
+            _exit(1, self._failure)
+        blocked = [self._describe(probe) for probe in self._probes if probe.is_blocked][:1]
+        _exit(0, ". ".join([*blocked, "The worker exits without waiting for the calls that hang."]))
+
+    def _check_probes(self) -> None:
+        lease_ticks = ceil(max(self.lease_s, LEASE_MIN_S) / TICK_S)
+        for probe in self._probes:
+            probe.silent_ticks += 1
+            if probe.silent_ticks > USUAL_TICKS + LOST_LEASES * lease_ticks:
+                _exit(1, str(WorkerHangs(self._describe(probe))))
+            if probe.silent_ticks == USUAL_TICKS + lease_ticks:
+                self.report("warning", f"{self._describe(probe)}.")
+            if probe.is_blocked:
+                break  # A blocked loop cannot probe its threads.
+
+    def _describe(self, probe: _Probe) -> str:
+        place = place_of(stack_of_thread(probe.thread()), self.functions)
+        return f"{probe.what} has been blocked for {probe.silent_ticks * TICK_S:.0f} s, in {place}"
+
+
+def _thread_of_the_loop() -> int | None:
+    threads = (each for each in threading.enumerate() if each.name.startswith("asyncio_"))
+    return next((thread.ident for thread in threads), None)
+
+
+def _exit(code: int, message: str) -> None:
+    """Python's own exit would wait for what hangs. So might a write to a full pipe."""
+
+    def write() -> None:
+        with suppress(OSError):
+            os.write(2, f"leftfold: {message}\n".encode(errors="replace"))
+
+    with suppress(RuntimeError):  # No thread can start while Python shuts down.
+        writer = threading.Thread(target=write, daemon=True)
+        writer.start()
+        writer.join(TICK_S)
+    os._exit(code)
