@@ -23,11 +23,12 @@ from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import ClientError
 from ...runtime.errors import OperatorError
 from ..corrections.bulk import BulkCorrection
+from ..corrections.interruptions import Interruptions
+from ..corrections.leftovers import Leftovers
 from ..corrections.row_files import RowFile
 from ..replicas.find_cluster import find_cluster
 from ..replicas.operator_client import OperatorClient, attribution, operator_client
 from ..terminal.plurals import counted
-from ..terminal.sigterm import sigterm_as_interrupt
 from ..terminal.spellings import Directory
 
 OUTCOMES = {
@@ -47,6 +48,7 @@ def set(
     remove: tuple[str, ...] = (),
     from_: Annotated[Path | None, Parameter(name="--from")] = None,
     overwrite: bool = False,
+    allow_exponents: bool = False,
     dry_run: bool = False,
     yes: Annotated[bool, Parameter(name=["--yes", "-y"])] = False,
     directory: Directory = None,
@@ -76,9 +78,12 @@ def set(
     from_
         Set the values in this JSON or CSV file, such as `leftfold sql` writes. The column `key` names
         the actor, and each other one a place. A place is set only if it holds its default, or else
-        the value in a column `if PLACE`. Each row is one transaction, and it is safe to repeat a file.
+        the value in a column `if PLACE`. Each row is one transaction. After an interruption or a failed
+        row, the rows that were not applied are written to a new file: resume with that one.
     overwrite
         With --from: set the places that have no `if` column, whatever they hold.
+    allow_exponents
+        With --from: accept values such as 1E+12 in a CSV file, which a spreadsheet may have rounded.
     dry_run
         With --from: only show what would change.
     yes
@@ -96,7 +101,7 @@ def set(
                 "With --from, the file has the keys and values: give only the class."
             )
         why = attribution(f"set {actor}", reason)
-        file = RowFile.read(from_)
+        file = RowFile.read(from_, allows_exponents=allow_exponents)
         with operator_client(find_cluster(directory, connect).address_list(changes=True)) as client:
             bulk = BulkCorrection(client, actor, file)
             bulk.plan(overwrites=overwrite)
@@ -104,6 +109,8 @@ def set(
         return
     if overwrite or dry_run:
         raise OperatorError("--overwrite and --dry-run are options of --from.")
+    if allow_exponents:
+        raise OperatorError("--allow-exponents is an option of --from.")
     if key is None:
         raise OperatorError("Give the actor's key and what to change, or a file with --from.")
     if not assignments and not remove:
@@ -135,17 +142,11 @@ def _set_rows(
             flush=True,
         )
     count = bulk.planned[CellOutcome.SET]
+    stop, leftovers = "", None
     if count and not dry_run:
         if not yes:
             _confirm(f"Set {counted(count, 'value')}?")
-        try:
-            with sigterm_as_interrupt():
-                bulk.apply(why)
-        except (KeyboardInterrupt, ClientError) as error:
-            raise OperatorError(
-                f"{str(error).rstrip('.') or 'Interrupted'}. At least {bulk.values_set:,} of "
-                f"{counted(count, 'value')} are set: run the same command again for the rest."
-            ) from None
+        stop, leftovers = _apply(bulk, why)
     if json:
         report = {
             "actor": bulk.actor,
@@ -155,17 +156,33 @@ def _set_rows(
             "set": bulk.values_set,
             "failed": bulk.values_failed,
             "failures": bulk.problems,
+            "not_applied": leftovers and leftovers.rest.to_dict(),
+            "unknown": leftovers and leftovers.unknown.to_dict(),
         }
         print(json_module.dumps(report))
-    else:
-        print(
-            f"Set {counted(bulk.values_set, 'value')}."
-            if bulk.values_set
-            else "Nothing was changed."
+    elif bulk.values_set:
+        print(f"Set {counted(bulk.values_set, 'value')}.")
+    elif not (leftovers and leftovers.unknown.numbers):
+        print("Nothing was changed.")
+    if leftovers and (advice := [*leftovers.advice()]):
+        failed = bulk.values_failed and f"{counted(bulk.values_failed, 'value')} could not be set."
+        raise OperatorError(
+            "\n".join(each for each in (stop, failed, *bulk.problems, *advice) if each)
         )
-    if bulk.values_failed:
-        failed = f"{counted(bulk.values_failed, 'value')} could not be set. It is safe to repeat the file."
-        raise OperatorError("\n".join([failed, *bulk.problems]))
+
+
+def _apply(bulk: BulkCorrection, why: Attribution) -> tuple[str, Leftovers]:
+    """Returns why it has stopped early, if it has, and what is left."""
+    interruptions, stop = Interruptions(), ""
+    with interruptions.caught():
+        try:
+            with interruptions.raised_if_repeated():
+                bulk.apply(why, lambda: interruptions.has_arrived)
+        except (KeyboardInterrupt, ClientError) as error:
+            stop = str(error) and f"{str(error).rstrip('.')}."
+        finally:
+            leftovers = Leftovers.save(bulk)
+    return "Interrupted." if interruptions.has_arrived else stop, leftovers
 
 
 def _plan_lines(bulk: BulkCorrection) -> Iterator[str]:

@@ -2,11 +2,16 @@
 
 The first only asks, so a mistake anywhere in the file changes nothing. The second sends an ordinary
 correction for each row, which takes effect only if its places still hold what the first pass saw.
-Nothing is remembered between runs: the next one finds the values that were set, and skips them.
+
+The cluster remembers nothing between runs, and a value that was set may return to its default. So
+the fate of each row is tracked here: wherever a run stops, no row that may have been applied counts
+as left over (leftovers.py).
 """
 
 import re
 from collections import Counter
+from collections.abc import Callable, Sequence
+from enum import Enum, auto
 from typing import Any, NamedTuple
 
 import msgspec
@@ -24,7 +29,8 @@ from ...actors.system_messages.operator_requests import (
     PrepareRows,
 )
 from ...actors.system_messages.system_requests import NO_KEY
-from ...runtime.client import ActorFailed, NoSuchActor, Quarantined, UnknownMessage
+from ...runtime.client import ActorFailed, ClientError, NoSuchActor, Quarantined, UnknownMessage
+from ...runtime.client.outcomes import outcomes_of
 from ...runtime.errors import OperatorError
 from ..replicas.operator_client import OperatorClient
 from ..terminal.progress_bar import progress
@@ -39,6 +45,14 @@ ROW_BYTES_MAX = 56 * 1024
 """With its attribution, it fits in one request."""
 
 
+class Fate(Enum):
+    """What has become of a row with values to set."""
+
+    NOT_APPLIED = auto()
+    UNKNOWN = auto()
+    APPLIED = auto()
+
+
 class _Correction(NamedTuple):
     """What is left to do for one row."""
 
@@ -46,6 +60,8 @@ class _Correction(NamedTuple):
     key: bytes
     changes: list[Change]
     values: int
+    skipped: list[int]
+    """The positions of the cells that are not to be set."""
 
 
 _decode_correction = msgspec.msgpack.Decoder(_Correction).decode
@@ -70,6 +86,8 @@ class BulkCorrection:
     _type_id: int = 0
     _corrections: list[bytes] = Factory(list[bytes])
     """Encoded, which takes a fraction of the memory."""
+    _fates: list[Fate] = Factory(list[Fate])
+    """Of the corrections that may have been sent."""
 
     def plan(self, *, overwrites: bool) -> None:
         """Find out what the rows would change. Raises OperatorError if any has a mistake."""
@@ -90,29 +108,58 @@ class BulkCorrection:
         if self.problems:
             raise OperatorError("\n".join(["Nothing was changed.", *self.problems]))
 
-    def apply(self, why: Attribution) -> None:
-        """Make the planned changes. A row that fails does not stop the others."""
+    def apply(self, why: Attribution, should_stop: Callable[[], bool] = lambda: False) -> None:
+        """Make the planned changes, and ask `should_stop` before each batch. A row that fails does
+        not stop the others. Raises ClientError if the cluster cannot take them."""
         with progress("setting", self.planned[CellOutcome.SET], "values") as advance:
             for encoded in paced(self._corrections, len):
-                batch = [*map(_decode_correction, encoded)]
-                replies = self.client.ask_many(
-                    (NO_KEY, Correct(why, each.changes, each.key, self._type_id)) for each in batch
-                )
-                for correction, reply in zip(batch, replies, strict=True):
-                    if isinstance(reply, Rejected | ActorFailed | NoSuchActor | Quarantined):
-                        self.values_failed += correction.values
-                        self._note_problem(correction.number, str(reply))
-                    elif isinstance(reply, Exception):
-                        raise reply
-                    else:
-                        self.values_set += correction.values
+                if should_stop():
+                    return
+                self._send([*map(_decode_correction, encoded)], why)
                 advance(self.values_set + self.values_failed)
+
+    def rows_that_are(self, fate: Fate) -> dict[int, list[int]]:
+        """Their numbers, each with the positions of the cells that were not to be set."""
+        fates = self._fates + [Fate.NOT_APPLIED] * (len(self._corrections) - len(self._fates))
+        found = (each for each, its in zip(self._corrections, fates, strict=True) if its is fate)
+        return {each.number: each.skipped for each in map(_decode_correction, found)}
 
     @property
     def may_lack_zeros(self) -> bool:
         """Whether keys that name no actor look as if a spreadsheet had made numbers of them."""
         keys = (example["key"] for example in self.examples[CellOutcome.NO_ACTOR])
         return not self.file.is_json and any(re.fullmatch(r"[1-9]\d*", key) for key in keys)
+
+    def _send(self, batch: list[_Correction], why: Attribution) -> None:
+        first = len(self._fates)
+        commands = [(NO_KEY, Correct(why, each.changes, each.key, self._type_id)) for each in batch]
+        self._fates += [Fate.UNKNOWN] * len(batch)
+        try:
+            replies = self.client.ask_many(commands)
+        except BaseException as interruption:
+            self._settle(first, batch, outcomes_of(interruption))
+            raise
+        if error := self._settle(first, batch, replies):
+            raise error
+
+    def _settle(
+        self, first: int, batch: list[_Correction], replies: Sequence[object]
+    ) -> Exception | None:
+        """Note the replies. Returns the first error that is not about its own row, if any."""
+        errors: list[Exception] = []
+        for at, (correction, reply) in enumerate(zip(batch, replies, strict=False), first):
+            is_applied = reply.applied if isinstance(reply, ClientError) else None
+            if isinstance(reply, Rejected | ActorFailed | NoSuchActor | Quarantined):
+                self._fates[at] = Fate.NOT_APPLIED
+                self.values_failed += correction.values
+                self._note_problem(correction.number, str(reply))
+            elif is_applied or not isinstance(reply, Exception):
+                self._fates[at] = Fate.APPLIED
+                self.values_set += correction.values
+            else:
+                self._fates[at] = Fate.UNKNOWN if is_applied is None else Fate.NOT_APPLIED
+                errors.append(reply)
+        return errors[0] if errors else None
 
     def _prepare(self, batch: list[Row], overwrites: bool) -> list[PreparedRow]:
         rows = [(row.key, row.cells) for row in batch]
@@ -138,7 +185,9 @@ class BulkCorrection:
         if CellOutcome.NO_ACTOR in prepared.outcomes:
             self._note_example(CellOutcome.NO_ACTOR, {"key": row.key})
         elif values := prepared.outcomes.count(CellOutcome.SET):
-            correction = _Correction(row.number, prepared.key, prepared.changes, values)
+            outcomes = enumerate(prepared.outcomes)
+            skipped = [at for at, outcome in outcomes if outcome is not CellOutcome.SET]
+            correction = _Correction(row.number, prepared.key, prepared.changes, values, skipped)
             self._corrections.append(self._encoded(row.number, correction))
 
     def _row_bytes(self, row: Row) -> int:

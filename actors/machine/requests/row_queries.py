@@ -2,7 +2,7 @@
 
 Putting old values back is a merge with what was written since. So a place is set only if it holds
 the value that the file expects, or else its default. A place that has its new value already needs no
-change, which makes it harmless to repeat a file. This is a query, so nothing here is replicated.
+change. This is a query, so nothing here is replicated.
 """
 
 import math

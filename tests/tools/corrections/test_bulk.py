@@ -62,7 +62,7 @@ def values(fold, name):
     return [getattr(fold.actor(Parcel, key), name) for key in "abc"]
 
 
-def test_later_writes_win_even_after_the_preview_and_a_file_can_be_repeated(fold, plan):
+def test_later_writes_win_even_after_the_preview(fold, plan):
     rows = "key,tracking\na,T1\nb,T2\nc,T3\nd,T4\n"
     fold.at(Parcel, "b").label("since")
     bulk = plan(rows)
@@ -134,6 +134,9 @@ def test_strings_arrive_as_they_are_in_each_form_of_a_file(fold, plan, content):
         ("key,note\na,x,y\n", "line 2: it has 3 fields"),
         ('key,note\na,"x\nb,y\n', "unexpected end of data"),
         ("key,tracking\na,1.23457E+11\n", "a spreadsheet may have rounded"),
+        ("key,tracking\na,9.40011189956254E+021\n", "pass --allow-exponents"),
+        ("key;tracking\na;-1,2E+100\n", "a spreadsheet may have rounded"),
+        ("key,note,skip note\na,x,perhaps\n", "`skip note` takes true or false"),
         ("key;grams\na;2.000\n", "may separate thousands"),
         ("id,note\na,x\n", "one of them `key`"),
         ("key,note,if notes\na,x,y\n", "but no column `notes`"),
@@ -146,6 +149,12 @@ def test_strings_arrive_as_they_are_in_each_form_of_a_file(fold, plan, content):
 def test_a_mistake_is_named_before_anything_is_set(plan, content, message):
     with pytest.raises(OperatorError, match=re.escape(message)):
         plan(content)
+
+
+def test_an_honest_exponent_can_be_allowed(fold, tmp_path):
+    file = RowFile(tmp_path, "key,note\na,1E+12\n", is_json=False, allows_exponents=True)
+    apply_rows(plan_rows(fold, "Parcel", file))
+    assert fold.actor(Parcel, "a").note == "1E+12"
 
 
 def test_a_mistake_in_a_whole_column_is_named_once(plan):
