@@ -5,8 +5,8 @@
         return sum(account.cents for account in Account.all()) == Bank.at("main").issued
 
 They never run in the logic process and never change a reply. `simulate` checks them after each
-step, a replica checks them when it takes a snapshot, and `leftfold replay --invariants` finds the
-command that broke one.
+step, a replica checks them when it takes a snapshot, `leftfold upgrade --check` before and after a
+release, and `leftfold replay --invariants` finds the command that broke one.
 """
 
 import inspect
@@ -150,6 +150,49 @@ class NoSuchKey(KeyError):
     """No command has reached this actor yet."""
 
 
+@frozen
+class Check:
+    """One invariant, for a caller who wants every actor that breaks it."""
+
+    function: Invariant
+    actor: ActorType | None
+    """The class of a method."""
+    parameters: list[ActorType]
+
+    @property
+    def name(self) -> str:
+        """As in its `BrokenInvariant`."""
+        return (
+            f"{self.actor.name}.{self.function.__name__}" if self.actor else self.function.__name__
+        )
+
+    def failures(self, state: "State", read: Callable[[Any], Any]) -> dict[bytes | None, str]:
+        """What it has raised, or an empty string, by the key of each actor for which it fails. None
+        stands for the whole state."""
+        found: dict[bytes | None, str] = {}
+
+        def note(key: bytes | None, *arguments: object) -> None:
+            try:
+                if _holds(self.function, *arguments) is not None:
+                    found[key] = ""
+            except Exception as error:  # noqa: BLE001 - the application's, whatever it is
+                found[key] = _described(error)
+
+        def run() -> None:
+            if self.actor is None:
+                note(None, *(Actors(actor, state) for actor in self.parameters))
+                return
+            for key, instance in state.actors[self.actor.id].items():
+                note(key, _with_key(instance, key))
+
+        run.__qualname__ = self.name
+        try:
+            read(run)
+        except Exception as error:  # noqa: BLE001 - the machine has refused what it did
+            return found or {None: _described(error)}
+        return found
+
+
 class Invariants:
     """The invariants of an App, ready to be checked."""
 
@@ -166,6 +209,11 @@ class Invariants:
 
     def __len__(self) -> int:
         return len(self._functions) + len(self._methods)
+
+    def checks(self) -> list[Check]:
+        """Each of them."""
+        functions = (Check(function, None, actors) for function, actors in self._functions.items())
+        return [*functions, *(Check(method, actor, []) for actor, method in self._methods)]
 
     def broken(self, state: "State", read: Callable[[Any], Any]) -> Iterator[BrokenInvariant]:
         """The invariants that fail. `read` comes from the machine, and rolls back their writes."""
@@ -188,10 +236,13 @@ def _checked(
         if (detail := read(run)) is not None:
             yield BrokenInvariant(name, detail)
     except Exception as error:  # noqa: BLE001 - the application's, whatever it is
-        detail = f": {type(error).__name__}: {str_of(error)}"
-        broken = BrokenInvariant(name, detail.removesuffix(": "))
+        broken = BrokenInvariant(name, f": {_described(error)}")
         broken.__cause__ = error
         yield broken
+
+
+def _described(error: Exception) -> str:
+    return f"{type(error).__name__}: {str_of(error)}".removesuffix(": ")
 
 
 def _holds(function: Invariant, *arguments: object) -> str | None:

@@ -19,7 +19,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
 from ..history.cluster_log import replica_in
-from ..history.comparing.upgrade_check import check_upgrade
+from ..history.comparing.upgrade_check import UpgradeCheck, check_upgrade
 from ..history.log_reader import open_history
 from ..replicas.admin_client import Address
 from ..replicas.find_cluster import find_cluster
@@ -56,6 +56,7 @@ def upgrade(
     drop_actors: list[str] | None = None,
     check: str | None = None,
     last: Annotated[int, between(0, 1_000_000_000)] = 100_000,
+    sample: Annotated[int | None, between(0, 1_000_000_000)] = None,
     allow_differences: bool = False,
     json: bool = False,
 ) -> int:
@@ -83,15 +84,18 @@ def upgrade(
         and effects. Repeat it for several classes.
     check
         Say whether the cluster would accept this app, as module:attribute in the current directory,
-        what it would drop, and whether it can be rolled back. Then replay the last commands with
+        what it would drop, and whether it can be rolled back. Run its migrations and backfills on
+        a copy, and check the invariants before and after. Then replay the last commands with
         it, and show which replies, events, effects, timers and states would differ. Run it
         under a new Python, or with new libraries, to check those too. Nothing is changed. Without
         a value, it checks `app` under `[run]` in leftfold.toml.
     last
-        With --check: how many recent commands to replay; 0 checks only the types and stored values.
+        With --check: how many recent commands to replay; 0 checks only what happens to the data.
+    sample
+        With --check: let each backfill visit only this many of its actors. Default: all.
     allow_differences
         With --check: exit with 1 only if the cluster would refuse the build, or drop stored values
-        that the build does not name. Use it in CI.
+        that the build does not name, or if a backfill fails or an invariant breaks. Use it in CI.
     json
         Print one JSON object.
     """
@@ -103,6 +107,8 @@ def upgrade(
         raise OperatorError("--drop-actors is an option of --back.")
     if allow_differences and check is None:
         raise OperatorError("--allow-differences is an option of --check.")
+    if sample is not None and check is None:
+        raise OperatorError("--sample is an option of --check.")
     if check is not None:
         if address is not None:  # No error, since scripts for earlier releases may pass both.
             print(
@@ -110,16 +116,7 @@ def upgrade(
                 f"check the cluster at {address}, run it on one of its machines, with --dir.",
                 file=sys.stderr,
             )
-        replica = replica_in(find_cluster(directory).directory)
-        history = open_history(replica)
-        if replica != directory and not json:
-            print(f"leftfold: checking against the log in {replica}.", file=sys.stderr)
-        with redirect_stdout(sys.stderr):  # The app may print when it is imported.
-            result = check_upgrade(history, check, Path.cwd(), last)
-        if json:
-            print(msgspec.json.encode(result.to_dict() | {"directory": str(replica)}).decode())
-        else:
-            print_check(result)
+        result = _check(check, directory, last, sample, json=json)
         passes = result.is_safe if allow_differences else result.passes
         return 0 if passes else 1
     addresses = find_cluster(directory, address).addresses(changes=back or now)
@@ -138,6 +135,23 @@ def upgrade(
     else:
         _print(report)
     return 0
+
+
+def _check(
+    app: str, directory: Path | None, last: int, sample: int | None, *, json: bool
+) -> UpgradeCheck:
+    """Check the app against a replica's log, and print the result."""
+    replica = replica_in(find_cluster(directory).directory)
+    history = open_history(replica)
+    if replica != directory and not json:
+        print(f"leftfold: checking against the log in {replica}.", file=sys.stderr)
+    with redirect_stdout(sys.stderr):  # The app may print when it is imported.
+        result = check_upgrade(history, app, Path.cwd(), last, None, sample)
+    if json:
+        print(msgspec.json.encode(result.to_dict() | {"directory": str(replica)}).decode())
+    else:
+        print_check(result)
+    return result
 
 
 # The active build

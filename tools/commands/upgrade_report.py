@@ -8,7 +8,10 @@ from typing import Any
 from rich.console import Console
 
 from ...actors.machine.upgrade.report import Drop
+from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.rules import NEWEST
+from ..history.comparing.backfill_trial import Backfill
+from ..history.comparing.invariant_trial import InvariantResult
 from ..history.comparing.replay_check import ReplayCheck, Span
 from ..history.comparing.upgrade_check import UpgradeCheck
 from ..terminal.console import stdout_console
@@ -20,6 +23,11 @@ LISTED_MAX = 10
 """More changes to stored data than these are counted by class and field."""
 LONG_WAIT_S = 0.5
 """For a migration that takes longer than a failover, a job is suggested."""
+INVARIANT_SENTENCES = {
+    "broken": "error: The release breaks the {}{}",
+    "broken_before": "warning: Even before the release, the {} is broken{}",
+    "unsettled": "warning: Perhaps because not everything was tried, the {} is broken{}",
+}
 
 
 def print_check(result: UpgradeCheck) -> None:
@@ -32,6 +40,11 @@ def print_check(result: UpgradeCheck) -> None:
         if not (result.drops or result.dropped or result.given_up):
             console.print("It drops no field that holds a value.")
         _print_way_back(console, result)
+        if result.not_kept:
+            console.print(
+                "warning: It changes stored values, and this replica would keep no state to repair "
+                f"them from: {result.not_kept}. Run `leftfold backup` first."
+            )
     elif result.verdict == "refused":
         console.print(f"error: The cluster would refuse this build: {result.refused}")
     else:
@@ -39,8 +52,13 @@ def print_check(result: UpgradeCheck) -> None:
     console.print(f"\nactive    {result.active or 'unknown'}\nnew       {result.new}")
     if result.verdict == "accepted":
         _print_conversion(console, report)
+        _print_trial(console, report)
         _print_replay(console, result.replay)
         _print_comparison(console, result, report)
+        for part in result.not_tried:
+            console.print(f"Not tried: {part}.")
+        if not result.trial.passes:
+            console.print("error: Do not release this build: see the errors above.")
 
 
 def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, Any]) -> None:
@@ -53,7 +71,7 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
             "since the two builds cannot both read the state of that time."
         )
     if not result.commands:
-        console.print("No command was replayed, so only the types and stored values are checked.")
+        console.print("No command was replayed, so no answers are compared.")
         return
     if not result.is_known:
         console.print(
@@ -111,6 +129,7 @@ def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
     """Print what the upgrade does to stored data, given `UpgradeCheck.to_dict()`."""
     _print_drops(console, report)
     _print_conversion(console, report)
+    _print_trial(console, report)
 
 
 def _print_drops(console: Console, report: dict[str, Any]) -> None:
@@ -152,7 +171,45 @@ def _print_conversion(console: Console, report: dict[str, Any]) -> None:
             console.print(f"Clients will wait about {max(1, round(1e3 * seconds))} ms for that.")
 
 
+def _print_trial(console: Console, report: dict[str, Any]) -> None:
+    if failure := report["trial_failure"]:
+        console.print(f"error: Its backfills and invariants could not be tried. {failure}")
+    backfills = [Backfill(**fields) for fields in report["backfills"]]
+    for each in backfills:
+        start = f"The backfill {each.command} of {each.migration}"
+        visited = counted(each.done + each.missed, "actor")
+        if not each.failures:
+            console.print(f"{start} visits {visited}.")
+            continue
+        where = f"for {each.missed:,} of {visited}" if each.missed else "in its final method"
+        console.print(f"error: {start} fails {where}:")
+        for failure in each.failures:
+            console.print(f"  {one_line(failure)}")
+    if backfills:
+        count = report["backfilled"]["different_actors"]
+        subject = "It changes" if len(backfills) == 1 else "Together they change"
+        console.print(f"{subject} {counted(count, 'actor')}{':' if count else '.'}")
+        _print_changes(console, report["backfilled"], "before", "after")
+    _print_invariants(console, [InvariantResult(**fields) for fields in report["invariants"]])
+
+
+def _print_invariants(console: Console, results: list[InvariantResult]) -> None:
+    for each in results:
+        if sentence := INVARIANT_SENTENCES.get(each.outcome):
+            name = f"{'new ' * each.is_new}invariant {each.name}"
+            actors = f" for {counted(each.actors, 'actor')}" if each.actors else ""
+            console.print(sentence.format(name, actors) + (":" if each.examples else "."))
+            for example in each.examples:
+                console.print(f"  {example}")
+    if holding := sum(each.outcome == "holds" for each in results):
+        console.print(
+            f"{counted(holding, 'invariant')} hold{'s' * (holding == 1)} after the release."
+        )
+
+
 def _print_changes(console: Console, changes: dict[str, Any], a: str, b: str) -> None:
+    if not changes["different_actors"]:
+        return
     if len(changes["differences"]) > LISTED_MAX:
         rows = changes["by_field"]
         for row in rows:

@@ -12,5 +12,8 @@ answer_difference.py  which commands two builds answer differently
 answer_groups.py      sums up those that differ in the same way
 build_difference.py   what another build of the app would have answered, in logs without sources
 upgrade_check.py      what new code would change, before it is rolled out
+release_trial.py      what follows its activation; trial_worker.py is the program for that
+backfill_trial.py     runs its backfills on the copy
+invariant_trial.py    which invariants it breaks
 replay_check.py       whether this Python and its libraries reproduce what clients received
 """

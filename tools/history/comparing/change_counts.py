@@ -66,6 +66,11 @@ class Conversion:
     migration_seconds: float = 0.0
     given_up: list[str] = field(factory=list[str])
     dropped: list[str] = field(factory=list[str])
+    changes_values: bool = False
+    """Whether a replica would keep the state from before it."""
+    started_timers: int = 0
+    needs_trial: bool = False
+    """Whether there are backfills or invariants (release_trial.py)."""
     rollback_refused: str = ""
     """Why a rollback in the very next entry was refused; empty if it went ahead."""
     rollback_conditions: list[Condition] = field(factory=list[Condition])

@@ -34,6 +34,7 @@ from ....actors.machine.upgrade.predicting.rollback_conditions import (
 )
 from ....actors.machine.upgrade.predicting.screening import objection_to
 from ....actors.machine.upgrade.report import ReleaseReport
+from ....actors.machine_state.timers import position_in
 from ....actors.protocol.build_record import BuildRecord
 from ....actors.protocol.slot_layout import EntryKind
 from ....actors.schema.compatibility import compare
@@ -46,6 +47,7 @@ from ..log_reader import History, open_history
 from . import fold_worker, replay_check
 from .actor_digests import Actor
 from .change_counts import Conversion, Encodings, encodings_of, survey
+from .invariant_trial import has_invariants
 from .worker import Forker, never_freed, take_stdin, take_stdout
 
 BASELINE, UPGRADED, ACTIVATION, REPLAY, UNMIGRATED = CHANNELS = range(5)
@@ -174,9 +176,10 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
 
     def before_migrations(_: object) -> None:
         nonlocal unmigrated, began_s
-        unmigrated = encodings_of(machine.state, _keyed_types(machine))
+        unmigrated = encodings_of(machine.state, keyed_types(machine))
         began_s = time.process_time()
 
+    had_invariants = has_invariants(machine)
     gc.disable()  # As on a replica.
     machine.on_migrations = before_migrations
     result.refused = try_build(machine, builds.local_record)
@@ -189,10 +192,14 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
             new = new.numbered(ids_with(new, machine.app, old))
             result.findings = compare(old_schema, new.schema())
         return result
-    app, types = machine.app, _keyed_types(machine)
+    app, types = machine.app, keyed_types(machine)
     result.given_up = machine.given_up
     result.dropped = machine.dropped_values
+    result.changes_values = machine.release.changes_values
+    has_backfills = any(job.migration_id for job in machine.state.jobs.running.values())
+    result.needs_trial = has_backfills or had_invariants or has_invariants(machine)
     if began_s:
+        result.started_timers = timers_since(machine, machine.state.index)
         result.migration_seconds = round(time.process_time() - began_s, 3)
         result.migrations = machine.migrated
         result.migrated = survey(unmigrated, encodings_of(machine.state, types), app)
@@ -219,7 +226,13 @@ def try_build(machine: Machine, record: BuildRecord) -> str:
     return machine.refused_build
 
 
-def _keyed_types(machine: Machine) -> dict[int, ActorType]:
+def timers_since(machine: Machine, index: int) -> int:
+    """How many of the pending timers and effects were started by this entry or a later one."""
+    return sum(position_in(id)[0] >= index for id in machine.state.timers.by_id)
+
+
+def keyed_types(machine: Machine) -> dict[int, ActorType]:
+    """The classes that have actors, by id."""
     return {id: actor for id, actor in machine.app.actor_types.items() if not actor.is_keyless}
 
 

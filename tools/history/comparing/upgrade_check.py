@@ -10,7 +10,7 @@ process. Both run under this Python and its libraries, so replay_check.py checks
 
 That comparison hides what upcasters do, so their effect on the current state is listed on its own.
 The same goes for new migrations, which the new code runs before those commands and the active build
-after them.
+after them. Backfills and invariants are tried last (release_trial.py).
 """
 
 import json
@@ -50,6 +50,7 @@ from .change_counts import Conversion, CountedDifferences
 from .check_worker import ACTIVATION, CHANNELS, replay_all
 from .comparison import Side, StartForks, WorkerOutput, decode, differing_actors, pairs
 from .field_alignment import FieldAlignment, records_of
+from .release_trial import ReleaseTrial, run_trial
 from .replay_check import ReplayCheck
 from .state_difference import actor_differences
 from .worker import start_own_forks
@@ -130,13 +131,18 @@ class UpgradeCheck:
     """Why the new code cannot continue from the current state; empty if it can."""
     replay: ReplayCheck = field(factory=ReplayCheck)
     """How the active build, run here, differs from what the replicas recorded."""
+    changes_values: bool = False
+    needs_trial: bool = False
+    trial: ReleaseTrial = field(factory=ReleaseTrial)
+    not_kept: str = ""
+    """Why this replica could not keep the state from before a release that changes values."""
 
     @property
     def passes(self) -> bool:
         """Whether nothing breaks, and nothing differs."""
         breaks = any(finding.breaks for finding in self.findings)
         differs = self.answers or self.state.actors or not self.replay.passes
-        return not (breaks or self.refused or differs or self.not_compared)
+        return self.trial.passes and not (breaks or self.refused or differs or self.not_compared)
 
     @property
     def undeclared(self) -> list[Drop]:
@@ -145,8 +151,19 @@ class UpgradeCheck:
 
     @property
     def is_safe(self) -> bool:
-        """Whether the cluster would accept the build, and drop only what it names."""
-        return self.verdict == "accepted" and not self.undeclared
+        """Whether the cluster would accept the build, and drop only what it names, and whether its
+        backfills succeed and the invariants still hold."""
+        return self.verdict == "accepted" and not self.undeclared and self.trial.passes
+
+    @property
+    def not_tried(self) -> list[str]:
+        """The parts of an accepted release about which the check says nothing."""
+        parts = [*self.trial.not_tried()]
+        if self.verdict == "accepted" and not self.is_known:
+            parts.append("backfills and invariants: the log does not have the active sources")
+        elif self.changes_values and not (self.trial.invariants or self.trial.failure):
+            parts.append("whether the new values are right: the app declares no @invariant")
+        return parts
 
     def to_dict(self) -> Line:
         """As plain values."""
@@ -178,6 +195,9 @@ class UpgradeCheck:
             "migrations": self.migrations,
             "migrated": self.migrated.to_dict(),
             "migration_seconds": self.migration_seconds,
+            **self.trial.to_dict(),
+            "not_tried": self.not_tried,
+            "not_kept": self.not_kept or None,
             "given_up": self.given_up,
             "dropped": self.dropped,
             "rollback_refused": self.rollback_refused or None,
@@ -187,19 +207,33 @@ class UpgradeCheck:
 
 
 def check_upgrade(
-    history: History, name: str, sources: Path, last: int, builds: Builds | None = None
+    history: History,
+    name: str,
+    sources: Path,
+    last: int,
+    builds: Builds | None = None,
+    sample: int | None = None,
 ) -> UpgradeCheck:
     """Compare the app `name` in `sources` with the builds of the log, over its `last` commands.
-    Raises OperatorError if the app cannot be imported.
+    Each backfill visits at most `sample` actors. Raises OperatorError if the app cannot be imported.
 
     A worker (worker.py) may pass the `builds` that it has loaded, if it has run none of their
     handlers. The replays are then its own forks, and need not import anything again.
     """
     app = load_app(name, sources) if builds is None else builds.local_app
-    new = str(build_of(app, name.partition(":")[0]))
+    side = Side("The new code", history, name, sources)
+    result = _check_activation(side, app, last, builds)
+    if result.verdict == "accepted" and result.needs_trial:
+        result.trial = run_trial(side, sample, builds)
+    return result
+
+
+def _check_activation(side: Side, app: App, last: int, builds: Builds | None) -> UpgradeCheck:
+    """The verdict, and the comparison of as many of the last commands as can be replayed."""
+    history = side.history
+    new = str(build_of(app, side.app.partition(":")[0]))
     records = records_of(app, lambda value: json.loads(json.dumps(to_plain(value))))
     advice = advice_for(app)
-    side = Side("The new code", history, name, sources)
 
     def check(count: int, *, after: int) -> UpgradeCheck:
         first, commands = last_commands(history, count, after=after)
@@ -311,6 +345,8 @@ def _add_verdict(conversion: Conversion, result: UpgradeCheck) -> None:
     result.warnings += conversion.warnings
     result.given_up = conversion.given_up
     result.dropped = conversion.dropped
+    result.changes_values, result.needs_trial = conversion.changes_values, conversion.needs_trial
+    result.trial.started_timers = conversion.started_timers
     result.rollback_refused = conversion.rollback_refused
     result.rollback_conditions = conversion.rollback_conditions
 

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from attrs import evolve
 from processes.command import NO_BYTECODE, leftfold
 from samples.releases import IMPORTS, release  # noqa: F401 (a fixture)
 from samples.upgraded_shop import NAME, record_of, write_sources
@@ -193,6 +194,30 @@ def test_ci_fails_for_a_refusal_or_an_undeclared_loss(release, tmp_path, options
     text = f"{IMPORTS}{new}{READS_TIER}\napp = App(actors=[Account], {options})\n"
     exit_code, lines = check_in_ci(log, write_sources(tmp_path / "new", text))
     assert exit_code == code and verdict in "\n".join(lines[:2])
+
+
+@pytest.mark.parametrize(
+    "mistake", ["self.context.emit(Billed(Line(5, None)))", "Account.remind(None), after"]
+)
+def test_the_commands_that_will_fail_for_a_wrong_value_are_shown(release, tmp_path, mistake):
+    right = (
+        "Account.remind(5), after" if "remind" in mistake else "self.context.emit(Billed(Line(5)))"
+    )
+    source = SOURCE.replace(right, mistake)
+    old, sources = release(source), written(tmp_path / "same", source)
+    log = WrittenLog(tmp_path / "data", old.app, NAME)
+    log.append(
+        EntryKind.TERM_START, [evolve(BuildRecord.read(record_of(sources)), rules=10).encode()]
+    )
+    log.commands(log.open_session())
+    log.commands(log.command("a", old.Account.bill()), log.command("a", old.Account.promote()))
+    log.close()
+
+    _, lines = check_in_ci(log, sources)
+
+    (shown,) = [line for line in lines if "Account.bill" in line]
+    assert "would be FAILED" in shown and "wrong value" in shown, lines
+    assert any("The cluster is at version 10." in line for line in lines)
 
 
 def test_a_class_without_actors_may_go(tmp_path):

@@ -1,0 +1,220 @@
+"""Runs the backfills of a release on a copy of the state, as a cluster without clients would.
+
+Only the jobs that migrations have started take steps, and those that these start in turn. No time
+passes, so no timer fires.
+"""
+
+from collections.abc import Iterator
+from itertools import groupby, takewhile
+from pathlib import PurePath
+
+from attrs import Factory, define
+
+from ....actors.codec.json_values import STATE, to_plain
+from ....actors.machine.failures import Failure, frames_of_the_app
+from ....actors.machine.jobs.pacing import PACE_MAX
+from ....actors.machine.jobs.waits import Waits
+from ....actors.machine.machine import Machine
+from ....actors.machine_state.jobs import (
+    MISSES_SHOWN,
+    RUN_KEYS,
+    Batch,
+    StoredCall,
+    StoredJob,
+    encode_batch,
+)
+from ....actors.machine_state.timers import position_in
+from ....actors.protocol.failure import shortened
+from ....actors.protocol.slot_layout import EntryKind
+from .actor_digests import Actor
+
+GENERATIONS_MAX = 100
+"""A chain of jobs that start each other may have no end."""
+
+
+@define
+class Backfill:
+    """The jobs of one migration that have the same command, taken together."""
+
+    migration: str
+    command: str
+    total: int = 0
+    done: int = 0
+    missed: int = 0
+    """The visits that have failed or were rejected. Either makes a backfill a debt."""
+    untried: int = 0
+    untried_since: str = ""
+    """The reason for those."""
+    failures: list[str] = Factory(list[str])
+    """The first few, each with its actor. A final method's is among them."""
+
+
+@define
+class _Followed:
+    """A job, and what it had done before the trial."""
+
+    job: StoredJob
+    generation: int
+    backfill: Backfill
+    done_before: int = 0
+    missed_before: int = 0
+    explanations: dict[str, str] = Factory(dict[str, str])
+    """For the reasons that the job keeps, which lack the exception's message and its line."""
+
+
+@define
+class BackfillTrial:
+    """One run of all backfills."""
+
+    machine: Machine
+    release_index: int
+    sample: int | None
+    """How many actors each job may visit; None for all."""
+    visits: int = 0
+    _backfills: dict[tuple[int, int], Backfill] = Factory(dict[tuple[int, int], Backfill])
+    _running: dict[int, _Followed] = Factory(dict[int, _Followed])
+    _sampled: set[Actor] = Factory(set[Actor])
+    _left_out: set[Actor] = Factory(set[Actor])
+
+    def __attrs_post_init__(self) -> None:
+        self._follow_new_jobs(generation=0)
+
+    @property
+    def backfills(self) -> list[Backfill]:
+        """In the order in which they were started."""
+        return [*self._backfills.values()]
+
+    @property
+    def visits_left(self) -> int:
+        """Of the jobs that have been started so far."""
+        return sum(each.job.left for each in self._running.values())
+
+    @property
+    def finished_actors(self) -> set[Actor] | None:
+        """If some visits were left out or have failed, the sampled actors that no job has left out.
+        None if every backfill is complete."""
+        if any(each.failures for each in self.backfills):
+            return set()
+        if any(each.untried_since for each in self.backfills):
+            return self._sampled - self._left_out
+        return None
+
+    def run(self) -> Iterator[None]:
+        """Take the jobs as far as they can go, and yield after each batch."""
+        machine, state = self.machine, self.machine.state
+        while ready := self._ready():
+            batch = _batch_of([each.job for each in ready])
+            left = sum(each.job.left for each in ready)
+            machine.apply_entry(state.index + 1, state.time_ns, EntryKind.TIME, encode_batch(batch))
+            self.visits += left - sum(each.job.left for each in ready)
+            self._explain_failures(ready)
+            for id in [id for id in self._running if id not in state.jobs.running]:
+                self._count(self._running.pop(id))
+            self._follow_new_jobs(ready[0].generation + 1)
+            yield
+        waits = self._waits()
+        for followed in self._running.values():
+            job, reason = followed.job, waits.reason(followed.job)
+            self._left_out.update(job.actors_in(job.waiting))
+            followed.backfill.untried += job.left
+            followed.backfill.untried_since = (
+                f"it would wait {reason}" if reason else "its jobs keep starting further ones"
+            )
+            self._count(followed)
+
+    def _waits(self) -> Waits:
+        return Waits(self.machine.state, self.machine.active_limits.timers_max)
+
+    def _ready(self) -> list[_Followed]:
+        """The jobs of the youngest generation that may take a step, so that few run at a time."""
+        jobs = (self._running.get(job.id) for job in self._waits().ready_jobs())
+        ready = [each for each in jobs if each and each.generation < GENERATIONS_MAX]
+        youngest = max((each.generation for each in ready), default=0)
+        return [each for each in ready if each.generation == youngest]
+
+    def _follow_new_jobs(self, generation: int) -> None:
+        for job in self.machine.state.jobs.running.values():
+            if job.migration_id and job.id not in self._running:
+                followed = _Followed(job, generation, self._backfill_of(job))
+                followed.backfill.total += job.total
+                if position_in(job.id)[0] < self.release_index:
+                    followed.backfill.total -= job.total - job.left
+                    followed.done_before = job.done + job.deleted
+                    followed.missed_before = job.failed + job.rejected
+                    job.misses.clear()
+                if self.sample is not None and job.left > self.sample:
+                    self._take_sample(job, self.sample, followed.backfill)
+                self._running[job.id] = followed
+
+    def _backfill_of(self, job: StoredJob) -> Backfill:
+        origin = job.migration_id, job.command.message_id
+        if origin not in self._backfills:
+            names = {route.message_id: name for name, route in self.machine.app.migrations.items()}
+            migration = names.get(job.migration_id, "an earlier migration")
+            self._backfills[origin] = Backfill(migration, self._name_of(job.command))
+        return self._backfills[origin]
+
+    def _take_sample(self, job: StoredJob, count: int, backfill: Backfill) -> None:
+        """Leave the job only this many actors, spread evenly over old and new ones."""
+        actors = [*job.actors_in(job.waiting)][job.taken :]
+        chosen = [actors[at * len(actors) // count] for at in range(count)]
+        self._sampled.update(chosen)
+        self._left_out |= {*actors}.difference(chosen)
+        numbers = {call.actor_type: number for number, call in enumerate(job.commands)}
+        job.waiting, job.taken = [], 0
+        for type_id, of_type in groupby(chosen, lambda actor: actor[0]):
+            keys = [key for _, key in of_type]
+            runs = (keys[at : at + RUN_KEYS] for at in range(0, len(keys), RUN_KEYS))
+            job.waiting += [job.write_run(numbers[type_id], run) for run in runs]
+        job.total -= len(actors) - count
+        job.then_ran_early = True  # Its final method would take the sample for the whole.
+        backfill.untried += len(actors) - count
+        backfill.untried_since = "--sample leaves them out"
+        if job.then is not None:
+            backfill.untried_since += f", and with them {self._name_of(job.then)}"
+
+    def _explain_failures(self, jobs: list[_Followed]) -> None:
+        """Call it after each batch, since the machine remembers only recent failures."""
+        index, recent = self.machine.state.index, reversed(self.machine.failures.recent.values())
+        failures = takewhile(lambda failure: failure.index == index, recent)
+        by_reason = {shortened(failure.replicated): failure for failure in failures}
+        for followed in jobs:
+            reasons = [followed.job.then_failure, *(miss.reason for miss in followed.job.misses)]
+            for reason in filter(by_reason.__contains__, reasons):
+                followed.explanations[reason] = _explained(by_reason[reason])
+
+    def _count(self, followed: _Followed) -> None:
+        job, backfill, app = followed.job, followed.backfill, self.machine.app
+        backfill.done += job.done + job.deleted - followed.done_before
+        backfill.missed += job.failed + job.rejected - followed.missed_before
+        if job.then is not None and job.then_failure:
+            reason = followed.explanations.get(job.then_failure, job.then_failure)
+            backfill.failures.append(f"{self._name_of(job.then)}: {reason}")
+        for miss in job.misses:
+            actor = app.actor_types[job.commands[miss.command].actor_type]
+            key = to_plain(actor.decode_key(miss.key), STATE)
+            reason = followed.explanations.get(miss.reason, miss.reason)
+            backfill.failures.append(f"{actor.name} {key!r}: {reason}")
+        del backfill.failures[MISSES_SHOWN:]
+
+    def _name_of(self, call: StoredCall) -> str:
+        app = self.machine.app
+        return (app.commands.get(call.message_id) or app.timers[call.message_id]).method.name
+
+
+def _explained(failure: Failure) -> str:
+    text = f"{failure.error}: {failure.message}".removesuffix(": ")
+    frames = frames_of_the_app(failure.stack)
+    return f"{text} ({PurePath(frames[-1][0]).name}, line {frames[-1][1]})" if frames else text
+
+
+def _batch_of(jobs: list[StoredJob]) -> Batch:
+    """As many steps as a leader may put into one entry."""
+    batch: Batch = []
+    room = PACE_MAX
+    for job in jobs:
+        batch.append((job.id, min(job.steps_left, room)))
+        room -= batch[-1][1]
+        if not room:
+            break
+    return batch

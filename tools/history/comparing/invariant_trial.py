@@ -1,0 +1,114 @@
+"""Which invariants a release breaks: those that fail after it, and did not before.
+
+A method is judged actor by actor, so one actor that was wrong already does not excuse the others.
+Each side is checked with the invariants of its own build, which are matched by name.
+"""
+
+import signal
+from collections.abc import Iterator
+from typing import Literal
+
+from attrs import Factory, define, frozen
+
+from ....actors.codec.json_values import STATE, to_plain
+from ....actors.errors import DefinitionError
+from ....actors.invariants import Check, Invariants
+from ....actors.machine.machine import Machine
+from ....actors.protocol.plain_text import one_line
+from ....runtime.logic.invariant_check import BUDGET_S, TEXT_MAX, OutOfTime
+from ....runtime.logic.muting import muted
+from .actor_digests import Actor
+
+EXAMPLES_MAX = 3
+
+Outcome = Literal["holds", "broken", "broken_before", "unsettled", "not_checked", "removed"]
+"""`unsettled`: it fails where a backfill is incomplete, or the state before is unknown."""
+
+
+@frozen
+class InvariantResult:
+    """What a release does to one invariant."""
+
+    name: str
+    outcome: Outcome
+    is_new: bool = False
+    actors: int = 0
+    """For a method, how many actors have that outcome."""
+    examples: list[str] = Factory(list[str])
+    """Keys and exceptions, or why it was not checked."""
+
+
+@define
+class Checked:
+    """One invariant on one state."""
+
+    check: Check
+    failures: dict[bytes | None, str] | None
+    """As `Check.failures` returns them; None if that took too long."""
+
+
+Findings = dict[tuple[int | None, str], Checked]
+"""By the id of the class, which a rename keeps, and the name of the function."""
+
+
+def has_invariants(machine: Machine) -> bool:
+    """Whether the active build declares any, even wrongly."""
+    try:
+        return len(Invariants(machine.app)) > 0
+    except (DefinitionError, NameError):
+        return True
+
+
+def check_all(machine: Machine) -> Findings:
+    """Each invariant gets the CPU time that a replica allows for all. Raises DefinitionError or
+    NameError if one is declared wrongly."""
+
+    def interrupt(*_: object) -> None:
+        raise OutOfTime
+
+    signal.signal(signal.SIGVTALRM, interrupt)
+    findings: Findings = {}
+    for check in Invariants(machine.app).checks():
+        try:
+            signal.setitimer(signal.ITIMER_VIRTUAL, BUDGET_S)
+            with muted():
+                failures = check.failures(machine.state, machine.read)
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        except OutOfTime:
+            failures = None
+        findings[check.actor and check.actor.id, check.function.__name__] = Checked(check, failures)
+    return findings
+
+
+def compare(
+    before: Findings, after: Findings, finished: set[Actor] | None
+) -> Iterator[InvariantResult]:
+    """While backfills are incomplete, only the `finished` actors can break an invariant."""
+    for identity, now in after.items():
+        yield _result(before.get(identity), now, finished)
+    for identity, was in before.items():
+        if identity not in after:
+            yield InvariantResult(was.check.name, "removed")
+
+
+def _result(was: Checked | None, now: Checked, finished: set[Actor] | None) -> InvariantResult:
+    name, actor, is_new = now.check.name, now.check.actor, was is None
+    if now.failures is None:
+        reason = f"it needs more than {BUDGET_S:g} s of CPU time"
+        return InvariantResult(name, "not_checked", is_new, examples=[reason])
+    earlier = {} if was is None else was.failures
+    fresh = [key for key in now.failures if key not in (earlier or ())]
+    certain = [key for key in fresh if finished is None or (actor and (actor.id, key) in finished)]
+    outcome: Outcome
+    if certain and earlier is not None:
+        outcome, keys = "broken", certain
+    elif fresh:
+        outcome, keys = "unsettled", fresh
+    else:
+        outcome, keys = "broken_before" if now.failures else "holds", [*now.failures]
+    examples: list[str] = []
+    for key in keys[:EXAMPLES_MAX]:
+        label = "" if actor is None or key is None else repr(to_plain(actor.decode_key(key), STATE))
+        if text := ": ".join(filter(None, (label, now.failures[key]))):
+            examples.append(one_line(text)[:TEXT_MAX])
+    return InvariantResult(name, outcome, is_new, sum(key is not None for key in keys), examples)

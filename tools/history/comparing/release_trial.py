@@ -1,0 +1,101 @@
+"""What follows the activation of a release: its backfills, and whether the invariants still hold.
+
+It runs once the other replays of an upgrade check have ended, so it adds to their time but not to their
+memory, and only for a release that has backfills or invariants (trial_worker.py).
+"""
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import takewhile
+
+import attrs
+import msgspec
+from attrs import Factory, define
+
+from ....runtime.errors import OperatorError
+from ...terminal.plurals import counted
+from ...terminal.progress_bar import progress, waiting
+from ..builds import Builds
+from ..decoding import Line
+from .backfill_trial import Backfill
+from .change_counts import CountedDifferences
+from .comparison import Side, WorkerOutput, pairs
+from .invariant_trial import InvariantResult
+from .trial_worker import ALL, CHANNELS, Ending, try_release
+from .worker import start_own_forks
+
+
+@define
+class ReleaseTrial:
+    """The result."""
+
+    backfills: list[Backfill] = Factory(list[Backfill])
+    backfilled: CountedDifferences = Factory(CountedDifferences)
+    """What they make of the state that the migrations leave."""
+    invariants: list[InvariantResult] = Factory(list[InvariantResult])
+    started_timers: int = 0
+    """The timers and effects that migrations and backfills have left pending."""
+    failure: str = ""
+    """Why the trial could not be finished."""
+
+    @property
+    def passes(self) -> bool:
+        """Whether no backfill would become a debt, and the release breaks no invariant."""
+        breaks = any(each.outcome == "broken" for each in self.invariants)
+        return not (breaks or self.failure or any(each.failures for each in self.backfills))
+
+    def not_tried(self) -> Iterator[str]:
+        """What the trial has left out, each with the reason."""
+        for each in self.backfills:
+            if each.untried_since:
+                visits = f"{each.untried:,} of {counted(each.total, 'visit')}"
+                yield f"{visits} of {each.command}: {each.untried_since}"
+        if count := self.started_timers:
+            yield f"the timers and effects that the release starts ({count:,})"
+        for each in self.invariants:
+            if each.outcome == "not_checked":
+                yield f"invariant {each.name}: {each.examples[0]}"
+            elif each.outcome == "removed":
+                yield f"invariant {each.name}: the new code does not have it"
+
+    def to_dict(self) -> Line:
+        """As plain values."""
+        return {
+            "backfills": [*map(attrs.asdict, self.backfills)],
+            "backfilled": self.backfilled.to_dict(),
+            "invariants": [*map(attrs.asdict, self.invariants)],
+            "trial_failure": self.failure or None,
+        }
+
+
+def run_trial(side: Side, sample: int | None, builds: Builds | None) -> ReleaseTrial:
+    """Try the release of this side's app. `builds` is as for `check_upgrade`."""
+    size, trial = ALL if sample is None else sample, ReleaseTrial()
+    if builds is None:
+        start = side.start_forks("trial_worker", size)
+    else:
+        start = partial(start_own_forks, partial(try_release, side.history, builds, size))
+    with side.trace_forks(start, len(CHANNELS)) as (after, before):
+        try:
+            _read(after, before, trial)
+        except OperatorError as error:
+            trial.failure = str(error)
+    return trial
+
+
+def _read(after: WorkerOutput, before: WorkerOutput, trial: ReleaseTrial) -> None:
+    lines = after.lines()
+    counts = map(int, takewhile(b"\n".__ne__, lines))
+    with waiting("checking the invariants, and activating the new code"):
+        total = next(counts)
+    with progress("running the backfills", total, "visits") as advance:
+        for visits in counts:
+            advance(visits)
+    with waiting("checking the state after the release"):
+        ending = msgspec.json.decode(next(lines), type=Ending)
+        trial.backfills, trial.invariants = ending.backfills, ending.invariants
+        trial.started_timers = ending.started_timers
+        before.ask_for([ending.changed.chosen])
+        for old_line, new_line in pairs(before.lines(), lines):
+            trial.backfilled.add(old_line, new_line)
+        trial.backfilled.add_others(ending.changed)
