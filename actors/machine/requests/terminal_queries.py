@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Collection, Iterator, Sized
 from contextlib import suppress
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Any
 
 import msgspec
@@ -42,6 +42,7 @@ from ...system_messages import operator_requests as requests
 from ...system_messages.operator_requests import Step
 from ..execution import Answer, Executor
 from . import places
+from .cell_values import cell_readings
 from .operator_commands import FORBIDDEN_BY_THE_APP, OperatorCommands
 from .places import MISSING, NoSuchPlace, Place
 from .typed_keys import key_from_text, unquoted
@@ -348,7 +349,9 @@ def _step_for(label: str, member: inspect.Type) -> Step:
         return [*fields][int(label)] if is_position and int(label) < len(fields) else label
     info = member.key_type if isinstance(member, inspect.DictType) else inspect.IntType()
     name = "its key" if isinstance(member, inspect.DictType) else "an index"
-    return (encode([_value_of(label, info, name)]),)
+    # The key of a row's item is as `leftfold sql` writes it.
+    readings = chain(_readings(label, info), cell_readings(unquoted(label), info, is_json=False))
+    return (encode([first_fitting(readings, info, name)]),)
 
 
 def _shown(value: object, info: inspect.Type) -> str | None:
