@@ -395,6 +395,7 @@ class Request:
     raw: bool
     filler: bool
     exposed: bool
+    pinned: bool
     reason: str
     full: str
     call: Any
@@ -427,6 +428,7 @@ class SessionCore:
     window: int
     frame_bytes_max: int
     opened: bool
+    is_unconfirmed: bool
     connected_now: bool
     last_request: int
     answered: int

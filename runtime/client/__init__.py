@@ -12,7 +12,9 @@ request.py              one of these requests
 batch.py                the commands of one `ask_many`
 key_checks.py           asks the replica whether a key has the right type
 session_resume.py       how a process resumes an earlier process's session
-positions.py         positions that know their cluster
+session_renewal.py      how a client goes on after its session has expired
+restores.py             what becomes of calls and subscriptions when the cluster is restored
+positions.py            positions that know their cluster
 subscriptions.py        the events of a session's subscriptions
 codec.py                messages to requests, replies to messages
 callers.py              calls for a caller other than the session's

@@ -11,7 +11,8 @@ When the connection breaks, or the replica falls silent or is not the leader, th
 the leader or to another address. It sends the unanswered requests again with their old numbers, so
 each command is applied once. If a command has no answer by its deadline, `ask` raises Unknown, and
 `resolve(unknown)` keeps waiting for the outcome. A restarted process can resume its predecessor's
-session: `Client.connect(addresses, session=id)`.
+session: `Client.connect(addresses, session=id)`. Outside of `async with`, the client connects on
+first use, so a service can start while the cluster is down.
 
 This file handles time and waiting. asyncio_connection.py owns the socket, session.py decides
 what is sent, reconnect.py where the client connects, and lookout.py when it moves.
@@ -63,6 +64,8 @@ class Client(ClusterClient):
 
     _link: Connection | None = field(default=None, init=False)
     _runner: "asyncio.Task[None] | None" = field(default=None, init=False)
+    _reaction: "asyncio.Task[Any] | None" = field(default=None, init=False)
+    """The task of an async `on_restore`. The event loop holds only a weak reference to it."""
     _loop: asyncio.AbstractEventLoop | None = field(default=None, init=False)
     _opened: asyncio.Event = field(factory=asyncio.Event, init=False)
     _deadlines: Deadlines = field(init=False, repr=False)
@@ -78,9 +81,7 @@ class Client(ClusterClient):
         self._watcher = self._lookout.io = Watcher(self._tls.context, self.token)
 
     async def __aenter__(self) -> Self:
-        self._begin_recording()
-        self._loop = asyncio.get_running_loop()
-        self._start()
+        self._running_loop()
         opened = asyncio.create_task(self._opened.wait())
         try:
             done, _ = await asyncio.wait({opened}, timeout=self.connect_s)
@@ -89,9 +90,9 @@ class Client(ClusterClient):
             raise
         finally:
             opened.cancel()
-        if self.session.dead is not None:
+        if (failure := self.session.dead or self.session.open_failure) is not None:
             await self.aclose()
-            raise self.session.dead
+            raise failure
         if not done:
             unopened = self._unopened()
             await self.aclose()
@@ -130,8 +131,13 @@ class Client(ClusterClient):
         await (asyncio.sleep(0) if runner is None else asyncio.wait({runner}))
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
+        """The client's event loop. The first use chooses it, and begins to connect."""
         loop = asyncio.get_running_loop()
-        if loop is not self._loop and self._loop is not None:
+        if self._loop is None:
+            self._begin_recording()
+            self._loop = loop
+            self._start()
+        elif loop is not self._loop:
             raise RuntimeError(
                 "this client was opened in another event loop: open one client in each loop"
             )
@@ -281,6 +287,8 @@ class Client(ClusterClient):
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             self._running_loop()
+        if not is_query:
+            self._notice_idleness()
         if caller == self.caller:
             caller = None
         routes = self._codec.routes if caller is None else self._codec.routes_for_callers
@@ -328,8 +336,7 @@ class Client(ClusterClient):
         any other is applied now. Without them, a command that was not applied raises NotApplied.
         """
         loop = self._running_loop()
-        number = request.request if isinstance(request, Unknown) else request
-        unresolved = self._unresolved.pop(number, None)
+        number, unresolved = self._take_unresolved(request)
         if unresolved is None:
             return await self._resolve_earlier(number, key, command, deadline_s)
         due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
@@ -416,7 +423,7 @@ class Client(ClusterClient):
                 if not received:
                     arrived.clear()
                     await arrived.wait()
-                for event in wanted.events(received, self.cluster_id):
+                for event in wanted.events(received, subscriptions.cluster_id):
                     yield event
         finally:
             subscriptions.unsubscribe(subscription)
@@ -470,6 +477,8 @@ class Client(ClusterClient):
                     if self.session.connected_now:
                         self.session.disconnected()
                 self._depart(link.departure or failover.CLOSED, now_s())
+                if asyncio.iscoroutine(reaction := self._report_restore()):
+                    self._reaction = asyncio.create_task(reaction)
         finally:
             self._watcher.close(self._lookout)
         self._opened.set()
@@ -493,7 +502,7 @@ class Client(ClusterClient):
                 connection.leave(departure)
         if session.connected_now and not connection.greeted.done():
             set_done(connection.greeted)
-        if session.opened or session.dead is not None:
+        if self.session.opened or self.session.dead is not None:
             self._opened.set()
         self._in_step = False
         if session.woken and not self._flushing:

@@ -17,9 +17,10 @@ from ...actors.errors import Rejected
 from ...actors.fields.text_keys import Key
 from ...actors.message import Command
 from . import tracing
-from .errors import ClientError
+from .errors import ClientError, SessionExpired
 from .request import Request
 from .session import Session
+from .session_renewal import IN_DOUBT
 
 Reply = TypeVar("Reply")
 Item: TypeAlias = tuple[Key, Command[Reply]] | Command[Reply]
@@ -31,7 +32,7 @@ CHUNK = 512
 
 @define(eq=False)
 class Batch:
-    """The three functions are those of a single call in cluster_client.py."""
+    """The functions are those of a single call in cluster_client.py."""
 
     session: Session
     encode: Callable[[Any, Any, bool], Request]
@@ -42,6 +43,7 @@ class Batch:
     is_traced: bool = False
     caller: str | None = None
     """For whom the commands are sent, unless that is the caller of the session."""
+    notice_idleness: Callable[[], None] = lambda: None
     _span: Any = field(default=None, init=False)
     """The span of the batch, until it has the position of the first reply."""
     requests: deque[Request] = field(factory=deque[Request], init=False)
@@ -54,6 +56,8 @@ class Batch:
     """The caller wants no more of the input to be read."""
     _taking: tuple[Request | None, int] = field(default=(None, 0), init=False)
     """The request that `take` handled last, and where its outcome goes."""
+    _gaps: int | None = field(default=None, init=False)
+    """The session's `gaps` at the first command. No command of the call may follow a later one."""
 
     @contextmanager
     def traced(self) -> Generator[None]:
@@ -82,7 +86,11 @@ class Batch:
     def add(self, pairs: Iterable[Item[Any]], count: int) -> list[Request]:
         """Submit up to `count` commands. One that cannot be encoded has the error as its outcome.
         An error of the input ends it, and is kept in `input_error`."""
-        encode, submit, append = self.encode, self.session.submit, self.requests.append
+        self.notice_idleness()
+        if self._gaps is None:
+            self._gaps = self.session.gaps
+        submit = self.session.submit if self._gaps == self.session.gaps else _fail_behind_gap
+        encode, append = self.encode, self.requests.append
         before, routes, unread = len(self.requests), self.routes, islice(pairs, count)
         while unusual := submit_pairs(routes, unread, append, submit, self._end_input, self.caller):
             key, command = (*unusual, None) if isinstance(unusual[0], Command) else unusual[0]
@@ -96,6 +104,7 @@ class Batch:
                 request(None, error)
             append(request)
             submit(request)
+        self.notice_idleness()  # The input may have taken any time.
         return list(islice(reversed(self.requests), len(self.requests) - before))
 
     def take(self, *, overdue: bool = False) -> None:
@@ -132,6 +141,10 @@ class Batch:
         self.outcomes += map(self.withdraw, self.requests)
         self.requests.clear()
         return self.outcomes
+
+
+def _fail_behind_gap(request: Request) -> None:
+    request(None, SessionExpired(IN_DOUBT))
 
 
 def _repeats(error: Exception, function: Callable[..., Any], *arguments: Any) -> bool:

@@ -105,7 +105,7 @@ class BlockingClient(ClusterClient):
 
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         create, _ = super().__reduce__()
-        return shared_copy, (self.session.id, create)
+        return shared_copy, (self.session.first_id, create)
 
     def __enter__(self) -> Self:
         self._begin_recording()
@@ -116,6 +116,8 @@ class BlockingClient(ClusterClient):
                 self._check_alive()
                 if not self._pump(deadline):
                     raise self._unopened()
+            if self.session.open_failure is not None:
+                raise self.session.open_failure
         except BaseException:
             self._drop()
             self._lookout.recall()
@@ -295,6 +297,8 @@ class BlockingClient(ClusterClient):
         """Send a request, and wait until it is settled or overdue."""
         turns, deadline = self._one_thread(), self._deadline(deadline_s)
         request = self._request(key, message, is_query, True, caller)
+        if not is_query:
+            self._notice_idleness()
 
         def join() -> None:
             """Let whichever thread uses the connection next send this request too."""
@@ -336,9 +340,8 @@ class BlockingClient(ClusterClient):
         deadline_s: float | None = None,
     ) -> Any:
         """Find the outcome of a request that raised Unknown. See Client.resolve."""
-        number = request.request if isinstance(request, Unknown) else request
         turns, deadline = self._one_thread(), self._deadline(deadline_s)
-        unresolved = self._unresolved.pop(number, None)
+        number, unresolved = self._take_unresolved(request)
         if unresolved is None:
             try:
                 return self._resolved(number, key, command)
@@ -432,7 +435,7 @@ class BlockingClient(ClusterClient):
                     return
                 if not received:
                     time.sleep(HANDOVER_S)
-                for event in wanted.events(received, self.cluster_id):
+                for event in wanted.events(received, subscriptions.cluster_id):
                     yield event
                     deadline = None
         finally:
@@ -484,7 +487,7 @@ class BlockingClient(ClusterClient):
         inherited.expire(ClientClosed("the request was made by the parent process"))
         self._unresolved.clear()
         self._waiting.clear()
-        self.session = Session(cluster_id=inherited.cluster_id, caller=inherited.caller)
+        self._adopt_session(Session(cluster_id=inherited.cluster_id))
         self._closing = False
         if self._recorder is not None:
             self._begin_recording()
@@ -547,6 +550,8 @@ class BlockingClient(ClusterClient):
             self._depart(departure, time.monotonic())
         self._pumped_s = time.monotonic()
         self._in_step = False
+        if self._has_moved:
+            self._report_restore()
         return True
 
     def _connect(self, deadline: float) -> bool:

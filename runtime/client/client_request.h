@@ -15,7 +15,7 @@ struct request {
     PyObject_VAR_HEAD /* its size is that of `content` */
     unsigned long long number;
     unsigned short message_id, version;
-    char is_query, in_flight, raw, filler, exposed, settled, overdue, blocking;
+    char is_query, in_flight, raw, filler, exposed, pinned, settled, overdue, blocking;
     double deadline_s;
     PyObject *key_type, *reason, *full, *settle;
     PyObject *call, *readers, *recording;

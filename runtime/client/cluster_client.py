@@ -4,6 +4,7 @@ handling of received bytes, and the outcome of a call.
 asyncio_client.py and blocking_client.py add the sockets, clocks and waiting.
 """
 
+import logging
 import time
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -16,11 +17,20 @@ from ...actors.fields.text_keys import Key
 from ...actors.message import Command
 from ...actors.schema.routes import key_and_message
 from ..protocol import client_frames as frames
+from ..protocol.restore_point import restore_point
 from . import tracing
 from .batch import Batch
 from .callers import encoded_caller, request_for
 from .codec import CONNECT_S, DEADLINE_S, Codec, call
-from .errors import ClientError, Disconnected, DiskFull, TimedOut, Unknown, WrongCluster
+from .errors import (
+    ClientError,
+    Disconnected,
+    DiskFull,
+    SessionExpired,
+    TimedOut,
+    Unknown,
+    WrongCluster,
+)
 from .history import Recorder
 from .outcomes import attach
 from .pickling import recipe_for
@@ -40,7 +50,9 @@ from .reconnecting.lookout import Lookout
 from .reconnecting.outage_log import OutageLog
 from .reconnecting.reconnect import Address, Addresses
 from .request import Request
+from .restores import RESTORED, end_session
 from .session import DISK_FULL, Session, why
+from .session_renewal import RESOLUTION_S, Idleness, LogReplaced
 from .session_resume import Resumption
 from .transport.blocking_socket import ScoutThreads
 from .transport.credentials import ClientTls, Credentials, accepts_older_members
@@ -50,6 +62,12 @@ NOT_SENT = "earlier requests kept the client busy until the deadline: the comman
 RECEIVE_BYTES = 64 * 1024
 UNRESOLVED_MAX = 4096
 """How many commands a client remembers for `resolve`, in addition to a full window."""
+LOG_REPLACED = (
+    "the cluster has lost this session along with the end of its log, as when all of its data "
+    "directories are new: check the cluster, and then connect anew"
+)
+
+_logger = logging.getLogger("leftfold.client")
 
 
 @define(eq=False)
@@ -90,13 +108,20 @@ class ClusterClient:
     """The caller's identity, which handlers see as `context.caller`. A call may name another."""
     history: "Recorder | Path | str | None" = field(default=None, kw_only=True)
     """A file in which to record all calls as JSON lines, for a consistency checker."""
+    on_restore: "Callable[[], object] | None" = field(default=None, kw_only=True)
+    """If set, the client moves to a cluster that was restored from a backup, and then calls this."""
     _recorder: Recorder | None = field(default=None, init=False)
     _is_traced: bool = field(default=False, init=False, repr=False)
     _is_observed: bool = field(default=False, init=False, repr=False)
     """Whether calls are recorded or traced, so that C cannot make them alone."""
-    _codec: Codec = field(factory=Codec, init=False, repr=False)
-    _unresolved: dict[int, Request] = field(factory=dict[int, Request], init=False, repr=False)
-    """Commands whose callers stopped waiting, by number."""
+    _codec: Codec = field(init=False, repr=False)
+    _unresolved: dict[tuple[bytes, int], Request] = field(
+        factory=dict[tuple[bytes, int], Request], init=False, repr=False
+    )
+    """Commands whose callers stopped waiting, by session and number."""
+    _idleness: Idleness = field(factory=lambda: Idleness(time.time()), init=False, repr=False)
+    _has_moved: bool = field(default=False, init=False, repr=False)
+    """Whether `on_restore` is due."""
     _liveness: Liveness = field(init=False)
     _lookout: Lookout = field(init=False, repr=False)
     _outage: OutageLog = field(factory=OutageLog, init=False, repr=False)
@@ -111,9 +136,14 @@ class ClusterClient:
         self._tls = ClientTls(Credentials(authority, self.token))
         scouts = ScoutThreads(self._tls.context, self.token)
         self._lookout = Lookout(addresses, self._liveness, scouts)
-        self._codec.ids = self.session.ids
-        self.session.on_new_ids = self._codec.drop_routes_without_ids
-        self.session.caller = encoded_caller(self.caller)
+        self._adopt_session(self.session)
+
+    def _adopt_session(self, session: Session) -> None:
+        codec = Codec()
+        codec.ids = session.ids
+        session.on_new_ids = codec.drop_routes_without_ids
+        session.caller = encoded_caller(self.caller)
+        self.session, self._codec = session, codec
 
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         return recipe_for(self, self._tls.credentials.authority), ()
@@ -127,7 +157,8 @@ class ClusterClient:
         cluster: bytes = frames.ANY_CLUSTER,
         **options: Any,
     ) -> Self:
-        """Create a client for the replicas at these addresses. Use it in `with` or `async with`.
+        """Create a client for the replicas at these addresses. It connects at the start of `with`
+        or `async with`, or else on first use.
 
         `session` resumes the session of an earlier process, which must have exited, and raises
         SessionExpired if it is gone. Use `resolve` for the requests whose outcome that process
@@ -141,7 +172,8 @@ class ClusterClient:
 
     @property
     def session_id(self) -> bytes:
-        """The id with which another process can resume the session."""
+        """The id with which another process can resume the session. It changes when the client
+        replaces a session that has expired, so save it along with each request number."""
         return self.session.id
 
     @property
@@ -176,7 +208,8 @@ class ClusterClient:
     def _greet(self, link: Link) -> bytes:
         """The first bytes to send on a new connection."""
         has_tls = self._tls.context is not None
-        link.greeting = self._lookout.greeting(self.session.cluster_id, self.token, has_tls=has_tls)
+        cluster_id = frames.ANY_CLUSTER if self.on_restore else self.session.cluster_id
+        link.greeting = self._lookout.greeting(cluster_id, self.token, has_tls=has_tls)
         return link.greeting.begin()
 
     def _take(self, link: Link, count: int, now_s: float) -> Departure | None:
@@ -187,6 +220,9 @@ class ClusterClient:
             for frame in link.decoder.remaining(link.buffer[:count], session.take):
                 link.unsent += link.greeting.answer(frame)
                 if isinstance(frame, frames.Welcome) and not session.connected_now:
+                    is_own = session.cluster_id in (frames.ANY_CLUSTER, frame.cluster_id)
+                    if self.on_restore and not is_own:
+                        return self._meet_other_cluster(frame, now_s)
                     session.connected(frame)
                     self._lookout.greeted(frame, now_s)
                 elif isinstance(frame, frames.Roster) and session.connected_now:
@@ -204,6 +240,10 @@ class ClusterClient:
             return on_exception(error)
         except WrongCluster as error:
             return Ban(str(error))
+        except LogReplaced:
+            if self.on_restore:
+                return self._move_to(session.cluster_id)
+            session.expire(SessionExpired(LOG_REPLACED))
         if session.replies != replies:
             session.admit()
             self._liveness.answered()
@@ -212,6 +252,32 @@ class ClusterClient:
                 self._outage.end()
                 link.retries, link.has_served = 0, True
         return None
+
+    def _meet_other_cluster(self, welcome: frames.Welcome, now_s: float) -> Departure:
+        """Move to it if it is a restored one. Otherwise wait, since a restore may yet follow."""
+        own = restore_point(self.cluster_id)
+        is_origin = own is not None and welcome.cluster_id.startswith(own.origin)
+        if is_origin or restore_point(welcome.cluster_id) is None:
+            return TryNext("it belongs to another cluster, which was not restored from a backup")
+        self._lookout.greeted(welcome, now_s)
+        return self._move_to(welcome.cluster_id)
+
+    def _move_to(self, cluster_id: bytes) -> Departure:
+        """Start over with a cluster whose log is not the one that the session was in."""
+        end_session(self.session, cluster_id)
+        self._adopt_session(Session(cluster_id=cluster_id))
+        self._has_moved = True
+        return TryNext(RESTORED)
+
+    def _report_restore(self) -> object:
+        """Call `on_restore` if that is due, and return its result. It may use the client, so this
+        must be called between two steps."""
+        has_moved, self._has_moved = self._has_moved, False
+        try:
+            return self.on_restore() if has_moved and self.on_restore else None
+        except Exception:
+            _logger.exception("The client's `on_restore` has raised an exception.")
+            return None
 
     def _rejected(self, link: Link, refusal: frames.Refused) -> Departure | None:
         """The departure that this rejection calls for, or None to retry after a pause."""
@@ -249,6 +315,14 @@ class ClusterClient:
 
     # A call and its outcome
 
+    def _notice_idleness(self) -> None:
+        """Before a command is submitted: have it wait for a probe, if the session may be gone."""
+        now_s, session = time.time(), self.session
+        if abs(now_s - self._idleness.checked_s) > RESOLUTION_S:
+            is_long = self._idleness.is_long(now_s, (session.answered, session.confirmations))
+            if is_long and session.opened:
+                session.is_unconfirmed = True
+
     def _request(
         self,
         key: Key,
@@ -277,7 +351,14 @@ class ClusterClient:
             routes = {}
         encode = partial(self._request, is_single=False, caller=caller)
         return Batch(
-            self.session, encode, self._outcome, self._withdraw, routes, self._is_traced, caller
+            self.session,
+            encode,
+            self._outcome,
+            self._withdraw,
+            routes,
+            self._is_traced,
+            caller,
+            self._notice_idleness,
         )
 
     def _outcome(self, request: Request) -> Any:
@@ -298,11 +379,13 @@ class ClusterClient:
         if request.recording is not None:
             request.recording.ended(error)
         # Another thread may have settled it just after it was found overdue.
-        if request.settled and not isinstance(error, Unknown):
+        is_resolvable = isinstance(error, Unknown) and error.session_id == self.session.id
+        if request.settled and not is_resolvable:
             return
         if request.number and not request.is_query:
             self.session.pin(request.number, request)
-            self._unresolved[request.number] = request
+            known = error if isinstance(error, Unknown) else self._unknown(request)
+            self._unresolved[known.session_id, known.request] = request
             if len(self._unresolved) > UNRESOLVED_MAX + self.session.window:
                 del self._unresolved[next(iter(self._unresolved))]
             return
@@ -322,7 +405,7 @@ class ClusterClient:
             except Exception as failure:  # noqa: BLE001 - It is the outcome.
                 return failure
         unsent = Disconnected("the call ended before the command was sent")
-        outcome = Unknown(request.number, request.reason) if request.number else unsent
+        outcome = self._unknown(request) if request.number else unsent
         self._abandon(request, outcome)
         return outcome
 
@@ -347,8 +430,13 @@ class ClusterClient:
         if request.is_query:
             return TimedOut("the query was not answered in time" + (f". {cause}" if cause else ""))
         if request.number:
-            return Unknown(request.number, request.reason or cause)
+            return self._unknown(request, cause)
         return self._unsent_error()
+
+    def _unknown(self, request: Request, cause: str = "") -> Unknown:
+        unknown = Unknown(request.number, request.reason or cause)
+        unknown.session_id = self.session.id
+        return unknown
 
     def _unsent_error(self) -> Disconnected:
         """The deadline of a command has passed before it was sent."""
@@ -361,7 +449,25 @@ class ClusterClient:
             return str(self._unopened())
         if not self.session.connected_now:
             return f"No replica answers at {self._addresses.report()}"
+        if self.session.is_unconfirmed:
+            return f"No leader has renewed the session at {self._addresses.report()}"
         return ""
+
+    def _take_unresolved(self, request: "int | Unknown") -> tuple[int, Request | None]:
+        """The number that `resolve` was given, and the command if this client has sent it."""
+        number = request.request if isinstance(request, Unknown) else request
+        if isinstance(request, Unknown) and request.session_id:
+            found = self._unresolved.pop((request.session_id, number), None)
+            if found is None and request.session_id not in (self.session.id, self.session.first_id):
+                raise SessionExpired(f"request {number} belongs to a session that has ended")
+            return number, found
+        keys = [key for key in list(self._unresolved) if key[1] == number]
+        if len(keys) > 1:
+            raise ValueError(
+                f"several of this client's sessions had a request {number} with an unknown outcome: "
+                "pass the Unknown exception instead of its number"
+            )
+        return number, self._unresolved.pop(keys[0], None) if keys else None
 
     def _resolved(self, number: int, key: Key | None, command: Command[Any] | None) -> Any:
         """How a request of an earlier process ended. Raises NotApplied if it was not applied."""

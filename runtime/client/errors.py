@@ -5,9 +5,9 @@ ClientError
 ├── RequestFailed         the request was answered with an error
 │   ├── ActorFailed       the handler raised: nothing changed
 │   ├── Quarantined       the actor is out of service, since the replicas disagreed about it
-│   └── RequestRefused    the cluster could not take it, or a limit was exceeded:
+│   └── RequestRefused    the cluster, rather than a handler, gave the error:
 │                         UnknownMessage, BadRequest, OutOfOrder, NoSuchActor, ReplyTooLarge …
-├── SessionExpired        the session is gone, and with it the outcomes of unknown requests
+├── SessionExpired        the session is gone, and with it the outcome of this command
 ├── Unknown               no answer in time: applied or not, `resolve` will tell
 ├── NotApplied            a request of an earlier process was not applied, and never will be
 ├── Unreadable            the class of a reply or an event differs from this client's
@@ -15,12 +15,13 @@ ClientError
 ├── MemoryFull            the same for memory
 ├── TimedOut              a query was not answered in time
 ├── EventsLost            a subscription asked for events that are no longer kept
-└── Disconnected          there is no connection, and none could be made in time
+└── Disconnected          there is no connection
     ├── ClientClosed      the client was closed while the request waited
     └── WrongCluster      the replica belongs to another cluster
 
 All of them say what is known: `applied` says whether the command changed anything, and `may_retry`
-whether it may be sent again.
+whether it may be sent again. Ask these rather than the class, since a subclass may differ from its
+base.
 
 `Rejected` is the actors' own class, so that handler tests and clients catch the same exception. A
 subclass of it arrives as that class (actors/rejections.py).
@@ -64,13 +65,14 @@ def _blank(cls: type[ClientError], args: tuple[object, ...]) -> ClientError:
 
 
 class Disconnected(ClientError):
-    """There is no connection to the cluster. The command was not sent.
+    """There is no connection to the cluster. Send the command again only if `may_retry` is true:
+    after the subclasses `ClientClosed` and `WrongCluster`, it may have been applied.
 
     ```python
     try:
         client.ask("alice", Account.deposit(100))
     except Disconnected as error:
-        print(f"the bank cannot be reached: {error}")
+        print("try again later" if error.may_retry else "the deposit may have been made")
     ```
     """
 
@@ -97,7 +99,8 @@ class ClientClosed(Disconnected):
 
 
 class WrongCluster(Disconnected):
-    """The replica at this address belongs to another cluster.
+    """The replica at this address belongs to another cluster. A pending command may have been
+    applied.
 
     ```python
     try:
@@ -122,6 +125,9 @@ class Unknown(ClientError):
         cents = client.resolve(unknown)
     ```
     """
+
+    session_id: bytes = b""
+    """The session in which the command has the number `request`."""
 
     def __init__(self, request: int, why: str = "") -> None:
         super().__init__(f"request {request} was not answered in time{': ' + why if why else ''}")
@@ -207,7 +213,8 @@ class TimedOut(ClientError, TimeoutError):
 
 
 class SessionExpired(ClientError):
-    """The session has expired, or the cluster never knew it.
+    """The cluster has forgotten the session, so the outcome of the command cannot be known. The
+    client goes on with a new session, unless it was resuming this one.
 
     ```python
     try:
@@ -226,7 +233,8 @@ class RequestFailed(ClientError):
         except RequestFailed as error:
             print(f"{error.reason}, at {error.index}.{error.ordinal}")
 
-    For a query, that position is after all commands of the entry.
+    For a query, that position is after all commands of the entry. The command was not applied,
+    except after the subclasses `AnswerForgotten` and `ReplyTooLarge`, and perhaps `OutOfOrder`.
     """
 
     applied = False
@@ -269,13 +277,15 @@ class Quarantined(RequestFailed):
 
 
 class RequestRefused(RequestFailed):
-    """The request was refused before it reached an actor.
+    """The error comes from the cluster rather than from a handler. Check `applied`: after the
+    subclasses `AnswerForgotten` and `ReplyTooLarge` the command has run, and after `OutOfOrder` it
+    may have.
 
     ```python
     try:
         client.ask("alice", Account.deposit(100))
     except RequestRefused as error:
-        print(f"refused: {error.reason}")
+        print(f"{error.reason}; applied: {error.applied}")
     ```
     """
 

@@ -15,7 +15,16 @@ from .history import Recorder
 if TYPE_CHECKING:
     from .cluster_client import ClusterClient
 
-OPTIONS = ("deadline_s", "connect_s", "patience_s", "keep", "token", "caller", "history")
+OPTIONS = (
+    "deadline_s",
+    "connect_s",
+    "patience_s",
+    "keep",
+    "token",
+    "caller",
+    "history",
+    "on_restore",
+)
 COPIES_MAX = 64
 _copies: "dict[bytes, ClusterClient]" = {}
 """The blocking clients that this process has unpickled, by the session of their originals."""

@@ -365,6 +365,7 @@ static PyMemberDef members[] = {
     MEMBER(raw, T_BOOL, 0),
     MEMBER(filler, T_BOOL, 0),
     MEMBER(exposed, T_BOOL, 0),
+    MEMBER(pinned, T_BOOL, 0),
     MEMBER(reason, T_OBJECT_EX, 0),
     MEMBER(full, T_OBJECT_EX, 0),
     MEMBER(call, T_OBJECT, 0),

@@ -7,7 +7,8 @@
     key_type      the type of its key, as long as the replica has to confirm it (key_checks.py)
     settle        is called with the outcome; by default the request itself, which stores it
     in_flight     it was sent on the current connection, and has no answer yet
-    exposed       its number must not be reused: it may be in a log, or the caller knows it
+    exposed       it may be in a log, so its number must not be reused
+    pinned        its caller has stopped waiting, and knows its number, which must not be reused either
     raw           it is the session's own, and `settle` gets the reply whatever its status
     filler        it only uses up a number, so that there is no gap
     reason, full  why it was last rejected, and the same if the cause was a full disk or memory

@@ -1,7 +1,7 @@
 """The client of a process that runs for as long as its cluster: a worker, an exporter, an importer.
 
-When the cluster is unreachable or the session has expired, it reports that, opens a new session and
-resends the request. So it suits only idempotent requests, such as those in
+When the cluster is unreachable, it reports that, opens a new session and resends the request, as it
+does after SessionExpired. So it suits only idempotent requests, such as those in
 actors/system_messages/system_requests.py. It stays with the first cluster that answers.
 """
 
@@ -22,7 +22,15 @@ from ..protocol.client_frames import ANY_CLUSTER
 from ..redaction import redact
 from .asyncio_client import Client
 from .cluster_client import inherit_addresses
-from .errors import BadRequest, ClientError, Forbidden, NoSuchActor, UnknownMessage, WrongCluster
+from .errors import (
+    BadRequest,
+    ClientError,
+    Forbidden,
+    NoSuchActor,
+    SessionExpired,
+    UnknownMessage,
+    WrongCluster,
+)
 from .transport.credentials import Credentials
 
 Reply = TypeVar("Reply")
@@ -176,6 +184,8 @@ class ServiceClient:
                     f"The cluster refuses: {error}. Set LEFTFOLD_TOKEN to one with the role worker."
                 ) from None
             except ClientError as error:
+                if isinstance(error, SessionExpired) and client.session.dead is None:
+                    continue  # The client has a new session, and the cluster is there.
                 if client is self._client:
                     self._client = None
                     await client.aclose()

@@ -23,7 +23,7 @@ struct core {
     long long window, frame_bytes_max, key_bytes_max, answered, replies, in_flight;
     unsigned long long answered_index;
     unsigned int answered_ordinal;
-    char opened, connected_now;
+    char opened, is_unconfirmed, connected_now;
 };
 
 static PyObject *empty_string, *admit_name;
@@ -93,7 +93,7 @@ static enum admission assign_number(struct core *self, struct request *request)
     if (self->dead && self->dead != Py_None)
         return UNSENDABLE;
     long long used = request->is_query ? PyDict_Size(lane->pending) : lane->last - self->answered;
-    if (!self->opened || used >= self->window)
+    if (!self->opened || used >= self->window || (self->is_unconfirmed && !request->is_query))
         return NO_ROOM;
     if (!has_identity(self))
         return FAILED;
@@ -375,6 +375,7 @@ static PyMemberDef members[] = {
     MEMBER("window", window, T_LONGLONG, 0),
     MEMBER("frame_bytes_max", frame_bytes_max, T_LONGLONG, 0),
     MEMBER("opened", opened, T_BOOL, 0),
+    MEMBER("is_unconfirmed", is_unconfirmed, T_BOOL, 0),
     MEMBER("connected_now", connected_now, T_BOOL, 0),
     MEMBER("last_request", commands.last, T_LONGLONG, 0),
     MEMBER("answered", answered, T_LONGLONG, 0),

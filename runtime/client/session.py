@@ -6,7 +6,8 @@ and the outcome of each request (`settle`). It is the client's half of exactly-o
 - Requests are numbered 1, 2, 3 … without gaps.
 - Unanswered requests are sent again on the next connection, to whichever replica, in order and with
   their numbers.
-- A session that the cluster has forgotten is an error. It is never silently replaced by a new one.
+- If the cluster has forgotten the session, a new one takes its place, but a command that may have
+  run is never sent in it (session_renewal.py).
 - No more requests are in flight than the cluster keeps replies for.
 
 After `connected(welcome)`, OPEN is sent, once in the life of a session. Requests go out after its
@@ -53,6 +54,7 @@ from .errors import (
 from .key_checks import NAMED, KeyChecks, ids_in, unknown_name
 from .positions import position_class
 from .request import Request, Settle
+from .session_renewal import IN_DOUBT, LogReplaced, split_at_doubt
 from .session_resume import PROBE, Resumption
 from .subscriptions import LOOKUPS, Named, Subscription, Subscriptions
 
@@ -73,6 +75,8 @@ NO_LEADER = (
 """Why a command has no answer after NOT_LEADER. A client also leaves a leader that is silent."""
 
 
+FORGOTTEN = "the cluster has forgotten this session"
+
 NO_MESSAGE = 0
 """No message has this id, so no actor takes such a command. It only uses up its number."""
 
@@ -82,6 +86,7 @@ class Session(SessionCore):
 
     id, caller       the session, and for whom it is opened (UTF-8; handlers see it)
     opened           whether commands and queries may be sent
+    is_unconfirmed   the cluster may not know `id`, so commands wait for a probe or for OPEN
     dead             the error that ended the session, or None
     last_request     the highest number assigned
     answered         all requests up to this one are answered
@@ -109,10 +114,23 @@ class Session(SessionCore):
         """The cluster refused for now: nothing is sent before `retry()` or a reconnect."""
         self.open_refusal: frames.Refused | None = None
         """The last refusal, while the session is not open yet."""
+        self.open_failure: Exception | None = None
+        """Why the first OPEN has failed, until a later one succeeds. Queries work meanwhile."""
         self._open_confirmed = False
         """OPEN was answered: requests may go out."""
         self._probed = False
         """The probe of a resumed session was answered."""
+        self.first_id = self.id
+        """The id before any renewal. Subscriptions keep it."""
+        self.confirmations = 0
+        """How often a probe or a later OPEN has shown that the session exists."""
+        self.gaps = 0
+        """How often a renewal has failed commands for which somebody still waited."""
+        self._is_confirming = False
+        """The probe, or a later OPEN, is in flight."""
+        self._retired_id = self.id
+        self._carried: list[Request] | None = None
+        """The commands for the new session, while they are being numbered."""
         self.ids: dict[str, int] = {}
         """The ids assigned to names. A cluster never changes one."""
         self.on_new_ids: Callable[[], None] = lambda: None
@@ -132,7 +150,8 @@ class Session(SessionCore):
     @property
     def room(self) -> int:
         """How many more commands may be sent before one is answered."""
-        return self.window - (self.last_request - self.answered) if self.opened else 0
+        is_open = self.opened and not self.is_unconfirmed
+        return self.window - (self.last_request - self.answered) if is_open else 0
 
     @property
     def query_room(self) -> int:
@@ -147,9 +166,8 @@ class Session(SessionCore):
     @property
     def is_waiting(self) -> bool:
         """Whether an answer from the cluster is due."""
-        return self.dead is None and (
-            not self.opened or bool(self._commands or self._queries or self.subscriptions.starting)
-        )
+        is_asking = self._commands or self._queries or self._backlog or self.subscriptions.starting
+        return self.dead is None and (not self.opened or bool(is_asking))
 
     @property
     def is_settled(self) -> bool:
@@ -221,7 +239,7 @@ class Session(SessionCore):
         request = self.waiting_for(number, settle)
         if request is None:
             return ""
-        request.exposed = True
+        request.pinned = True
         return request.reason
 
     def forget_query(self, number: int) -> None:
@@ -264,7 +282,7 @@ class Session(SessionCore):
             self._request_open()
 
     def _request_open(self) -> None:
-        if self.resumption is not None and not self._probed:
+        if self._open_confirmed or (self.resumption is not None and not self._probed):
             self._out.append(frames.command(NO_MESSAGE, self.id, PROBE, 1, b"", b""))
         else:
             # Never resent once it is confirmed: an expired session would be recreated empty.
@@ -275,7 +293,9 @@ class Session(SessionCore):
 
         It also repairs what an interrupt in the middle of any other method may have left.
         """
-        self.connected_now = False
+        self.connected_now = self._is_confirming = False
+        if self._carried is not None:
+            self._renumber(self._carried)
         self.last_request = max(self.last_request, *self._commands, 0)
         self.refusal = None
         self._out.clear()
@@ -303,9 +323,14 @@ class Session(SessionCore):
             self._resent_query = self._postponed.popleft()
             self._unsent_queries.append(self._resent_query)
         out, keys = self._out, self._keys
-        if self._open_confirmed and not (self.opened and self.subscriptions.starting):
+        if self.is_unconfirmed and not self._is_confirming and (self._backlog or self._unsent):
+            self._is_confirming = True
+            self._request_open()
+        if (self.opened or self._open_confirmed) and not (
+            self.opened and self.subscriptions.starting
+        ):
             # While refused requests wait to be sent again, a new one would only be out of order.
-            if self._unsent and not self._returned and not keys.waiting:
+            if self._unsent and not (self._returned or keys.waiting or self.is_unconfirmed):
                 out.append(self._frame(False, keys.accepted))
                 if self._unsent:
                     self._check_key(self._commands[self._unsent[0]])
@@ -379,7 +404,7 @@ class Session(SessionCore):
             self._queries.pop(number, None)
         elif self._commands.get(number) is request:
             request.settle(None, error)
-            self._commands[number] = _filler(number, exposed=request.exposed)
+            self._commands[number] = _filler(number, exposed=request.exposed or request.pinned)
 
     def _take_id(self, request: Request, answer: frames.Answer) -> Exception | None:
         marked, name = request.key_type, request.key_type.removeprefix(NAMED)
@@ -403,7 +428,7 @@ class Session(SessionCore):
         if request is None:
             return  # it was answered on an earlier connection too
         if reply.status == Status.SESSION_EXPIRED:
-            self.expire(SessionExpired("the cluster has forgotten this session"))
+            self._take_expired(reply)
             return
         if reply.status in (Status.WINDOW_EXCEEDED, Status.OUT_OF_ORDER):
             if self._is_lost(reply):
@@ -442,10 +467,14 @@ class Session(SessionCore):
         if self._open_confirmed:
             return
         if reply.status != Status.OK:
-            self.expire(failure_of(reply))
+            self._take_failed_open(reply)
+            return
+        self._answered_index, self._answered_ordinal = reply.index, reply.ordinal
+        if self.opened:
+            self._open_confirmed, self.open_failure = True, None
+            self._confirm()
             return
         self.last_request = self.answered = reply.last_request
-        self._answered_index, self._answered_ordinal = reply.index, reply.ordinal
         self._open_confirmed = True
         if self.resumption is None:
             self._open()
@@ -455,19 +484,87 @@ class Session(SessionCore):
         self._send_own_requests(range(self.answered + 1, self.last_request + 1))
         self._continue_resuming()
 
+    def _take_failed_open(self, reply: frames.Reply) -> None:
+        error = failure_of(reply)
+        if self.opened:
+            self._fail_unopened(error)
+        elif reply.status == Status.TOO_MANY_SESSIONS and self.resumption is None:
+            # A service that connects on first use must outlast this.
+            self.open_failure = error
+            self._fail_unopened(error)
+            self._open()
+        else:
+            self.expire(error)
+
     def _take_probed(self, reply: frames.Reply) -> None:
-        if self._probed or self.resumption is None:
-            return
-        if reply.status == Status.OUT_OF_ORDER:
+        if reply.status == Status.SESSION_EXPIRED:
+            self._take_expired(reply)
+        elif self.opened:
+            self._confirm()
+        elif not self._probed and reply.status == Status.OUT_OF_ORDER:
             self._probed = True
             self._request_open()
-        else:
-            self.expire(SessionExpired("the cluster has forgotten this session"))
+        elif not self._probed:
+            self.expire(SessionExpired(FORGOTTEN))
 
     def _open(self) -> None:
         self.opened = True
         self.open_refusal = None
         self.subscriptions.start()
+
+    # Renewing
+
+    def _confirm(self) -> None:
+        self.confirmations += 1
+        self.is_unconfirmed = self._is_confirming = False
+
+    def _take_expired(self, reply: frames.Reply) -> None:
+        """Replace the session, unless it is being resumed. Raises LogReplaced."""
+        if not self.opened:
+            self.expire(SessionExpired(FORGOTTEN))
+            return
+        if reply.index < self._answered_index:
+            raise LogReplaced
+        commands = [self._commands[number] for number in sorted(self._commands)]
+        carried, failed = split_at_doubt(commands, reply.request)
+        # A caller who has been told that the outcome is unknown, and asks again, accepts the gap.
+        if any(not self._replaced.get(each.number, each).pinned for each in failed):
+            self.gaps += 1
+            failed += self._backlog
+        for request in reversed(failed):  # So that after an interrupt, none is left to overtake.
+            request.settle(None, SessionExpired(IN_DOUBT))
+            self._commands.pop(request.number, None)
+        self._replace_session(carried)
+
+    def _fail_unopened(self, error: Exception) -> None:
+        """The cluster has no room for the new session. The next command tries again."""
+        for request in [*self._commands.values(), *self._backlog]:
+            request.settle(None, copy(error))
+        self._replace_session([])
+
+    def _replace_session(self, carried: list[Request]) -> None:
+        # The gateway keeps a route for each id until it is closed. That is done one renewal late,
+        # since queries may still be waiting for their answers under the latest.
+        if self._retired_id != self.first_id:
+            self._out.append(frames.close_session(self._retired_id))
+        self._retired_id = self.id
+        self._renumber(carried)
+
+    def _renumber(self, carried: list[Request]) -> None:
+        """Begin a session with these commands. After an interrupt, `disconnected` repeats this."""
+        self._carried = carried
+        self.id = secrets.token_bytes(16)
+        self.is_unconfirmed = True
+        self._open_confirmed = self._is_confirming = False
+        self._commands.clear()
+        for number, request in enumerate(carried, 1):
+            request.number, request.exposed, request.in_flight = number, False, False
+            self._commands[number] = request
+        self._unsent[:] = sorted(self._commands)
+        self.last_request, self.answered, self._in_flight = len(carried), 0, 0
+        self._early.clear()
+        self._returned.clear()
+        self._carried = None
 
     # Resuming
 
@@ -558,7 +655,7 @@ class Session(SessionCore):
         failure = MemoryFull if self._is_memory_full else DiskFull
         for number in sorted(self._returned):
             request = self._commands[number]
-            if request.full and not (request.exposed or request.raw):
+            if request.full and not (request.exposed or request.pinned or request.raw):
                 self._commands[number] = _filler(number)
                 request.settle(None, failure(request.full))
             elif request.full and not request.raw and self._is_memory_full:
@@ -592,8 +689,11 @@ class Session(SessionCore):
             is_again = frame.request == self._resent_query
             (self._unsent_queries if is_again else self._postponed).append(frame.request)
             return
-        if kind == SlotType.COMMAND and frame.request == PROBE and not self._probed:
-            self._request_open()
+        if kind in (SlotType.COMMAND, SlotType.OPEN) and frame.session != self.id:
+            return  # It was for the session before a renewal.
+        if kind == SlotType.OPEN or (kind == SlotType.COMMAND and frame.request == PROBE):
+            if not self._is_open_repeated(frame):
+                return
         elif kind == SlotType.COMMAND:
             request = self._commands.get(frame.request)
             if request is None or not request.in_flight:
@@ -631,12 +731,30 @@ class Session(SessionCore):
         elif kind == SlotType.SUBSCRIBE:
             if not self.subscriptions.ask_again(frame.request):
                 return
-        elif kind == SlotType.OPEN and not self._open_confirmed:
-            self._request_open()
         else:
             return
         self.refusal = frame
         self.open_refusal = None if self.opened else frame
+
+    def _is_open_repeated(self, frame: frames.Refused) -> bool:
+        """OPEN or a probe was refused: whether it is sent again after a pause."""
+        is_probe = frame.request == PROBE
+        if not self.opened:
+            if is_due := not (self._probed if is_probe else self._open_confirmed):
+                self._request_open()
+            return is_due
+        if not self._is_confirming or is_probe != self._open_confirmed:
+            return False
+        self._is_confirming = False
+        if frame.reason != DISK_FULL:
+            return True
+        # Repeating it would hold up the queries, which a full disk still serves.
+        self.replies += 1
+        if is_probe:
+            self._confirm()  # The connection works, and the commands are refused in their turn.
+        else:
+            self._fail_unopened(DiskFull(why(frame)))
+        return False
 
 
 def why(refusal: frames.Refused) -> str:

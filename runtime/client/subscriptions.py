@@ -104,6 +104,8 @@ class Subscriptions:
     """Whether SUBSCRIBE may be sent: connected, and the session is open."""
     cluster_id: bytes = field(default=frames.ANY_CLUSTER, init=False)
     ended: Exception | None = field(default=None, init=False)
+    _restored: ClusterPosition | None = field(default=None, init=False)
+    """If the client has moved to a restored cluster, the last position that the logs share."""
     starting: set[int] = field(factory=set[int], init=False)
     """The numbers of the subscriptions that start from now and have no answer yet."""
     _by_number: dict[int, Subscription] = field(factory=dict[int, Subscription], init=False)
@@ -154,6 +156,10 @@ class Subscriptions:
             return subscription.events.popleft()
         if subscription.error is not None:
             raise subscription.error
+        if (shared := self._restored) is not None:
+            floor = position_in(shared.cluster_id, min(subscription.position or shared, shared))
+            reason = f"the cluster was restored from a backup that ends with entry {shared[0]}"
+            raise EventsLost(floor, f"{reason}: later events may never have happened there")
         if self.ended is not None:
             raise self.ended
         if subscription.behind:
@@ -193,6 +199,10 @@ class Subscriptions:
         self.ended = error
         for subscription in self._by_number.values():
             subscription.wake()
+
+    def end_at_restore(self, shared: ClusterPosition) -> None:
+        """The session is over, and a restored cluster continues its log from this position."""
+        self._restored = shared
 
     def forbid(self, reason: str) -> None:
         """The token's role does not permit private events: end the subscriptions that want them."""

@@ -42,8 +42,8 @@ PAYOUT_FINDINGS = {
 """These bugs need the marketplace and its operator. The tallies find the others sooner."""
 
 
-def passed(seed):
-    outcome = run_seed(seed)
+def passed(seed, app=None):
+    outcome = run_seed(seed, app)
     if outcome.has_failed:
         raise outcome.error
     return outcome
@@ -60,6 +60,19 @@ def campaign(*options):
 @pytest.mark.parametrize("seed", range(rounds(100)))
 def test_a_seed_finds_nothing(seed):
     passed(seed)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("seed", range(rounds(20)))
+def test_clients_outlast_their_sessions(seed):
+    passed(seed, "quiet")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_fresh_seeds_find_nothing_with_silences():
+    done = campaign("--seeds", as_option(fresh_seeds(rounds(200))), "--app", "quiet")
+    assert done.returncode == 0, done.stdout
 
 
 @pytest.mark.campaign

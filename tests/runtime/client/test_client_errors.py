@@ -29,6 +29,20 @@ def test_an_error_matches_its_row_in_the_manual(name: str, applied: str, may_ret
     assert (str(error.applied), str(error.may_retry)) == (applied, may_retry)
 
 
+def test_no_class_promises_what_is_false_of_a_subclass() -> None:
+    """`except` also catches subclasses, so a class's texts must name each one that differs."""
+
+    def below(cls):
+        return [each for child in cls.__subclasses__() for each in (child, *below(child))]
+
+    lines = PAGE.read_text().splitlines()
+    for base in below(ClientError):
+        rows = [line for line in lines if line.startswith(f"| `{base.__name__}`")]
+        for error in below(base):
+            if error.applied != base.applied:
+                assert all(error.__name__ in text for text in (base.__doc__, *rows)), (base, error)
+
+
 def test_only_unapplied_commands_may_be_retried() -> None:
     errors = [ClientError]
     for error in errors:

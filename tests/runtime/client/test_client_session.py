@@ -176,17 +176,6 @@ def test_a_refused_open_or_query_is_sent_again() -> None:
     assert session.outgoing() == first == frames.query(7, session.id, number, b"k", b"")
 
 
-def test_an_expired_session_fails_all_commands_and_is_not_replaced() -> None:
-    session = opened()
-    outcomes = ask(session, 2)
-    sent(session)
-    session.receive(reply(1, Status.SESSION_EXPIRED))
-
-    assert [type(outcome) for outcome in outcomes] == [SessionExpired] * 2
-    with pytest.raises(SessionExpired):
-        ask(session)
-
-
 def test_a_stale_rejection_from_a_lagging_replica_is_ignored() -> None:
     """It rejects a command that it received long ago, which another replica has since applied."""
     session = opened()

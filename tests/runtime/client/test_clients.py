@@ -35,11 +35,11 @@ from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.client.codec import Call
 from leftfold.runtime.client.errors import (
     BadRequest,
+    ClientClosed,
     Disconnected,
     EventsLost,
     NoSuchActor,
     ReplyTooLarge,
-    SessionExpired,
     TimedOut,
     Unknown,
     Unreadable,
@@ -712,22 +712,6 @@ def test_another_process_resumes_the_session_and_resolves_the_last_command(
         assert second.ask("bank", Deposit("alice", 1)).cents == 12
 
 
-def test_a_forgotten_session_is_an_error_and_not_a_new_session(served: RunningGateway) -> None:
-    assert isinstance(served.backend, Fold)
-    sessions = served.backend.machine.state.sessions
-    with BlockingClient(served.host, served.port) as client:
-        client.ask("bank", Deposit("alice", 5))
-        sessions.close(client.session_id)
-        with pytest.raises(SessionExpired):
-            client.ask("bank", Deposit("alice", 6))
-        with pytest.raises(SessionExpired):
-            client.ask("bank", Deposit("alice", 6))
-        with pytest.raises(SessionExpired):
-            BlockingClient.connect(
-                [(served.host, served.port)], session=client.session_id
-            ).__enter__()
-
-
 def test_a_client_without_unknown_outcomes_closes_its_session(served: RunningGateway) -> None:
     assert isinstance(served.backend, Fold)
     sessions = served.backend.machine.state.sessions
@@ -822,7 +806,7 @@ def short_queues(monkeypatch: pytest.MonkeyPatch) -> Iterator[RunningGateway]:
 
 @pytest.mark.parametrize(
     ("error", "is_interrupted"),
-    [(EventsLost, False), (SessionExpired, False), (SessionExpired, True)],
+    [(EventsLost, False), (ClientClosed, False), (ClientClosed, True)],
 )
 def test_the_blocking_client_yields_queued_events_before_a_fatal_error(
     short_queues: RunningGateway,
@@ -846,9 +830,7 @@ def test_the_blocking_client_yields_queued_events_before_a_fatal_error(
         if error is EventsLost:
             monkeypatch.setattr(BlockingClient, "_pump", pump_until_lost)
         else:
-            short_queues.backend.machine.state.sessions.close(client.session_id)
-            with pytest.raises(SessionExpired):
-                client.ask("a", Write(10))
+            client.close()
         client._in_step = is_interrupted  # As after an exception from a signal handler.
 
         assert [next(events).message.value for _ in range(3)] == [0, 1, 2]
@@ -858,7 +840,7 @@ def test_the_blocking_client_yields_queued_events_before_a_fatal_error(
 
 @pytest.mark.parametrize(
     ("error", "is_interrupted"),
-    [(EventsLost, False), (SessionExpired, False), (SessionExpired, True)],
+    [(EventsLost, False), (ClientClosed, False), (ClientClosed, True)],
 )
 def test_the_asyncio_client_yields_queued_events_before_a_fatal_error(
     short_queues: RunningGateway, error: type[Exception], is_interrupted: bool
@@ -869,10 +851,8 @@ def test_the_asyncio_client_yields_queued_events_before_a_fatal_error(
             events = client.subscribe(actor=Cell, after=None)
             for value in range(10):
                 await client.ask("a", Write(value))
-            if error is SessionExpired:
-                short_queues.backend.machine.state.sessions.close(client.session_id)
-                with pytest.raises(SessionExpired):
-                    await client.ask("a", Write(10))
+            if error is ClientClosed:
+                await client.aclose()
             client._in_step = is_interrupted
 
             assert (await anext(events)).message.value == 0

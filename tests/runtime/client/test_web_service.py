@@ -1,6 +1,7 @@
 """The manual's FastAPI service handles requests, called directly through ASGI."""
 
 import asyncio
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -33,6 +34,25 @@ async def post(service: Any, state: dict[str, Any], path: str, query: bytes) -> 
     return sent[0]["status"], b"".join(message.get("body", b"") for message in sent[1:])
 
 
+def service_at(port: int, folder: Path) -> dict[str, Any]:
+    source = (folder / "service.py").read_text().replace(":7700", f":{port}")
+    names: dict[str, Any] = {"__name__": "service"}
+    exec(compile(source, "service.py", "exec"), names)  # noqa: S102
+    return names
+
+
+def test_the_service_of_the_docs_starts_without_a_cluster(tmp_path: Path) -> None:
+    async def run(service: Any) -> None:
+        async with service.router.lifespan_context(service) as state:
+            state["client"].deadline_s = 0.05
+            status, body = await post(service, state, "/accounts/ann/payments", b"cents=5")
+            assert status == 503 and b"try again later" in body
+
+    with page_module("clients", "ledger", tmp_path), socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        asyncio.run(run(service_at(refusing.getsockname()[1], tmp_path)["service"]))
+
+
 def test_the_service_of_the_docs_returns_replies_and_rejections(tmp_path: Path) -> None:
     async def run(names: dict[str, Any]) -> None:
         service = names["service"]
@@ -47,7 +67,4 @@ def test_the_service_of_the_docs_returns_replies_and_rejections(tmp_path: Path) 
         page_module("clients", "ledger", tmp_path),
         replica(tmp_path / "data", "ledger:app", app_directory=str(tmp_path)) as running,
     ):
-        source = (tmp_path / "service.py").read_text().replace(":7700", f":{running.port}")
-        names: dict[str, Any] = {"__name__": "service"}
-        exec(compile(source, "service.py", "exec"), names)  # noqa: S102
-        asyncio.run(run(names))
+        asyncio.run(run(service_at(running.port, tmp_path)))

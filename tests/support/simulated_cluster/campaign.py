@@ -27,7 +27,7 @@ from .loop import MS
 from .trials.generated import GeneratedApp
 from .trials.payouts import Payouts
 from .trials.releases import Releases, StrictReleases
-from .trials.tallies import Tallies
+from .trials.tallies import QuietTallies, Tallies
 from .weather import Weather
 
 APPS = {
@@ -36,6 +36,7 @@ APPS = {
     "generated": GeneratedApp,
     "releases": Releases,
     "strict": StrictReleases,
+    "quiet": QuietTallies,
 }
 TURNS = ("tallies", "payouts", "tallies", "generated", "payouts", "tallies", "releases")
 """The apps of consecutive seeds."""
@@ -72,7 +73,8 @@ RARE_PATHS = (
     *("silent link", "refused entries", "snapshot chunk", "acknowledgement under repair"),
     *("member added", "member removed", "rollback", "graceful stop", "log compacted", "sweep"),
     *("unknown outcome", "lost events", "served by a bare majority"),
-    *("lasting learner", "expired session", "leader hidden from clients", "wait judged"),
+    *("lasting learner", "leader hidden from clients", "wait judged"),
+    *("expired session", "renewed session"),
     *("refused build", "restore", "correction", "transfer repeated after a restore"),
     *("job cancelled", "job resumed", "job retried", "job discarded"),
     *("item retried", "item discarded", "paid order entered again"),

@@ -3,6 +3,7 @@ end with it."""
 
 import contextlib
 import gc
+import random
 import sys
 from functools import cache
 from types import SimpleNamespace
@@ -13,6 +14,9 @@ from leftfold.runtime.protocol.snapshot_file import _Reader
 from leftfold.shm import Counters
 
 from .bad_blocks import FallibleFile
+
+QUIET_S = 1.0
+"""After this long, a client probes its session. The shortest simulated ones last twice as long."""
 
 _views = {}
 host = {}
@@ -26,7 +30,8 @@ logic = None
 def shared(loop):
     """Keep logic from freezing and collecting all objects, from mapping files for good, and from
     forking to try an import. Let reads of snapshots fail at bad sectors."""
-    attach, clock = Counters.attach, SimpleNamespace(monotonic=loop.time)
+    attach, clock = Counters.attach, SimpleNamespace(monotonic=loop.time, time=loop.time)
+    ids = SimpleNamespace(token_bytes=random.Random(0).randbytes)
     _freeze_once()
     try:
         with (
@@ -35,6 +40,9 @@ def shared(loop):
             mock.patch.object(Counters, "attach", lambda path, role, **_: attach(path, role)),
             mock.patch("leftfold.runtime.logic.process.in_child", lambda trial: trial()),
             mock.patch("leftfold.runtime.client.cluster_client.time", clock),
+            mock.patch("leftfold.runtime.client.session.secrets", ids),
+            mock.patch("leftfold.runtime.client.session_renewal.QUIET_S", QUIET_S),
+            mock.patch("leftfold.runtime.client.cluster_client.RESOLUTION_S", QUIET_S / 10),
             mock.patch.object(_Reader, "open", lambda path: _Reader(path, FallibleFile(path))),
         ):
             yield

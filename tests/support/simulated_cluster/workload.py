@@ -84,6 +84,7 @@ app = App(actors=[Tally, Alarm, Ballast], name="tallies")
 BUILDS = 3
 KEYS = 3
 BURST_MAX = 24
+SILENCE_SHARE, SILENCE_S = 0.1, (1.5, 5)
 
 
 def tallies(number=0):
@@ -112,7 +113,13 @@ class Workload:
         self.may_forget = False
         """Whether old replies and events may be gone."""
         self.may_expire = False
-        """Whether sessions time out within a run."""
+        """Whether sessions time out within a run. Clients then fall silent for longer than that."""
+        self._silent_until_s = [0] * clients
+        self._expired_in_silence = set()
+        self._must_be_served = False
+        self.submitted = {}
+        """The client and the turn of each token's last attempt."""
+        self._turns = itertools.count()
         self.unanswered = {}
         """The key of each token that was sent, until it is answered. An expired session leaves some."""
         self.unanswered_alarms = set()
@@ -138,16 +145,37 @@ class Workload:
                 await asyncio.gather(*(self._calls(client, number) for _ in range(2)))
 
     @contextlib.contextmanager
-    def _until_expired(self):
+    def _until_expired(self, client):
+        id = client.session_id
+        was_gone = id in self._expired_in_silence
         try:
             yield
         except SessionExpired:
             require(self.may_expire, "a session has expired")
+            is_later_session = client.session._retired_id != id
+            require(not was_gone or is_later_session, "a command has failed for idleness alone")
             self.cluster.reached["expired session"] += 1
+        self.cluster.reached["renewed session"] += client.session_id != id
+
+    async def _keep_silent(self, client, number):
+        cluster, until_s = self.cluster, self._silent_until_s
+        if self.may_expire and self.rng.random() < SILENCE_SHARE:
+            until_s[number] = cluster.now_s + self.rng.uniform(*SILENCE_S)
+        while cluster.now_s < until_s[number] and not (self._must_be_served or self._is_over):
+            await asyncio.sleep(0.1)
+            session, machines = client.session, [each.machine for each in cluster if each.is_ready]
+            is_idle = not session.waiting() and not session.is_unconfirmed
+            if is_idle and any(
+                machine.state.index > session._answered_index
+                and machine.state.sessions.find(session.id) is None
+                for machine in machines
+            ):
+                self._expired_in_silence.add(session.id)
 
     async def _calls(self, client, number):
         while not self._is_over and client.session.dead is None:
-            with self._until_expired():
+            await self._keep_silent(client, number)
+            with self._until_expired(client):
                 await self._call(client, number)
             await asyncio.sleep(self.rng.random() * self.pause_s)
 
@@ -170,9 +198,10 @@ class Workload:
         else:
             await self._ask(client, rng.randrange(8), app.Ballast.fill(self.ballast_bytes))
 
-    async def _ask(self, client, key, command):
+    async def _ask(self, client, key, command, token=None):
         """Execute a command. Returns its reply, or None if that has been forgotten."""
         while True:
+            self.submitted[token] = client, next(self._turns)
             try:
                 try:
                     return await client.ask(key, command, deadline_s=self.rng.choice((0.3, None)))
@@ -192,8 +221,8 @@ class Workload:
         padding = bytes(self.rng.randrange(self.padding_bytes + 1))
         total = None
         self.unanswered[token] = key
-        with self._until_expired():
-            total = await self._ask(client, key, self.app.Tally.add(token, padding))
+        with self._until_expired(client):
+            total = await self._ask(client, key, self.app.Tally.add(token, padding), token)
             self.totals[token] = self.unanswered.pop(token), total
             self.served_ns[number] = max(self.served_ns[number], called_ns)
         returned_ns = checker.NEVER if total is None else self.cluster.loop.now_ns
@@ -214,9 +243,11 @@ class Workload:
     def wait_until_served(self, within_s=10):
         """Run until every client has had a new command answered."""
         since_ns = self.cluster.loop.now_ns
+        self._must_be_served = True
         self.cluster.run_until(
             lambda: min(self.served_ns) > since_ns, "every client is served again", within_s
         )
+        self._must_be_served = False
 
     def longest_wait_s(self, since_s=0):
         """The longest that a command has taken, of those answered since then."""
@@ -290,8 +321,12 @@ class Stream:
         require(positions == sorted(set(positions)), "events are out of order")
         tokens = [event.message.token for event in self.events]
         require(len(tokens) == len({*tokens}), "I9: a command has two events")
+        turns = {}
         for event in self.events:
             added = event.message
+            client, turn = self.workload.submitted[added.token]
+            require(turn > turns.get(client, -1), f"{added} was overtaken by a later command")
+            turns[client] = turn
             counts[added.tally] += 1
             require(added.total == counts[added.tally], f"{added} follows a gap, or is repeated")
             in_doubt = self.workload.unanswered.get(added.token), None

@@ -25,6 +25,8 @@ SERVED_WITHIN_S = 20
 class Tallies(Trial):
     operations = tuple(OPERATIONS)
     never_said = (*Trial.never_said, "is not activated")
+    expiry_share = 0.25
+    """In how many of the seeds sessions are short, and clients fall silent for longer."""
 
     def __init__(self, rng):
         super().__init__(rng)
@@ -33,7 +35,7 @@ class Tallies(Trial):
         if limits is not TINY_LIMITS and rng.random() < 0.3:
             self.build = self.build.with_rules(NEWEST - rng.randint(1, 2))
         self.settings = {"limits": limits, "forget_after_s": rng.choice((None, None, None, 8))}
-        self.may_expire = rng.random() < 0.25
+        self.may_expire = rng.random() < self.expiry_share
         if self.may_expire:
             self.settings["replicated"] = {"session_timeout_ns": 2 * SECOND}
         self.clients = rng.choice((1, 2, 3))
@@ -65,3 +67,9 @@ class Tallies(Trial):
         weather.stop()
         workload.finish()
         return workload.history
+
+
+class QuietTallies(Tallies):
+    """Every seed has silences, and sessions that expire in them."""
+
+    expiry_share = 1

@@ -1,0 +1,73 @@
+"""How a client goes on after the cluster has forgotten its session. No I/O.
+
+The cluster forgets a session that sends no command for an hour. Only commands need one, so queries
+and subscriptions are not affected by anything here.
+
+1. Probe: after a quiet period, commands wait until a probe (session_resume.py) has shown whether the
+   session still exists. A command that was written to a dead connection would be in doubt; the probe
+   finds that out in its place.
+2. Replace: once the cluster says that the session is gone, in reply to the probe or to a command, the
+   client takes a new id. It never does so on suspicion: a process that resumed the old id would then
+   take the commands of the new session for unapplied, and repeat them.
+3. Carry over: a command that cannot have run gets a number in the new session. One that may have run
+   fails with SessionExpired, and so do those behind it, which must not overtake it (I9).
+4. Open: OPEN is sent as soon as a command waits.
+
+session.py performs the steps.
+"""
+
+from collections.abc import Sequence
+from math import inf
+
+from attrs import define, field
+
+from .request import Request
+
+QUIET_S = 300.0
+"""A session that has been quiet for longer is probed. The cluster keeps it for much longer, which
+leaves room for clocks that disagree."""
+RESOLUTION_S = 1.0
+"""How precisely the quiet period is measured, so that a busy client rarely has to."""
+
+IN_DOUBT = (
+    "the cluster has forgotten the session while this command, or one before it, had no answer, so "
+    "it may have been applied: check before you repeat it. The client goes on with a new session"
+)
+
+
+class LogReplaced(Exception):
+    """The cluster has its old id, but a log that ends before the session's last reply."""
+
+
+@define(eq=False)
+class Idleness:
+    """For how long a session has been quiet. Times are those of the wall clock, since the monotonic
+    clock stands still while a machine is suspended."""
+
+    checked_s: float
+    _progress: object = field(default=None, init=False)
+    _active_s: float = field(default=-inf, init=False)
+    """A time before the session's last answer."""
+
+    def is_long(self, now_s: float, progress: object) -> bool:
+        """Whether the session needs a probe. `progress` changes whenever it has got an answer."""
+        if progress != self._progress:
+            self._progress, self._active_s = progress, self.checked_s
+        self.checked_s = now_s
+        return abs(now_s - self._active_s) > QUIET_S
+
+
+def split_at_doubt(
+    commands: Sequence[Request], expired: int
+) -> tuple[list[Request], list[Request]]:
+    """The unanswered commands that may go into a new session, and those that must fail.
+
+    `commands` are in order, and `expired` is the request that found the session gone. A session has
+    no gaps, so if the first command has not run, none has. A pinned command fails all the same,
+    because its caller knows it by a number of the old session.
+    """
+    own = [request for request in commands if not request.filler]
+    if own and (own[0].exposed or (own[0].in_flight and own[0].number < expired)):
+        return [], own
+    count = next((at for at, each in enumerate(own) if each.pinned or each.raw), len(own))
+    return own[:count], own[count:]

@@ -1,0 +1,215 @@
+"""A session that has expired is replaced, and no command runs twice or overtakes another (I9).
+
+The session is tested without sockets.
+"""
+
+import struct
+
+import pytest
+
+from leftfold.actors.protocol.slot_layout import SlotType, Status
+from leftfold.runtime.client.errors import DiskFull, SessionExpired, TooManySessions
+from leftfold.runtime.client.request import Request
+from leftfold.runtime.client.session import DISK_FULL, NOT_READY, Session
+from leftfold.runtime.client.session_renewal import QUIET_S, Idleness, LogReplaced
+from leftfold.runtime.client.session_resume import PROBE
+from leftfold.runtime.protocol import client_frames as frames
+
+WELCOME = frames.Welcome(1, bytes(16), 65536, 4, 1)
+COMMAND, QUERY, OPEN, CLOSE = SlotType.COMMAND, SlotType.QUERY, SlotType.OPEN, SlotType.CLOSE
+
+
+def answer(session, request, status=Status.OK, index=9):
+    body = bytes(8) if request == 0 else b""
+    session.receive(frames.Reply(0, session.id, request, index, 0, status, body))
+
+
+def sent(session):
+    """The type and the number of each frame that the session sends now."""
+    found, data = [], session.outgoing()
+    while data:
+        length, kind, _, _, request = struct.unpack_from("<IHH16sQ", data)
+        found.append((kind, request))
+        data = data[length:]
+    return found
+
+
+def submit(session, *, is_query=False):
+    request = Request(7, b"k", b"", is_query=is_query)
+    session.submit(request)
+    return request
+
+
+def error_of(request):
+    with pytest.raises(Exception) as raised:
+        request.outcome()
+    return raised.type
+
+
+def reconnect(session):
+    session.disconnected()
+    session.connected(WELCOME)
+
+
+@pytest.fixture
+def session():
+    """It is open, and has had one command answered."""
+    session = Session()
+    session.connected(WELCOME)
+    answer(session, 0)
+    submit(session)
+    sent(session)
+    answer(session, 1)
+    return session
+
+
+def test_commands_that_were_sent_once_go_into_a_new_session_in_order(session):
+    old, requests = session.id, [submit(session), submit(session)]
+    sent(session)
+    answer(session, 2, Status.SESSION_EXPIRED)
+    session.receive(frames.Reply(0, old, 3, 9, 1, Status.SESSION_EXPIRED, b""))
+
+    assert session.id != old and sent(session) == [(OPEN, 0)]
+    answer(session, 0)
+    assert sent(session) == [(COMMAND, 1), (COMMAND, 2)]
+    assert [(each.number, each.settled) for each in requests] == [(1, False), (2, False)]
+
+
+def test_a_command_that_may_have_run_fails_with_all_behind_it(session):
+    requests = [submit(session)]
+    sent(session)
+    reconnect(session)
+    requests += [submit(session) for _ in range(5)]  # The last two wait for room.
+    query = submit(session, is_query=True)
+    sent(session)
+    answer(session, 2, Status.SESSION_EXPIRED)
+
+    assert [error_of(request) for request in requests] == [SessionExpired] * 6
+    assert not query.settled and sent(session) == []
+    submit(session)
+    assert sent(session) == [(OPEN, 0)]
+    answer(session, 0)
+    assert sent(session) == [(COMMAND, 1)]
+
+
+def test_a_command_waits_for_the_probe_but_a_query_does_not(session):
+    old, session.is_unconfirmed = session.id, True
+    command = submit(session)
+    submit(session, is_query=True)
+    assert sent(session) == [(COMMAND, PROBE), (QUERY, 1)] and not command.number
+
+    answer(session, PROBE, Status.OUT_OF_ORDER)
+    assert sent(session) == [(COMMAND, 2)] and session.id == old
+
+
+def test_a_dead_connection_puts_no_command_in_doubt_after_a_quiet_period(session):
+    session.is_unconfirmed = True
+    command = submit(session)
+    sent(session)
+    assert session.is_waiting
+    reconnect(session)
+    assert sent(session) == [(COMMAND, PROBE)]
+    answer(session, PROBE, Status.SESSION_EXPIRED)
+    assert sent(session) == [(OPEN, 0)]
+    reconnect(session)
+    assert sent(session) == [(OPEN, 0)]
+    answer(session, 0)
+
+    assert sent(session) == [(COMMAND, 1)] and not command.settled
+
+
+def test_last_nights_unknown_command_does_not_fail_the_mornings_first(session):
+    evening = submit(session)
+    sent(session)
+    session.pin(evening.number, evening)
+    session.is_unconfirmed = True
+    morning = submit(session)
+    sent(session)
+    answer(session, PROBE, Status.SESSION_EXPIRED)
+
+    assert error_of(evening) is SessionExpired and not morning.settled
+    assert session.gaps == 0
+
+
+@pytest.mark.parametrize("error", [DiskFull, TooManySessions])
+def test_a_renewal_that_finds_no_room_fails_only_the_waiting_commands(session, error):
+    command = submit(session)
+    sent(session)
+    answer(session, 2, Status.SESSION_EXPIRED)
+    sent(session)
+    if error is DiskFull:
+        session.receive(frames.Refused(DISK_FULL, OPEN, session.id, 0, ""))
+    else:
+        answer(session, 0, Status.TOO_MANY_SESSIONS)
+
+    assert error_of(command) is error
+    sent(session)
+    submit(session, is_query=True)
+    assert sent(session) == [(QUERY, 1)]
+    submit(session)
+    assert sent(session) == [(OPEN, 0)]
+    answer(session, 0)
+    assert sent(session) == [(COMMAND, 1)]
+
+
+def test_a_client_outlasts_a_first_open_that_finds_no_room():
+    session = Session()
+    command = submit(session)
+    session.connected(WELCOME)
+    sent(session)
+    answer(session, 0, Status.TOO_MANY_SESSIONS)
+    assert error_of(command) is TooManySessions and session.open_failure
+
+    submit(session)
+    assert sent(session) == [(OPEN, 0)]
+    answer(session, 0)
+    assert sent(session) == [(COMMAND, 1)] and session.open_failure is None
+
+
+@pytest.mark.parametrize(("reason", "next_sent"), [(NOT_READY, PROBE), (DISK_FULL, 2)])
+def test_a_refused_probe_is_repeated_unless_the_disk_is_full(session, reason, next_sent):
+    session.is_unconfirmed = True
+    submit(session)
+    sent(session)
+    session.receive(frames.Refused(reason, COMMAND, session.id, PROBE, ""))
+    session.retry()
+
+    assert sent(session) == [(COMMAND, next_sent)]
+
+
+def test_a_refusal_for_the_old_session_is_ignored(session):
+    old = session.id
+    submit(session)
+    sent(session)
+    answer(session, 2, Status.SESSION_EXPIRED)
+    answer(session, 0)
+    sent(session)
+    session.receive(frames.Refused(NOT_READY, COMMAND, old, 1, ""))
+
+    assert not session.held
+
+
+def test_old_ids_are_closed_so_that_the_gateway_frees_their_routes(session):
+    closed = 0
+    for _ in range(10):
+        session.is_unconfirmed = True
+        answer(session, PROBE, Status.SESSION_EXPIRED)
+        closed += sent(session).count((CLOSE, 0))
+        answer(session, 0)
+
+    assert closed == 8  # All but the one that subscriptions use, and the latest.
+
+
+def test_a_log_that_has_gone_backwards_gets_no_new_session(session):
+    submit(session)
+    sent(session)
+    with pytest.raises(LogReplaced):
+        answer(session, 2, Status.SESSION_EXPIRED, index=3)
+
+
+def test_only_answers_end_a_quiet_period():
+    idleness = Idleness(0.0)
+    assert not any(idleness.is_long(now_s, now_s) for now_s in range(10, 1000, 10))
+    assert idleness.is_long(1000 + QUIET_S, 1000)
+    assert idleness.is_long(1001 + QUIET_S, 1000)
+    assert not idleness.is_long(1002 + QUIET_S, 1001)
