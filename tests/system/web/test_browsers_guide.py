@@ -1,15 +1,13 @@
 """Runs the page and the scripts of docs/guides/browsers.md in Chromium. test_npm_package.py runs
 the guide's React component."""
 
-import runpy
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
-import jwt
 import pytest
 from browsers.chromium import Browser, browser
 from documentation.browsers_guide import examples, lamps, save_files
+from services.identity_provider import identity_provider
 
 
 @pytest.fixture(scope="module")
@@ -48,13 +46,14 @@ def test_a_user_logs_in_with_a_token_and_withdraws_by_leaving(
 ) -> None:
     *_, presence, login = examples("js")
     save_files(tmp_path)
-    secret = runpy.run_path(str(tmp_path / "login.py"))["SECRET"]
     (tmp_path / "pages/blank.html").write_text("<!doctype html>")
-    with lamps(tmp_path, "--caller", "login:who", "--grace-s", "1") as server:
+    with (
+        identity_provider(tmp_path / "login.py") as provider,
+        lamps(tmp_path, "--caller", "login:who", "--grace-s", "1") as server,
+    ):
         pages = {}
         for cents, user in ((100, "bob"), (200, "ann")):
-            token = jwt.encode({"sub": user, "exp": time.time() + 3_600}, secret)
-            (tmp_path / "pages/token").write_text(token)
+            (tmp_path / "pages/token").write_text(provider.token(sub=user))
             pages[user] = chromium.open(f"{server.url}/blank.html")
             caller = pages[user].run(
                 f"""(async () => {{
