@@ -2,13 +2,15 @@
 
 While the cluster holds no wills, only owners who have set one here are reported. A user who
 disconnects has left between one grace period and one and a third later, unless any web server has
-seen them again.
+seen them again. So has everyone if this machine is paused for that long, and pages then enter again.
 """
 
 import asyncio
+import time
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from hashlib import blake2b
+from math import inf
 
 from attrs import define, field
 
@@ -43,8 +45,11 @@ class Presence:
 
     calls: ClusterCalls
     grace_s: float
+    on_lapse: Callable[[], None] = lambda: None
+    """Called when reports resume after a pause in which wills may have run."""
     has_wills: bool = False
     """Whether the cluster had any when it last answered."""
+    _reported_s: float = field(default=inf, init=False)
     _connected: Counter[bytes] = field(factory=Counter[bytes], init=False)
     _testators: set[bytes] = field(factory=set[bytes], init=False)
     _new: set[bytes] = field(factory=set[bytes], init=False)
@@ -83,7 +88,14 @@ class Presence:
 
     async def report_connected(self) -> None:
         """Report all owners at intervals, until cancelled."""
-        await keep_reporting(lambda: self._report(self._connected), self.grace_s)
+        await keep_reporting(self._report_all, self.grace_s)
+
+    async def _report_all(self) -> None:
+        # Log time follows the wall clock, which also passes while a machine is suspended.
+        before_s, self._reported_s = self._reported_s, time.time()
+        if (self.has_wills or self._testators) and self._reported_s - before_s > self.grace_s:
+            self.on_lapse()
+        await self._report(self._connected)
 
     async def report_new(self) -> None:
         """Report owners as they connect, until cancelled."""

@@ -88,7 +88,7 @@ class WebServer:
         self.logins = Logins(config, self.warn)
         self.quotas = Quotas(self.limits)
         self.actor_quota = ActorQuota(self.calls, self.quotas)
-        self.presence = Presence(self.calls, config.grace_s)
+        self.presence = Presence(self.calls, config.grace_s, on_lapse=self._welcome_all)
         self.welcome: frames.Welcome | None = None
         """From the last connection to the cluster."""
         self._has_leader = False

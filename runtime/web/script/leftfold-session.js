@@ -385,12 +385,16 @@ export class Outbox {
   }
 
   /** The session is gone. A command that was sent once, just now, has not run; the outcome of one that was sent earlier
-   *  is unknown. With `isAllUnknown`, the outcome of every command is unknown. Returns whether any has failed. */
+   *  is unknown, and the page's later calls must not run in its place. With `isAllUnknown`, the outcome of every command
+   *  is unknown. Returns whether any has failed. */
   expire(reason, isAllUnknown) {
     const isUnknown = ({ isInDoubt }) => isAllUnknown || isInDoubt;
-    const hasFailed = [...this.waiting.values()].some(isUnknown);
-    this.replaceSession(command => isUnknown(command) && unknown(reason));
-    return hasFailed;
+    const doubtful = [...this.waiting.values()].filter(isUnknown);
+    // A page's calls do not depend on those of the page before it.
+    const isBehind = ({ call, isResumed }) => call && doubtful.some(each => each.call && each.isResumed === isResumed);
+    const unsent = new LeftfoldError("Disconnected", `${reason}, and an earlier command has an unknown outcome`);
+    this.replaceSession(command => (isUnknown(command) ? unknown(reason) : isBehind(command) && unsent));
+    return doubtful.length > 0;
   }
 
   /** Even an unsent command fails: it may name a key that the new cluster has given to something else. */

@@ -1,6 +1,7 @@
 """Whom a web server reports as connected."""
 
 import asyncio
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -29,3 +30,24 @@ def test_who_sets_a_will_is_reported_before_the_cluster_confirms_it(has_wills, e
             reporting.cancel()
 
     assert asyncio.run(first_report()).owners == expected
+
+
+def test_pages_are_told_to_enter_again_after_a_pause_that_outlasted_their_wills(monkeypatch):
+    async def lapses_by_report():
+        lapses, counts = [], asyncio.Queue()
+        calls = SimpleNamespace(
+            frame_bytes_max=1024, system_command=lambda _: counts.put(len(lapses))
+        )
+        presence = Presence(calls, grace_s=0.003, on_lapse=lambda: lapses.append(True))
+        presence.connect(TESTATOR)
+        presence.expect_will(TESTATOR)
+        reporting = asyncio.create_task(presence.report_connected())
+        try:
+            monkeypatch.setattr(time, "time", lambda: 0.0)
+            before = [await counts.get() for _ in range(3)]
+            monkeypatch.setattr(time, "time", lambda: 3_600.0)
+            return before, [await counts.get() for _ in range(5)][-2:]
+        finally:
+            reporting.cancel()
+
+    assert asyncio.run(lapses_by_report()) == ([0, 0, 0], [1, 1])

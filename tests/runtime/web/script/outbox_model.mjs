@@ -212,6 +212,30 @@ class World {
     assert.equal(this.visitors.size, 1, "the page has become another visitor");
   }
 
+  /** A command is lost on its way, and its session expires. A later call overtakes it only after a reload. */
+  async playLostCommand() {
+    const [tab] = this.tabs, isReloaded = this.random() < 0.5;
+    this.setServer(true);
+    this.setCluster(true);
+    tab.renew("ann");
+    await this.run(5000);
+    tab.call();
+    await this.run(5000);
+    tab.call();
+    await this.run(0);
+    this.sleep();
+    this.setServer(false);
+    await this.run(100);
+    if (isReloaded) tab.reload();
+    tab.call();
+    this.setServer(true);
+    await this.run(10_000);
+    tab.call();
+    await this.run(5000);
+    const expected = isReloaded ? ["resumed Unknown", "ran"] : ["Unknown", "Disconnected"];
+    assert.deepEqual(this.calls.map(({ told }) => told.join()), ["ran", ...expected, "ran"]);
+  }
+
   async play() {
     for (let step = 0; step < STEPS; step++) {
       this.step();
@@ -330,7 +354,9 @@ class World {
       assert(runs.every(({ caller }) => !owners || owners.includes(caller)), `call${at} ran as another user`);
       if (told.some(name => name.endsWith("ran"))) assert(runs.length, `call${at} has not run`);
       if (told.some(name => /CallerChanged|Disconnected/.test(name))) assert(!runs.length, `call${at} was dropped, and ran`);
-      if (this.hasOneUser) assert(runs.length || outcome.endsWith("Unknown"), `call${at} was dropped without a reason`);
+      const isAfterUnknown = this.calls.slice(0, at + 1).some(call => call.told.some(name => name.endsWith("Unknown")));
+      const hasReason = isAfterUnknown && /Unknown|Disconnected/.test(outcome);
+      if (this.hasOneUser) assert(runs.length || hasReason, `call${at} was dropped without a reason`);
       totals[outcome] = (totals[outcome] ?? 0) + 1;
     }
   }
@@ -491,7 +517,7 @@ for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); see
   try {
     await (seed % 25 ? world.play() : world.playOutdatedCopy());
     world.check(totals);
-    for (const story of ["playEndedLogin", "playCallAfterLogout", "playRestore", "playIdleHours"]) {
+    for (const story of ["playEndedLogin", "playCallAfterLogout", "playRestore", "playIdleHours", "playLostCommand"]) {
       world = new World(seed);
       await world[story]();
       world.check(totals);
