@@ -27,6 +27,7 @@ from ..client import (
     EventsLost,
     Forbidden,
     Position,
+    SessionExpired,
     WrongCluster,
 )
 from ..client.cluster_client import inherit_addresses
@@ -153,9 +154,10 @@ class Acceptor:
             )
             for will in self._wills(conversation.id)
         ]
-        for outcome in await client.ask_many((NO_KEY, will) for will in wills):
-            if isinstance(outcome, Exception):
-                raise outcome
+        try:
+            await _ask_all(client, wills)
+        except SessionExpired:  # The client has a new session, and a will may be set twice.
+            await _ask_all(client, wills)
         return client
 
     def _wills(self, id: int) -> list[Command[int]]:
@@ -170,7 +172,7 @@ class Acceptor:
     # The cluster
 
     async def _follow_cluster(self) -> None:
-        """Keep a client open. Only one whose session has ended is replaced."""
+        """Keep a client open. It renews its session by itself, and is replaced only if it fails."""
         outage, cluster = Outage("the cluster", self._report), ANY_CLUSTER
         credentials = self.config.credentials
         options: dict[str, Any] = {"authority": credentials.authority, "token": credentials.token}
@@ -316,6 +318,12 @@ class Acceptor:
 
     def _accept(self) -> Connection:
         return Connection(self, secrets.randbits(ID_BITS) or 1)
+
+
+async def _ask_all(client: Client, wills: list[SetWill]) -> None:
+    for outcome in await client.ask_many((NO_KEY, will) for will in wills):
+        if isinstance(outcome, Exception):
+            raise outcome
 
 
 def _owner(id: int) -> bytes:
