@@ -26,6 +26,7 @@ from ....actors.machine_state.jobs import (
 from ....actors.machine_state.timers import position_in
 from ....actors.protocol.failure import shortened
 from ....actors.protocol.slot_layout import EntryKind
+from ...terminal.plurals import counted
 from .actor_digests import Actor
 
 GENERATIONS_MAX = 100
@@ -41,7 +42,7 @@ class Backfill:
     total: int = 0
     done: int = 0
     missed: int = 0
-    """The visits that have failed or were rejected. Either makes a backfill a debt."""
+    """The visits that have failed, or were rejected or cancelled. Each makes a backfill a debt."""
     untried: int = 0
     untried_since: str = ""
     """The reason for those."""
@@ -190,6 +191,9 @@ class BackfillTrial:
         if job.then is not None and job.then_failure:
             reason = followed.explanations.get(job.then_failure, job.then_failure)
             backfill.failures.append(f"{self._name_of(job.then)}: {reason}")
+        if job.unvisited:
+            backfill.missed += job.left
+            backfill.failures.append(f"it was cancelled, with {counted(job.left, 'actor')} left")
         for miss in job.misses:
             actor = app.actor_types[job.commands[miss.command].actor_type]
             key = to_plain(actor.decode_key(miss.key), STATE)

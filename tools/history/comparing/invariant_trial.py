@@ -47,8 +47,9 @@ class Checked:
     """As `Check.failures` returns them; None if that took too long."""
 
 
-Findings = dict[tuple[int | None, str], Checked]
-"""By the id of the class, which a rename keeps, and the name of the function."""
+Findings = dict[tuple[int | None, str, int], Checked]
+"""By the id of the class, which a rename keeps, the name of the function, and how many invariants of
+other modules have had that name before."""
 
 
 def has_invariants(machine: Machine) -> bool:
@@ -76,7 +77,9 @@ def check_all(machine: Machine) -> Findings:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         except OutOfTime:
             failures = None
-        findings[check.actor and check.actor.id, check.function.__name__] = Checked(check, failures)
+        name = check.actor and check.actor.id, check.function.__name__
+        namesakes = sum(identity[:2] == name for identity in findings)
+        findings[*name, namesakes] = Checked(check, failures)
     return findings
 
 

@@ -1,6 +1,7 @@
 """`upgrade --check` runs the backfills of a release, and judges it by the app's invariants."""
 
 import json
+import re
 
 import pytest
 from processes.command import NO_BYTECODE, leftfold
@@ -120,9 +121,10 @@ def test_a_correct_backfill_passes_and_shows_its_changes(check):
 
 
 def test_a_backfill_that_fails_says_where(check):
-    output = check(backfill(f"{COUNT} + 0 // (self.key - 590)"), code=1)
+    output = check(backfill(f"{COUNT} + 0 // (self.key - 590)"), "--last", "0", code=1)
     assert "error: The backfill Wallet.fill of fill_counts fails for 1 of 600 actors:" in output
-    assert "  Wallet 590: ZeroDivisionError" in output and "  finish: AssertionError" in output
+    assert re.search(r"  Wallet 590: ZeroDivisionError: .* zero \(\w+\.py, line \d+\)", output)
+    assert "  finish: AssertionError" in output
     assert "Wallet count: 599 actors" in output
 
 
