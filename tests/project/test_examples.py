@@ -65,6 +65,7 @@ ELSEWHERE = {
     r"backup-restore: (age-keygen|leftfold \w+ .*\.tar\.age)": (
         "tools/backups/test_encryption.py::test_the_example_of_the_manual"
     ),
+    r"corrections: select": "project/test_examples.py::test_repairs",
     r"upgrades: leftfold (diff|sql|set) ": "tools/commands/test_kept.py::test_the_values_go_back",
     r"forgetting: ": "system/test_forgetting.py::test_erasures_are_applied_again_by_the_manual",
     r"browsers: leftfold demo": "tools/commands/test_demo_web.py::test_",
@@ -267,6 +268,76 @@ def test_an_app_in_production(reader: Reader):
     fold.advance()
     cities = [fold.actor(addresses.Address, name).city for name in ("ann", "bob")]
     assert cities == ["Oslo", "Rome"]
+
+
+WALLETS = """
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from leftfold import Actor, App, command, migration, timer
+
+@dataclass
+class Hold:
+    euros: Decimal
+    shop: str
+
+class Wallet(Actor[str]):
+    cents: int = 0
+    holds: dict[datetime, Hold] = {}
+
+    @command
+    def add(self, cents: int) -> None:
+        self.cents += cents
+"""
+BEFORE_THE_DAMAGE = """
+    @command
+    def use(self) -> None:
+        for day, euros in enumerate(("9.5", "0.125"), 1):
+            self.holds[datetime(2030, 1, day, tzinfo=UTC)] = Hold(Decimal(euros), "bakery")
+        self.context.set_timer(Wallet.remind("top up"), after=timedelta(days=30))
+
+    @timer
+    def remind(self, text: str) -> None: ...
+
+app = App(actors=[Wallet], strict_releases=True)
+"""
+THE_DAMAGE = """
+@migration
+def tidy() -> None:
+    for wallet in Wallet.all():
+        wallet.cents -= wallet.cents % 100
+        wallet.holds.clear()
+
+app = App(actors=[Wallet], strict_releases=True, removed=["Wallet.remind"])
+"""
+
+
+@pytest.mark.campaign
+@follows("repairs")
+def test_repairs(reader: Reader):
+    for source, calls in (BEFORE_THE_DAMAGE, ["add 1234", "use"]), (THE_DAMAGE, ["add cents=-200"]):
+        Path("wallets.py").write_text(WALLETS + source)
+        reader.run("leftfold run wallets:app")
+        for words in calls:
+            reader.run(f"leftfold call Wallet ann {words}")
+        reader.stop()
+    reader.follow(until="leftfold sql")
+    reader.run("leftfold run wallets:app")
+    reader.run("leftfold call Wallet bob add 7")
+    reader.follow()
+    reader.run("leftfold call Wallet repair --each --reason again")
+    for job in json.loads(reader.run("leftfold jobs --json"))["jobs"]:
+        reader.run(f"leftfold jobs --wait {job['id']}")
+
+    (applied,) = STEPS["corrections"]
+    rows = json.loads(reader.run(f"leftfold sql {shlex.quote(applied.text)} --json"))
+    assert {"cents_before": 1234} in [row["fields"] for row in rows if row["key"] == "ann"]
+    ann, bob = (state(reader, "Wallet", key) for key in ("ann", "bob"))
+    assert (ann["cents"], bob["cents"]) == (1034, 7)
+    assert ann["holds"] == {
+        "2030-01-01T00:00:00Z": {"euros": "9.5", "shop": "bakery"},
+        "2030-01-02T00:00:00Z": {"euros": "0.125", "shop": "bakery"},
+    }
 
 
 @follows("message-classes", "schema-migration")

@@ -14,7 +14,7 @@ from cyclopts import Parameter
 
 from ...actors.protocol.plain_text import one_line
 from ...runtime.errors import OperatorError
-from ..history.kept_state import choose_log
+from ..history.kept_state import choose_log, find_kept, local_replicas
 from ..history.moment import time_text
 from ..replicas.temporary_directory import sibling_file
 from ..sql.runner import (
@@ -43,6 +43,7 @@ def sql(
     directory: Directory = None,
     at: str | None = None,
     before: str | None = None,
+    after: str | None = None,
     from_: Annotated[str | None, Parameter(name="--from")] = None,
     format: Literal["table", "json", "csv", "parquet"] | None = None,
     json: bool = False,
@@ -54,7 +55,7 @@ def sql(
 ) -> None:
     """Query a replica's actors, commands and events with SQL, now or at any position in its log.
 
-    Each actor type is a table, and so are `commands` and `events`. The replica may be running: it
+    Each actor type is a table, and so are `commands`, `events` and `timers`. The replica may be running: it
     is not asked, and nothing is written to its directory.
 
     Parameters
@@ -85,6 +86,9 @@ def sql(
     before
         Query the state that is kept from before this release: its build, its entry, or `last`.
         `leftfold kept` lists them.
+    after
+        Query the state right after this release, before any command or backfill. It comes from the
+        same kept state.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at
         each entry.
@@ -92,7 +96,12 @@ def sql(
     if json and format not in (None, "json"):
         raise OperatorError(f"--json contradicts --format {format}: omit one of them.")
     chosen = "json" if json else format or (FORMATS.get(output.suffix.lower()) if output else None)
-    directory = choose_log(directory, before)
+    if after is None:
+        directory = choose_log(directory, before)
+    elif at is not None or before is not None:
+        raise OperatorError("--after names the position itself: omit --at and --before.")
+    else:
+        directory, at = _release_in_kept_state(directory, after)
     limits = SqlLimits(timeout_s, memory_mib * MIB)
     if chosen is None or chosen == "table":
         if output is not None:
@@ -130,6 +139,13 @@ def sql(
             result = export(sys.stdout.buffer)
     for note in result.notes:
         print(f"leftfold: {one_line(note)}", file=sys.stderr)
+
+
+def _release_in_kept_state(directory: Path | None, release: str) -> tuple[Path, str]:
+    """The directory of the state that is kept from before this release, and the release's entry."""
+    replica, kept = find_kept(local_replicas(directory), release)[0]
+    print(f"leftfold: Applying the release to the {kept}.", file=sys.stderr)
+    return kept.directory_in(replica), str(kept.release.index)
 
 
 def _write_file(path: Path, export: Callable[[IO[bytes]], Result]) -> Result:

@@ -5,11 +5,13 @@ worker.py        the process that replays the log and runs one statement in Duck
 statement.py     which tables and columns a statement needs
 actor_tables.py  a table for each actor type, and one for each of its dicts
 log_tables.py    the tables `commands` and `events`
+timer_table.py   the table `timers`
 message_json.py  their messages as JSON
 names.py         names that DuckDB can tell apart
 columns.py       Python values as Arrow arrays
 numbers.py       the same for integers and Decimals, whose type depends on their size
 stored_places.py keeps the places of the Decimals that a statement only lists
+stored_copies.py the same for those that it also joins, filters or sorts by
 text_table.py    a result as a table for people
 formats.py       a result as JSON or CSV
 formulas.py      the strings that a spreadsheet would run

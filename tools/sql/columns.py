@@ -228,7 +228,7 @@ class Converter:
             self.notes += (
                 f"This statement sees all values of {label} with the same number of places, and "
                 "`leftfold set` would store them so. To keep each value's own, select the column "
-                "from its table alone, and neither filter nor sort by it."
+                "by its name, straight from its table."
                 for label in self.padded
             )
 

@@ -168,6 +168,13 @@ def _lower(names: list[str]) -> frozenset[str]:
     return frozenset(map(str.lower, names))
 
 
+def reads_unnamed_columns(query: Node) -> bool:
+    """Whether it has a star, a whole row or the like, so that a further column would matter."""
+    nodes = list(_nodes(query))
+    is_dynamic = any(node.get("type") == "TABLE_FUNCTION" for node in nodes)
+    return is_dynamic or not _names_all_columns(nodes, _values(nodes, "table_name"))
+
+
 def _names_all_columns(nodes: list[Node], tables: frozenset[str]) -> bool:
     sources = [node for node in nodes if node.get("type") == "BASE_TABLE"]
     whole_rows = tables | _values(sources, "alias")

@@ -10,12 +10,14 @@ import os
 import re
 import sys
 from bisect import bisect_left
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import duckdb
 import msgspec
-from attrs import define, field
+from attrs import define, evolve, field
 
 from ...actors import App
 from ...actors.machine.requests.web_requests import OWNERS_PER_ENTRY_MAX
@@ -38,6 +40,8 @@ from .columns import Converter
 from .log_tables import JSON, LOG_TABLES, LogTable, Recorder
 from .runner import Job, Report, Result, out_of_memory, resident_bytes
 from .statement import EVERYTHING, Needs, analyze
+from .stored_copies import with_stored_places
+from .timer_table import TIMERS, add_timers
 
 # The listing reads no values, and those decide how many places a DECIMAL has.
 LIST_TABLES = """
@@ -94,15 +98,21 @@ def execute(job: Job) -> Result:
     history = open_history(Path(job.directory))
     loader = Loader(job, history, needs, *_position(history, job.at))
     converter = Converter(needs, loader.notes, keeps_places=job.format in ("json", "csv"))
-    for name, table in loader.tables(converter).items():
+    tables = loader.tables(converter)
+    for name, table in tables.items():
         database.register(name, table)
+    stored = loader.with_marked_decimals(tables, converter) if converter.padded else None
 
     _report(job, Report("executing", resident_bytes(os.getpid())))
     relation = database.sql(job.statement or LIST_TABLES)
     if relation is None:  # pyright: ignore[reportUnnecessaryComparison]
         raise OperatorError("The statement has no result: write a SELECT.")
+    is_only_listed = False
+    if stored and (extended := with_stored_places(database, job.statement or "", tables, stored)):
+        relation, is_only_listed = extended
     columns, types = formats.columns_of(relation), relation.types
-    converter.check_padded(columns)
+    if not is_only_listed:
+        converter.check_padded(columns)
     is_parquet = job.format == "parquet"
     relation = parquet.storable(relation) if is_parquet else formats.as_strings(relation, columns)
     if job.rows_max is not None:
@@ -122,6 +132,8 @@ def execute(job: Job) -> Result:
 
 def _position(history: History, at: str | None) -> tuple[int, int | None]:
     position = position_at(history, at)
+    if history.end is not None and position == (history.end + 1, None):
+        history.end += 1  # A kept state has the entry of its release too.
     check_index(history, position[0])
     return position
 
@@ -136,6 +148,10 @@ class Loader:
     index: int
     ordinal: int | None
     notes: list[str] = field(factory=list[str])
+    _padded: dict[str, Callable[[Converter], Any]] = field(
+        factory=dict[str, Callable[[Converter], Any]], init=False
+    )
+    """How to load each table again that has padded Decimals."""
 
     def tables(self, converter: Converter) -> dict[str, Any]:
         """All tables, by name."""
@@ -157,16 +173,28 @@ class Loader:
             if table.actor.is_keyless and self.job.statement is None:
                 continue  # The owner of the app's functions has no state to list.
             if machine is not None and needs.table(name):
-                tables[name] = table.load(machine.state.actors[table.actor.id], converter)
+                load = partial(table.load, machine.state.actors[table.actor.id])
+                padded_before = len(converter.padded)
+                tables[name] = load(converter)
+                if len(converter.padded) > padded_before:
+                    self._padded[name] = load
             else:
                 tables[name] = table.load({}, Converter())
-        for name, columns in LOG_TABLES.items():
+        if machine is not None and (needs.table("timers") or needs.table("_timers")):
+            filled["timers"] = LogTable(TIMERS, needs)
+            add_timers(filled["timers"], machine)
+        for name, columns in (LOG_TABLES | {"timers": TIMERS}).items():
             table = filled.get(name, LogTable(columns, EVERYTHING)).finish()
             tables[names.prefixed(name, f"the log's {name}", is_ours=True)] = table
             for column, kind in columns.items():
                 if kind == JSON and name in filled:
                     converter.check_unsorted(column, f"{name}.{column}")
         return tables
+
+    def with_marked_decimals(self, tables: dict[str, Any], converter: Converter) -> dict[str, Any]:
+        """The same tables, as a statement would get them that only lists their columns."""
+        listing = Converter(evolve(converter.needs, computed=frozenset()), keeps_places=True)
+        return tables | {name: load(listing) for name, load in self._padded.items()}
 
     def _replay(self, builds: Builds, tables: dict[str, LogTable]) -> Replay:
         """The machine at the position. Fills the tables on the way, and notes any difference from

@@ -3,6 +3,7 @@
 import io
 import re
 from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
 
 import duckdb
 import pyarrow
@@ -95,6 +96,27 @@ def test_a_dict_is_set_by_its_items_and_not_emptied_with_its_record(fold, plan):
     assert fold.actor(Parcel, "a").route.scans == {"x].y": 1, "7": 2, "[1]": 3}
     with pytest.raises(OperatorError, match=r"would empty route\.scans"):
         plan('[{"key": "a", "route": {"city": "Graz"}}]', overwrites=True)
+
+
+@pytest.mark.parametrize(
+    ("hint", "written", "key"),
+    [
+        (datetime, "2030-01-02 03:04:05+00", datetime(2030, 1, 2, 3, 4, 5, tzinfo=UTC)),
+        (timedelta, "2 days 00:00:01", timedelta(days=2, seconds=1)),
+    ],
+)
+def test_the_key_of_an_item_is_read_as_sql_writes_it(tmp_path, hint, written, key):
+    class Diary(Actor[str]):
+        pages: dict[hint, int] = {}  # noqa: RUF012
+
+        @command
+        def open(self) -> None: ...
+
+    fold = Folded(App(actors=[Diary]))
+    fold.at(Diary, "a").open()
+    file = RowFile(tmp_path, f"key,item_key,pages[item_key]\na,{written},7\n", is_json=False)
+    apply_rows(plan_rows(fold, Diary.__qualname__, file))
+    assert fold.actor(Diary, "a").pages == {key: 7}
 
 
 @pytest.mark.parametrize(("key", "field"), [("key", "_key"), ("_key", "key")])

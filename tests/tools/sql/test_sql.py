@@ -168,7 +168,7 @@ def test_events_join_with_the_state_of_the_same_position(query: Query) -> None:
 def test_without_a_statement_the_tables_are_listed(query: Query) -> None:
     tables = {table for table, _, _ in query(None)}
 
-    assert tables == {"Shelf", "Shelf_bins", "Shelf_site_docks", "Order", *LOG_TABLES}
+    assert tables == {"Shelf", "Shelf_bins", "Shelf_site_docks", "Order", "timers", *LOG_TABLES}
     assert "DECIMAL" in {kind for table, _, kind in query(None) if table == "Order"}
 
 

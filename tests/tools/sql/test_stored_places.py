@@ -1,5 +1,6 @@
 """A Decimal that a statement only lists reaches JSON and CSV with its own number of places."""
 
+import csv
 import io
 from dataclasses import dataclass
 from decimal import Decimal
@@ -49,6 +50,24 @@ def test_a_repair_puts_back_the_same_places(directory, format):
     assert answer.notes == []
 
 
+@pytest.mark.parametrize(
+    ("statement", "keys"),
+    [
+        ("select key, balance from Fund where balance > 9 order by 2 desc, key", "cda"),
+        ("select key, f.BALANCE as balance from fund f order by balance limit 3", "bea"),
+        ("select * from Fund where balance = 25 order by key", "cd"),
+        ("select b.* from Fund a join Fund b using (balance) where a.key = 'c' order by 1", "cd"),
+        ("select a.key, b.balance from Fund a join Fund b using (key) order by 2, 1", "beacd"),
+        ("select key, balance from Fund where balance = (select min(balance) from Fund)", "b"),
+    ],
+)
+def test_a_statement_may_join_filter_and_sort(directory, statement, keys):
+    answer = answer_of(directory, statement, format="csv")
+    rows = [*csv.DictReader(io.StringIO(answer.output.decode()))]
+    assert [(row["key"], row["balance"]) for row in rows] == [(key, BALANCES[key]) for key in keys]
+    assert answer.notes == [] and b"decimal_" not in answer.output
+
+
 def test_they_stay_numbers_in_json(directory):
     answer = answer_of(directory, "select balance from Fund where key = 'a'")
     assert answer.output == b'[\n{"balance":9.5}\n]\n'
@@ -57,8 +76,13 @@ def test_they_stay_numbers_in_json(directory):
 @pytest.mark.parametrize(
     ("statement", "warns"),
     [
-        ("select key, balance from Fund where balance > 9", True),
-        ("select a.key, b.balance from Fund a join Fund b using (key)", True),
+        ("select key, balance + 1 from Fund", True),
+        ("select key, balance, -balance from Fund where balance > 9", True),
+        ("select a.key, balance from Fund a join Fund b using (balance)", True),
+        ("select distinct key, balance from Fund", True),
+        ("select key, balance from Fund group by key, balance", True),
+        ("select key, balance from (from Fund)", True),
+        ("select key, balance from Fund order by all", True),
         ("select key from Fund where balance > 9", False),
         ("select sum(balance) from Fund", False),
     ],
