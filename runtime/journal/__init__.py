@@ -19,6 +19,8 @@ snapshot_sender.py    reads the snapshots that are sent to peers
 snapshot_store.py     the directory of snapshots: which are valid, and which are kept
 kept_states.py        keeps the state from before a release, and decides when it goes
 kept_files.py         the directory of such a state
+kept_history.py       decides how much of the older log is kept for the tools
+history_files.py      the directory of that log
 disk_space.py         decides when the disk is too full for commands
 crc32.[ch]            the checksum of records
 """

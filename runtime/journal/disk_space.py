@@ -72,11 +72,12 @@ class DiskSpace:
     """At the last poll, how much more could be written before the file system is low."""
     _used_bytes: int = field(default=0, init=False)
 
-    def is_short(self, needed_bytes: int, kept_bytes: int) -> bool:
-        """Whether writing `needed_bytes` would make space low, if the files of the kept states
-        counted toward the limit."""
-        total_bytes = self._used_bytes + kept_bytes + needed_bytes
-        return self._disk_room_bytes < needed_bytes or 0 < self.limits.disk_bytes_max < total_bytes
+    def missing_bytes(self, needed_bytes: int, kept_bytes: int) -> int:
+        """How much must be freed, so that writing `needed_bytes` would not make space low even if the
+        kept files counted toward the limit."""
+        limit = self.limits.disk_bytes_max
+        excess_bytes = self._used_bytes + kept_bytes + needed_bytes - limit if limit else 0
+        return max(0, needed_bytes - self._disk_room_bytes, excess_bytes)
 
     def poll(self) -> bool:
         """Check the disk. Return whether `low` has changed."""

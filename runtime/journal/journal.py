@@ -222,6 +222,11 @@ class Journal:
         closed = sum(segment.extent.end for segment in self.closed.values())
         return closed + self.current.size
 
+    @property
+    def written_bytes(self) -> int:
+        """The same without the space that is only allocated."""
+        return self.file_bytes - self.current.free_bytes
+
     # Writing
 
     def write(self, *run: Buffer) -> None:

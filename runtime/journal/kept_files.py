@@ -12,6 +12,7 @@ import os
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 import msgspec
@@ -23,6 +24,8 @@ from ..replica.identity import IDENTITY_NAME
 
 KEPT_NAME = "kept"
 RECORD_NAME = "release.json"
+HISTORY_NAME = "0.history"
+"""The folder of the history, beside the kept states (history_files.py)."""
 
 
 @frozen
@@ -90,15 +93,19 @@ def remove_kept(replica: Path, kept: KeptState) -> None:
 def remove_incomplete(replica: Path) -> None:
     """Delete what a crash or a failure has left, since nothing says when that expires."""
     for path in (replica / KEPT_NAME).glob("*"):
+        if path.name == HISTORY_NAME:
+            continue
         if path.stem.isdecimal() and (path.suffix or read_kept(path) is None):
             with suppress(FileNotFoundError):
                 shutil.rmtree(path)
 
 
 def file_sizes(directory: Path) -> dict[int, int]:
-    """The bytes of the snapshots and segments of a replica or a kept state, by inode."""
+    """The bytes of the snapshots and segments of a kept state, or of a replica and its history, by
+    inode."""
     sizes: dict[int, int] = {}
-    for path in (*directory.glob("journal/*.log"), *directory.glob("snapshots/*.lfs")):
+    patterns = ("journal/*.log", "snapshots/*.lfs", f"{KEPT_NAME}/{HISTORY_NAME}/*")
+    for path in chain.from_iterable(map(directory.glob, patterns)):
         with suppress(FileNotFoundError):
             info = path.stat()
             sizes[info.st_ino] = info.st_size

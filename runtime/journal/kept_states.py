@@ -1,18 +1,20 @@
-"""Keeps the state from before a release that has changed stored values, so that they can be put back.
+"""Keeps what recovery does not need: the states from before releases, and the history.
 
-Logic names such releases, also when it replays one, and always before it begins a later snapshot.
-So the journal still has the files, even after a crash. A kept state (kept_files.py) is deleted:
+The state from before a release that has changed stored values lets an operator put them back. Logic
+names such releases, also when it replays one, and always before it begins a later snapshot. So the
+journal still has the files, even after a crash. A kept state (kept_files.py) is deleted:
 
 - when its period has ended, or its oldest data is about to outlive `--forget-after`;
-- when there are KEPT_STATES_MAX newer ones;
-- when the journal will soon need its space.
+- when the journal will soon need its space, and deleting the history (kept_history.py) was not enough.
 
-None of this is replicated, and no failure here stops the replica. The files are handled in the
-snapshot writer's thread, in order with its removals of segments and snapshots.
+Both consist of hard links to the same files. None of this is replicated, and no failure here stops
+the replica. The files are handled in the snapshot writer's thread, in order with its removals of
+segments and snapshots.
 """
 
+import os
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,12 +23,13 @@ from attrs import define, evolve, field
 
 from ...actors.machine_state.forgetting import Forgetting
 from ...shm import Counters
-from ..protocol.kept_slots import KEPT_STATES_MAX, AppRelease
+from ..protocol.kept_slots import KEPT_INDEXES_MAX, AppRelease
 from ..replica.clock import Clock
 from ..replica.config import NS_PER_S
 from . import kept_files
 from .journal import Journal
 from .kept_files import KeptState
+from .kept_history import KeptHistory
 from .snapshot_writer import SnapshotWriter
 
 FORGETTING_MARGIN_SHARE = 20
@@ -38,29 +41,36 @@ REPORTS_MAX = 64
 
 @define(eq=False)
 class KeptStates:
-    """The main loop calls the public methods, and the thread runs the private ones."""
+    """The main loop calls `keep` and `poll`, and the thread runs the other methods."""
 
     replica: Path
     period_ns: int
     """How long a state is kept after its release; 0 keeps none."""
     forget_after_ns: int
     """This replica's option, which counts while the log has no period; 0 if there is none."""
+    history: KeptHistory
     clock: Clock
     counters: Counters
     report: Callable[[dict[str, Any]], None]
     forgetting: Forgetting = field(factory=Forgetting, init=False)
     """As logic last reported it."""
     _may_have_files: bool = field(init=False)
+    _states: list[KeptState] = field(factory=list[KeptState], init=False)
+    _own_bytes: int = field(default=0, init=False)
+    """The size of their files that neither the journal nor the history has."""
+    _listed: object = field(default=None, init=False)
+    """What the files were like when they were last read. A review follows each MiB of log, so it
+    reads them again only if this has changed."""
     _is_reviewing: bool = field(default=False, init=False)
-    _failure: str = field(default="", init=False)
-    """Why the last review failed, so that this is reported only once."""
+    _warnings: set[str] = field(factory=set[str], init=False)
+    """Those that each review would repeat. There is one for each kind of error at most."""
     _reports: deque[dict[str, str]] = field(
         factory=lambda: deque[dict[str, str]](maxlen=REPORTS_MAX), init=False
     )
 
     def __attrs_post_init__(self) -> None:
-        self._may_have_files = (self.replica / kept_files.KEPT_NAME).exists()
-        self._publish([], 0)
+        self._may_have_files = self._directory.exists()
+        self._publish()
 
     def keep(self, release: AppRelease, journal: Journal, writer: SnapshotWriter) -> None:
         """Keep the state from before this release, whose entry is durable."""
@@ -85,17 +95,33 @@ class KeptStates:
             files = [each.path for each in snapshots] + [each.extent.path for each in closed]
             writer.run(partial(self._create, kept, files))
 
-    def poll(self, writer: SnapshotWriter, is_short: Callable[[int], bool]) -> None:
-        """Have the thread delete what must go. `is_short` says whether the journal needs room, given
-        the bytes that only the kept states use."""
+    def poll(
+        self, journal: Journal, writer: SnapshotWriter, missing_bytes: Callable[[int], int]
+    ) -> None:
+        """Have the thread delete what must go. `missing_bytes` says how much room the journal lacks,
+        given the bytes that only the kept files use."""
         while self._reports:
             self.report(self._reports.popleft())
         if self._may_have_files and not self._is_reviewing:
             self._is_reviewing = True
-            writer.run(partial(self._review, is_short))
+            first_id = min(journal.closed, default=journal.current.header.segment_id)
+            own_files = first_id, writer.store.kept
+            writer.run(partial(self._review, own_files, journal.written_bytes, missing_bytes))
+
+    def add_to_history(self, files: Sequence[Path]) -> None:
+        """The journal is about to remove these segments or snapshots."""
+        self._may_have_files, self._listed = True, None
+        try:
+            self.history.add(files)
+        except OSError as error:
+            self._warn_once(f"Cannot keep the history in {self._directory}: {error.strerror}.")
+
+    @property
+    def _directory(self) -> Path:
+        return self.replica / kept_files.KEPT_NAME
 
     def _create(self, kept: KeptState, files: list[Path]) -> None:
-        self._may_have_files = True
+        self._may_have_files, self._listed = True, None
         kept = evolve(kept, until_ns=self._end_ns(kept))
         try:
             kept_files.remove_incomplete(self.replica)
@@ -106,76 +132,112 @@ class KeptStates:
                 return
             kept_files.create_kept(self.replica, kept, files)
             self._reports.append({"notice": f"The {kept} is kept: see `leftfold kept`."})
-            self._remove_old()
         except OSError as error:
             self._warn_not_kept(kept.release, f"{error.strerror} ({error.filename})")
 
-    def _review(self, is_short: Callable[[int], bool]) -> None:
+    def _review(
+        self, own_files: object, journal_bytes: int, missing_bytes: Callable[[int], int]
+    ) -> None:
         try:
-            kept_files.remove_incomplete(self.replica)
-            self._remove_old()
-            states = kept_files.list_kept(self.replica)
-            own_bytes = self._own_bytes(states)
-            # One at a time, since the disk is measured again before the next review.
-            if own_bytes and is_short(own_bytes):
-                self._remove(states.pop(0), "warning", "the journal will soon need its space")
-            self._publish(states, own_bytes)
-            self._may_have_files = bool(states or own_bytes)
-            for kept in states:
-                if kept.until_ns != (end_ns := self._end_ns(kept)):
-                    directory = kept.directory_in(self.replica)
-                    kept_files.write_record(directory, evolve(kept, until_ns=end_ns))
-        except OSError as error:
-            failure = f"Cannot update {self.replica / kept_files.KEPT_NAME}: {error.strerror}."
-            if failure != self._failure:
-                self._failure = failure
-                self._reports.append({"warning": failure})
+            # Each part on its own: a failure of one must not make the other outlive its period.
+            for part in (
+                partial(self._review_history, own_files, journal_bytes),
+                partial(self._review_states, own_files),
+                partial(self._make_room, missing_bytes),
+            ):
+                try:
+                    part()
+                except FileNotFoundError:  # An operator or the main loop has just removed a file.
+                    self._listed = None
+                except OSError as error:
+                    self._warn_once(f"Cannot update {self._directory}: {error.strerror}.")
+            self._publish()
         finally:
             self._is_reviewing = False
 
-    def _remove_old(self) -> None:
-        states = kept_files.list_kept(self.replica)
-        for kept in states[:-KEPT_STATES_MAX]:
-            self._remove(kept, "warning", f"only the newest {KEPT_STATES_MAX} are kept")
-        for kept in states[-KEPT_STATES_MAX:]:
+    def _review_history(self, own_files: object, journal_bytes: int) -> None:
+        history = self.history
+        history.reload_if_changed(own_files)
+        if self._forget_ns:
+            history.forget(self.forgetting, self._forget_ns, self._now_ns())
+        history.fit(journal_bytes)
+
+    def _review_states(self, own_files: object) -> None:
+        names = set(os.listdir(self._directory)) if self._directory.exists() else None
+        if (listed := (own_files, names, self.history.size_bytes)) != self._listed:
+            kept_files.remove_incomplete(self.replica)
+            self._states = kept_files.list_kept(self.replica)
+            self._own_bytes, self._listed = self._count_own_bytes(), listed
+        for kept in tuple(self._states):
             if reason := self._expiry(kept):
                 self._remove(kept, "notice", reason)
+        for kept in self._states:
+            if kept.until_ns != (end_ns := self._end_ns(kept)):
+                self._listed = None
+                directory = kept.directory_in(self.replica)
+                kept_files.write_record(directory, evolve(kept, until_ns=end_ns))
+
+    def _make_room(self, missing_bytes: Callable[[int], int]) -> None:
+        """One step at a time, since the disk is measured again before the next review."""
+        missing = missing_bytes(self._own_bytes + self.history.size_bytes)
+        if missing and self.history.size_bytes:
+            self.history.make_room(missing)
+            self._warn_once("The history is shortened: the journal will soon need its space.")
+        elif missing and self._own_bytes and self._states:
+            self._remove(self._states[0], "warning", "the journal will soon need its space")
 
     def _remove(self, kept: KeptState, level: str, reason: str) -> None:
+        self._listed = None
         kept_files.remove_kept(self.replica, kept)
+        self._states.remove(kept)
         self._reports.append({level: f"The {kept} is deleted: {reason}."})
+
+    @property
+    def _forget_ns(self) -> int:
+        return self.forgetting.period_ns or self.forget_after_ns
+
+    def _now_ns(self) -> int:
+        return max(self.clock.wall_ns(), self.forgetting.swept.time_ns)
 
     def _end_ns(self, kept: KeptState) -> int:
         end_ns = kept.release.time_ns + self.period_ns
-        if forget_ns := self.forgetting.period_ns or self.forget_after_ns:
+        if forget_ns := self._forget_ns:
             margin_ns = max(forget_ns // FORGETTING_MARGIN_SHARE, FORGETTING_MARGIN_NS_MIN)
             end_ns = min(end_ns, kept.oldest_ns + forget_ns - margin_ns)
         return end_ns
 
     def _expiry(self, kept: KeptState) -> str:
         """Why its time is up; empty if it is not."""
-        now_ns = max(self.clock.wall_ns(), self.forgetting.swept.time_ns)
+        now_ns = self._now_ns()
         if now_ns >= kept.release.time_ns + self.period_ns:
             return "the period of --keep-before-release has ended"
         if now_ns >= self._end_ns(kept):
             return "it may hold deleted data that --forget-after has to remove"
         return ""
 
-    def _own_bytes(self, states: list[KeptState]) -> int:
+    def _count_own_bytes(self) -> int:
         sizes: dict[int, int] = {}
-        for kept in states:
+        for kept in self._states:
             sizes |= kept_files.file_sizes(kept.directory_in(self.replica))
         shared = kept_files.file_sizes(self.replica)
         return sum(size for inode, size in sizes.items() if inode not in shared)
 
-    def _publish(self, states: list[KeptState], own_bytes: int) -> None:
+    def _publish(self) -> None:
         """Consensus reports these to other machines, and counts them among the oldest copies."""
-        oldest_ns = min((kept.oldest_ns for kept in states), default=0)
-        self.counters.counters["kept_bytes"].set(own_bytes)
-        self.counters.counters["kept_begin_ms"].set(oldest_ns // 1_000_000)
-        indexes = self.counters.words["kept"]
-        for at in range(KEPT_STATES_MAX):
-            indexes[at] = states[at].release.index if at < len(states) else 0
+        counters, history = self.counters.counters, self.history
+        oldest_ns = min((kept.oldest_ns for kept in self._states), default=0)
+        counters["kept_bytes"].set(self._own_bytes if self._states else 0)
+        counters["kept_begin_ms"].set(oldest_ns // 1_000_000)
+        counters["history_bytes"].set(history.size_bytes)
+        counters["history_begin_ms"].set(history.oldest_ns(self.forgetting) // 1_000_000)
+        indexes, newest = self.counters.words["kept"], self._states[-KEPT_INDEXES_MAX:]
+        for at in range(KEPT_INDEXES_MAX):
+            indexes[at] = newest[at].release.index if at < len(newest) else 0
+
+    def _warn_once(self, warning: str) -> None:
+        if warning not in self._warnings:
+            self._warnings.add(warning)
+            self._reports.append({"warning": warning})
 
     def _warn_not_kept(self, release: AppRelease, reason: str) -> None:
         warning = f"The state from before build {release.build} is not kept: {reason}."

@@ -622,8 +622,8 @@ class JournalProcess:
             # Room for another segment and another snapshot.
             snapshot_bytes = max((each.file_bytes for each in self.store.kept), default=0)
             needed_bytes = self.journal.segment_bytes + snapshot_bytes
-            is_short = partial(self.disk_space.is_short, needed_bytes)
-            self.kept_states.poll(self.snapshot_writer, is_short)
+            missing_bytes = partial(self.disk_space.missing_bytes, needed_bytes)
+            self.kept_states.poll(self.journal, self.snapshot_writer, missing_bytes)
 
     def _use(self) -> DiskUse:
         spare = self.journal.spare

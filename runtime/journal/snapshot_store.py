@@ -19,7 +19,7 @@ snapshot_writer.py and snapshot_receiver.py.
 import contextlib
 import os
 import re
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -85,6 +85,8 @@ class SnapshotStore:
     """Warnings about damaged snapshots found at startup."""
     pause: Callable[[], None] | None = None
     """Called after each chunk that is checked."""
+    before_removal: Callable[[Sequence[Path]], None] = lambda files: None
+    """Called with the snapshots or the segments that newer snapshots have made obsolete."""
 
     @classmethod
     def open(cls, directory: Path, owner: Owner, *, disk: Disk | None = None) -> "SnapshotStore":
@@ -249,6 +251,8 @@ class SnapshotStore:
         """Remove all snapshots but the two newest. If that fails, the next call tries again."""
         old, self.kept = self.kept[:-SNAPSHOTS_KEPT], self.kept[-SNAPSHOTS_KEPT:]
         obsolete = [snapshot.path for snapshot in old]
+        if obsolete:
+            self.before_removal(obsolete)
         if len(self.kept) == SNAPSHOTS_KEPT:
             oldest = self.kept[0].path.name
             obsolete += [

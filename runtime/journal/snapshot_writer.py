@@ -416,6 +416,7 @@ class SnapshotWriter:
 
     def _remove(self, paths: Sequence[Path]) -> None:
         """Remove the files one by one, so that a power failure leaves no gap in the numbers."""
+        self.store.before_removal(paths)
         for path in paths:
             try:
                 self.disk.unlink(path)

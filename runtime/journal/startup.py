@@ -12,10 +12,11 @@ from ..replica.wiring import Wiring
 from .disk_space import DiskLimits
 from .journal import Journal
 from .kept_files import read_kept
+from .kept_history import HistoryLimits, KeptHistory
 from .kept_states import KeptStates
 from .process import JournalProcess
 from .segments import Disk, list_segments
-from .snapshot_store import SnapshotStore
+from .snapshot_store import SNAPSHOTS_KEPT, SnapshotStore
 
 
 def start_journal(
@@ -55,6 +56,8 @@ def start_journal(
         report({"warning": warning})
     if journal.torn is not None:
         report({"warning": f"The end of the journal was torn: {journal.torn}."})
+    kept_states = _kept_states(wiring)
+    store.before_removal = kept_states.add_to_history
     return JournalProcess(
         journal,
         store,
@@ -69,14 +72,27 @@ def start_journal(
         wiring.counters,
         threaded,
         repeats_votes=bool(config.peer_address),
-        kept_states=KeptStates(
-            config.directory,
-            config.keep_before_release_s * NS_PER_S,
-            (config.forget_after_s or 0) * NS_PER_S,
-            wiring.clock,
-            wiring.counters,
-            report,
-        ),
+        kept_states=kept_states,
+    )
+
+
+def _kept_states(wiring: Wiring) -> KeptStates:
+    config = wiring.config
+    # Under load, the journal itself reaches this size just before each snapshot.
+    default_bytes = SNAPSHOTS_KEPT * config.snapshot_log_bytes
+    limits = HistoryLimits(
+        allowance_bytes=default_bytes if config.history_bytes is None else config.history_bytes,
+        age_ns=config.history_s * NS_PER_S,
+        close_bytes=config.snapshot_log_bytes // 2,
+    )
+    return KeptStates(
+        config.directory,
+        config.keep_before_release_s * NS_PER_S,
+        (config.forget_after_s or 0) * NS_PER_S,
+        KeptHistory(config.directory, wiring.identity, limits),
+        wiring.clock,
+        wiring.counters,
+        wiring.report,
     )
 
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 from ...actors.protocol.slot_layout import HANDLER_WORDS
 from ...shm import Consumer, Counters, Histogram, Schema
-from ..protocol.kept_slots import KEPT_STATES_MAX
+from ..protocol.kept_slots import KEPT_INDEXES_MAX
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, rings_of
 from . import recording
 from .entry_times import EntryTimes
@@ -78,10 +78,10 @@ _SCHEMAS = {
             # so far.
             *("disk_bytes", "snapshot_written_bytes"),
             *("oldest_snapshot_index", "log_begin_ms"),
-            *("kept_bytes", "kept_begin_ms"),
+            *("kept_bytes", "kept_begin_ms", "history_bytes", "history_begin_ms"),
         ),
         histograms=("write_ns", "fsync_ns", "batch_bytes"),
-        words={"kept": KEPT_STATES_MAX},
+        words={"kept": KEPT_INDEXES_MAX},
     ),
     LOGIC: Schema(
         counters=(

@@ -5,7 +5,8 @@ from attrs import frozen
 
 from .slots import HEADER_BYTES, KEEP_STATE, pack_text
 
-KEPT_STATES_MAX = 3
+KEPT_INDEXES_MAX = 64
+"""A replica tells other machines of this many kept states, the newest ones."""
 
 
 @frozen

@@ -214,6 +214,10 @@ class ReplicaConfig:
     """The period after which deleted data is gone: 0 for none, None to keep that of the log."""
     keep_before_release_s: int = 7 * 86_400
     """How long the state from before a release is kept (journal/kept_states.py); 0: not at all."""
+    history_bytes: int | None = None
+    """The size up to which the log is kept (journal/kept_history.py); None: twice `snapshot_log_bytes`."""
+    history_s: int = 0
+    """The age up to which it is kept, whatever its size."""
     disk_bytes_max: int = 0
     """The maximum combined size of journal and snapshots; 0 means limited only by the disk."""
     disk_reserve_bytes: int | None = None

@@ -5,7 +5,7 @@ from simulated_cluster import SECOND, Cluster, build_of, disk
 
 from leftfold.runtime.journal import kept_files
 from leftfold.runtime.journal.disk_space import DiskLimits, DiskSpace, DiskUse
-from leftfold.runtime.journal.kept_files import list_kept, remove_kept
+from leftfold.runtime.journal.kept_files import HISTORY_NAME, list_kept, remove_kept
 from leftfold.tools.history.fold import fold
 from leftfold.tools.history.log_reader import open_history
 
@@ -52,6 +52,11 @@ def kept_tracking(replica):
     return values
 
 
+def folders(replica):
+    """Those of kept states, complete or not."""
+    return [path for path in (replica.directory / "kept").iterdir() if path.name != HISTORY_NAME]
+
+
 def replace_snapshots(cluster):
     for _ in range(2):
         label(cluster, "later")
@@ -80,14 +85,15 @@ def test_it_survives_the_fix_restarts_and_power_cuts_on_the_members_that_saw_the
         assert cluster.control(cluster.join(), "status")["kept"] == []
 
 
-def test_only_the_newest_three_are_kept():
+def test_later_releases_displace_none():
     with Cluster(FIRST, **ALONE) as cluster:
-        for number in range(1, 5):
+        for number in range(1, 7):
             label(cluster, f"T{number}")
             cluster.upgrade(release(number))
         cluster.run(2)
-        assert kept_tracking(cluster[1]) == ["T2", "T3", "T4"]
-        assert cluster[1].said("only the newest 3 are kept")
+        assert kept_tracking(cluster[1]) == ["T1", "T2", "T3", "T4", "T5", "T6"]
+        indexes = [kept.release.index for kept in list_kept(cluster[1].directory)]
+        assert cluster.control(cluster[1], "status")["kept"] == indexes
 
 
 def test_a_replay_keeps_it_if_the_replica_has_crashed_while_linking(monkeypatch):
@@ -105,11 +111,11 @@ def test_a_replay_keeps_it_if_the_replica_has_crashed_while_linking(monkeypatch)
         cluster.stop()
         replica.start(build_of(release(1)))
         cluster.run_until(lambda: not replica.is_up)
-        assert [path.suffix for path in (replica.directory / "kept").iterdir()] == [".new"]
+        assert [path.suffix for path in folders(replica)] == [".new"]
         replica.start()
         cluster.run(3)
         assert kept_tracking(replica) == ["T1"]
-        assert [path.suffix for path in (replica.directory / "kept").iterdir()] == [""]
+        assert [path.suffix for path in folders(replica)] == [""]
 
 
 def test_it_goes_after_a_week():
@@ -121,7 +127,7 @@ def test_it_goes_after_a_week():
         assert kept_tracking(cluster[1]) == ["T1"]
         cluster.skipped_ns += 60 * SECOND
         cluster.run(3)
-        assert not any((cluster[1].directory / "kept").iterdir())
+        assert not folders(cluster[1])
 
 
 @pytest.mark.parametrize("by_option", [False, True])
@@ -146,11 +152,13 @@ def test_it_goes_with_a_warning_before_commands_would_be_refused():
         label(cluster, "T1")
         cluster.upgrade(release(1))
         replace_snapshots(cluster)
-        assert replica.counter("kept_bytes", "journal") > 0
+        assert replica.counter("history_bytes", "journal") > 0
         room_bytes = replica.config.limits.segment_bytes
         cluster.restart(replica, disk_reserve_bytes=disk.BLOCKS * disk.BLOCK_BYTES - room_bytes)
         cluster.run(3)
         label(cluster, "T2")
+        assert replica.said("The history is shortened: the journal will soon need its space")
+        assert replica.counter("history_bytes", "journal") == 0
         assert replica.said("is deleted: the journal will soon need its space")
         assert not replica.said("nearly full") and not list_kept(replica.directory)
 
@@ -164,7 +172,8 @@ def test_nothing_kept_outlives_the_period_of_forgetting(is_set_later):
         files = (path for path in cluster[1].directory.rglob("*") if path.is_file())
         return [path for path in files if b"a secret" in path.read_bytes()]
 
-    with Cluster(FIRST, forget_after_s=None if is_set_later else period_s, **ALONE) as cluster:
+    forget_after_s = None if is_set_later else period_s
+    with Cluster(FIRST, forget_after_s=forget_after_s, history_bytes=0, **ALONE) as cluster:
         cluster.run(0 if is_set_later else period_s)
         label(cluster, "a secret")
         label(cluster, "T1")
@@ -178,11 +187,11 @@ def test_nothing_kept_outlives_the_period_of_forgetting(is_set_later):
         while cluster.now_s + 1 < deleted_s + period_s:
             cluster.run(1)
             assert not cluster.control(cluster[1], "status")["forgetting"]["overdue"]
-        assert copies() == [] and not any((cluster[1].directory / "kept").iterdir())
+        assert copies() == [] and not folders(cluster[1])
 
 
 def test_kept_files_count_toward_the_limit_but_never_refuse_commands(tmp_path):
     space = DiskSpace(tmp_path, DiskLimits(1_000, 0), lambda: DiskUse(500, 100))
     space.poll()
-    assert not space.is_short(needed_bytes=100, kept_bytes=300)
-    assert space.is_short(needed_bytes=100, kept_bytes=301) and not space.low
+    assert space.missing_bytes(needed_bytes=100, kept_bytes=300) == 0
+    assert space.missing_bytes(needed_bytes=100, kept_bytes=307) == 7 and not space.low

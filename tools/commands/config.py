@@ -26,7 +26,7 @@ from ..replicas.run_settings import (
     server_settings_of,
     settings_of,
 )
-from ..terminal.periods import parse_forget_after, parse_period_or_never
+from ..terminal.periods import parse_forget_after, parse_keep_history, parse_period_or_never
 from .fix import fix
 from .run import run
 from .web import web
@@ -70,6 +70,7 @@ def config(
         warnings += app_warnings
     parse_forget_after(options["forget-after"].value)
     parse_period_or_never(options["keep-before-release"].value)
+    parse_keep_history(options["keep-history"].value)
     if options["backup"].value:
         names = ("", "-every", "-keep", "-max-age", "-encrypt-to")
         backup_arguments(options["dir"].value, *(options[f"backup{name}"].value for name in names))

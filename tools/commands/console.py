@@ -13,10 +13,13 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from ...runtime.errors import OperatorError
-from ...runtime.replica.identity import IDENTITY_NAME
+from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
 from ..console.server import ConsoleServer
 from ..history.kept_state import choose_log
+from ..history.log_reader import BEGINNING
+from ..history.moment import parse_moment
+from ..history.older_files import list_history, start_before
 from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import Pid, Port
 from ..terminal.sigterm import sigterm_as_interrupt
@@ -31,6 +34,7 @@ def console(
     *,
     port: Port | None = None,
     before: str | None = None,
+    since: str | None = None,
     app: str | None = None,
     open_: Annotated[bool, Parameter(name="--open")] = False,
     json: bool = False,
@@ -48,6 +52,9 @@ def console(
     before
         Browse the state that is kept from before this release: its build, its entry, or `last`.
         `leftfold kept` lists them.
+    since
+        Leave out the history that is not needed to reach this entry or time, such as
+        '2026-12-23 14:00', which makes indexing faster. Default: all that is kept.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at
         each entry.
@@ -62,10 +69,11 @@ def console(
         while not identity.exists():  # The parent has just started the replica.
             time.sleep(POLL_S)
     directory = choose_log(directory, before)
+    first = BEGINNING if since is None else _first_needed(directory, since)
     with (
         suppress(KeyboardInterrupt),
         sigterm_as_interrupt(),
-        _listen(directory, port, app, as_json=json) as server,
+        _listen(directory, port, app, first, as_json=json) as server,
     ):
         ready = json_module.dumps({"event": "ready", "url": server.url})
         print(ready if json else f"Console on {server.url}", flush=True)
@@ -76,14 +84,22 @@ def console(
         server.serve_forever()
 
 
-def _listen(directory: Path, port: int | None, app: str | None, *, as_json: bool) -> ConsoleServer:
+def _first_needed(directory: Path, since: str) -> int:
+    """The entry after the last snapshot before that moment."""
+    start = start_before(list_history(directory, load_identity(directory)), [parse_moment(since)])
+    return BEGINNING if start is None else start.index + 1
+
+
+def _listen(
+    directory: Path, port: int | None, app: str | None, since: int, *, as_json: bool
+) -> ConsoleServer:
     try:
         return ConsoleServer(
-            directory, DEFAULT_PORT if port is None else port, app, as_json=as_json
+            directory, DEFAULT_PORT if port is None else port, app, since=since, as_json=as_json
         )
     except OSError as error:
         if port is None and error.errno == errno.EADDRINUSE:
-            return _listen(directory, 0, app, as_json=as_json)
+            return _listen(directory, 0, app, since, as_json=as_json)
         raise OperatorError(
             f"Cannot listen on port {port}: {error.strerror}. Choose another with --port."
         ) from None

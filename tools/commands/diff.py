@@ -103,7 +103,8 @@ def diff(
         return _show_release(changes_of_release(choose_log(directory, release)), as_json=json)
     if before is not None and any(others):
         raise OperatorError("--before takes only a directory, --to and --json.")
-    a, b = _sides(directory, other, app_a, app_b, path_a, path_b)
+    reach = [parse_position(position)[0] for position in (from_, to) if position]
+    a, b = _sides(directory, other, app_a, app_b, path_a, path_b, reach)
     if before is not None:
         kept = _side("the kept state", open_history(choose_log(directory, before)), None, None)
         report = _since_kept_state(kept, b, to, json)
@@ -128,9 +129,10 @@ def _sides(
     app_b: str | None,
     path_a: Path | None,
     path_b: Path | None,
+    reach: list[int],
 ) -> tuple[Side, Side]:
-    left = open_history(choose_replica(directory))
-    right = left if other is None else open_history(choose_replica(other))
+    left = open_history(choose_replica(directory), *reach)
+    right = left if other is None else open_history(choose_replica(other), *reach)
     for path in (path_a, path_b):
         if path is not None and not path.is_dir():
             raise OperatorError(f"{path} is not a directory with the sources of an app.")

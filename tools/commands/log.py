@@ -25,7 +25,7 @@ from ..history.builds import Builds
 from ..history.cluster_log import choose_replica
 from ..history.decoding import KINDS, Line, decoders_of, lines_of
 from ..history.log_position import parse_position
-from ..history.log_reader import open_history
+from ..history.log_reader import BEGINNING, open_history
 from .log_stat import stat
 
 
@@ -59,7 +59,7 @@ def log(
         at each entry.
     """
     directory = choose_replica(directory)
-    history = open_history(directory)
+    history = open_history(directory, parse_position(from_)[0] if from_ else BEGINNING)
     decoders = decoders_of(history, app)
     type_filter = TypeFilter(type)
     type_filter.check(decoders)

@@ -26,7 +26,7 @@ from ...runtime.protocol.slots import ENTRY_HEADER_BYTES, padded, slots_of
 from ..history.cluster_log import choose_replica
 from ..history.decoding import NAMES, SESSION_KINDS, actor_name, decoders_of
 from ..history.log_position import parse_position
-from ..history.log_reader import History, open_history
+from ..history.log_reader import BEGINNING, History, open_history
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import progress
 
@@ -62,7 +62,7 @@ def stat(
         Print one JSON object, with every session.
     """
     directory = choose_replica(directory)
-    history = open_history(directory)
+    history = open_history(directory, parse_position(from_)[0] if from_ else BEGINNING)
     first = parse_position(from_)[0] if from_ else history.first
     last = parse_position(to)[0] if to else history.last
     usage = count(history, max(first, history.first), min(last, history.last))

@@ -32,8 +32,8 @@ from ..history.fold import (
     fold,
 )
 from ..history.log_position import parse_position
-from ..history.log_reader import History
-from ..history.moment import time_text
+from ..history.log_reader import BEGINNING, History
+from ..history.moment import reach_of, time_text
 from ..history.outputs import arguments, command_text, value_text
 from ..history.searching.condition import Condition
 from ..history.searching.search import find_broken, find_first
@@ -106,7 +106,9 @@ def replay(
     json
         Print the whole state as one JSON object.
     """
-    history = open_for_replay(directory)
+    is_search = invariants or until is not None
+    begins = reach_of(from_) if from_ else BEGINNING
+    history = open_for_replay(directory, reach_of(to), begins if is_search else None)
     # What the app prints must not get into the JSON.
     Replay.shows_logs = logs
     with redirect_stdout(sys.stderr if json and not pdb else sys.stdout):

@@ -43,7 +43,7 @@ from ..terminal.option_ranges import (
     Seconds,
     between,
 )
-from ..terminal.periods import parse_forget_after, parse_period_or_never
+from ..terminal.periods import parse_forget_after, parse_keep_history, parse_period_or_never
 from ..terminal.servers import raise_file_limit
 from .run_display import Display
 from .run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
@@ -106,6 +106,7 @@ def run(
     backup_encrypt_to: Annotated[tuple[str, ...], DATA] = (),
     forget_after: Annotated[str | None, DATA] = None,
     keep_before_release: Annotated[str, DATA] = "7d",
+    keep_history: Annotated[str | None, DATA] = None,
     snapshot_log_mib: Annotated[float, between(0.001, TIB / MIB), DATA] = SNAPSHOT_LOG_BYTES / MIB,
     snapshot_at_stop: Annotated[bool, Parameter(negative="--no-snapshot-at-stop"), DATA] = True,
     memory_max_gib: Annotated[
@@ -205,6 +206,9 @@ def run(
     keep_before_release
         How long to keep the state from before a release that converts, migrates or drops stored
         values. With `never`, none is kept.
+    keep_history
+        How much of the log to keep for debugging: at least an age, such as 90d, or up to a size,
+        such as 20GiB. With `never`, only what a restart needs. Default: twice --snapshot-log-mib.
     peer_address
         Listen for other replicas on HOST:PORT, and advertise that address to them. HOST is an IP
         address, or a name that is resolved on every connection. Without it, the replica runs
@@ -339,6 +343,7 @@ def run(
         from ..history.builds import with_repeated_upgrades
 
         skips = with_repeated_upgrades(directory, skips, is_alone=not options.peer_address)
+    history = parse_keep_history(keep_history)
     start = ReplicaConfig(
         directory=directory,
         app=app,
@@ -363,6 +368,8 @@ def run(
         memory_bytes_max=int((memory_max_gib or 0) * GIB),
         forget_after_s=parse_forget_after(forget_after),
         keep_before_release_s=parse_period_or_never(keep_before_release),
+        history_bytes=history.size_bytes,
+        history_s=history.age_s,
         peer_address=options.peer_address or "",
         members=members,
         any_build=any_build,

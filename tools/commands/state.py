@@ -32,7 +32,7 @@ from ..history.fold import check_index, fold, restart_in_environment_of
 from ..history.kept_state import choose_log
 from ..history.log_position import POSITION
 from ..history.log_reader import open_history
-from ..history.moment import position_at
+from ..history.moment import position_at, reach_of
 from ..history.refused_builds import leave_out_refused
 from ..replicas.admin_client import Address, AdminClient, address_of, is_running
 from ..replicas.find_cluster import find_cluster
@@ -131,7 +131,7 @@ def parse_key(actor: ActorType, text: str) -> Key:
 
 def _replay(directory: Path | None, actor: str, key: str, at: str | None, app: str | None) -> Line:
     replica = choose_replica(directory)
-    history = open_history(replica)
+    history = open_history(replica, reach_of(at))
     index, ordinal = position_at(history, at)
     if at is not None and not POSITION.fullmatch(at):
         at = str(index)  # The replica's environment has another time zone.

@@ -29,6 +29,7 @@ from ...runtime.replica.config import KIB, MIB, TransportLimits
 from ...runtime.replica.topology import RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
+from ..history.history_status import history_lines, history_status
 from ..replicas.admin_client import AdminClient, address_of, is_running, recorded_address
 from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.event_text import quarantine_lines
@@ -48,6 +49,7 @@ from ..terminal.plurals import counted
 
 REPLY_TIMEOUT_S = 1.0
 RATE_S = 0.5
+KEPT_SHOWN_MAX = 3
 WATCH_S = 1.0
 RATES = (
     ("consensus", "commands", "commands"),
@@ -159,6 +161,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "damaged_batch": _damaged_batch(directory) if is_leaderless else None,
         "backup": backup_status(directory, time.time()),
         "kept": kept_status(directory),
+        "history": history_status(directory),
         "fix": fix_status(directory, time.time()),
         "certificate_end_s": _counter(after, "gateway", "certificate_end_s") or None,
         "processes": {name: {"pid": pid, "alive": alive[name]} for name, pid in pids.items()},
@@ -349,7 +352,10 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append("indices: " + ", ".join(indices))
     lines.extend(overview_lines(report))
     lines.extend(forgetting_lines(report.get("forgetting")))
-    lines.extend(kept_lines(report.get("kept", [])))
+    lines.extend(history_lines(report.get("history")))
+    lines.extend(kept_lines(report.get("kept", [])[-KEPT_SHOWN_MAX:]))
+    if (older := len(report.get("kept", [])) - KEPT_SHOWN_MAX) > 0:
+        lines.append(f"kept: {counted(older, 'older state')}, which `leftfold kept` lists")
     lines.extend(backup_lines(report["backup"]))
     lines.extend(fix_lines(report["fix"]))
     if report["log"]:
@@ -383,7 +389,7 @@ def _retention_line(log: dict[str, int]) -> str:
         else "no snapshot yet"
     )
     size = f"{log['disk_bytes'] / MIB:.1f} MiB on disk, with preallocated space"
-    return f"retained: {snapshot}; log from entry {log['first_index']}, {size}"
+    return f"retained: {snapshot}; journal from entry {log['first_index']}, {size}"
 
 
 def _hops(report: dict[str, Any]) -> Table:

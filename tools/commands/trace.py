@@ -26,7 +26,7 @@ from ..history.checked_replay import CONSEQUENCE
 from ..history.comparing.comparison import Side
 from ..history.decoding import Line, decoders_of, lines_of
 from ..history.log_position import POSITION, parse_position
-from ..history.log_reader import History, open_history
+from ..history.log_reader import BEGINNING, TOO_OLD, History, open_history
 from ..history.outputs import command_text, output_text
 from ..metrics.hops import Trails, by_duration, hops_of, read_trails, waterfall
 from ..metrics.tables import format_ns
@@ -83,9 +83,12 @@ def trace(
             "it."
         )
     leader = max(trails, key=lambda trail: max(trail.sequenced_ns, default=0), default=None)
-    history = open_history(directories[0] if leader is None else leader.directory)
+    replica = directories[0] if leader is None else leader.directory
     if request is None:
+        history = open_history(replica, parse_position(session)[0])
         session, request = _request_at(history, session)
+    else:
+        history = _log_with(replica, bytes.fromhex(session), request)
     report = describe_command(history, bytes.fromhex(session), request, app)
     if report["difference"]:
         print(f"leftfold: {report['difference']} {CONSEQUENCE}", file=sys.stderr)
@@ -101,12 +104,23 @@ def trace(
             stdout_console().print("", waterfall(hops))
 
 
+def _log_with(replica: Path, session: bytes, request: int) -> History:
+    """The journal if it can replay this command, and otherwise all of the history."""
+    history = open_history(replica)
+    entry, _, _ = next(find_copies(history, session, request), (None, None, None))
+    if entry is not None and entry.index > (history.earliest or 0):
+        return history
+    return open_history(replica, BEGINNING)
+
+
 def _request_at(history: History, position: str) -> tuple[str, int]:
     """The session and number of the command at a position, or of an entry's first command."""
     index, ordinal = parse_position(position)
     if not history.first <= index <= history.last:
+        first = min(history.first, history.kept_from)
+        remedy = f" {TOO_OLD}" if 0 < index < first else ""
         raise OperatorError(
-            f"Entry {index} is not in the log, which goes from {history.first} to {history.last}."
+            f"Entry {index} is not in the log, which goes from {first} to {history.last}.{remedy}"
         )
     ((entry, body),) = history.entries(index, index)
     for line in lines_of(entry, body, None):

@@ -1,6 +1,6 @@
 """The indexer: replays a log once, records each step and what it changed, then follows the log.
 
-Its arguments are DIRECTORY WORK APP PARENT [--json]. It runs with the replica's hash seed
+Its arguments are DIRECTORY WORK APP PARENT SINCE [--json], where SINCE is an index. It runs with the replica's hash seed
 (history/worker.py) and only reads the replica's directory.
 """
 
@@ -17,7 +17,7 @@ from typing import Any, BinaryIO
 from attrs import define, field
 
 from ...actors.protocol.slot_layout import EntryKind, Status
-from ...runtime.errors import OperatorError
+from ...runtime.errors import BuildUnavailable, OperatorError
 from ...runtime.protocol.slots import EntryHeader
 from ...runtime.replica.identity import FRESH_NAME
 from ...runtime.supervisor.supervisor import read_status
@@ -29,6 +29,7 @@ from ..history.comparing.fold_worker import FROM_LOG
 from ..history.decoding import actor_name
 from ..history.fold import begin, check_index
 from ..history.log_reader import History, open_history
+from ..history.moment import NS_PER_S, time_ns_of
 from ..history.outputs import rejection_text
 from ..history.steps import OK, Step, Steps, Via
 from ..terminal.progress_bar import progress
@@ -83,7 +84,7 @@ class Indexer:
     """The last step that queries see."""
     _batch_bytes: int = field(default=0, init=False)
     _since_checkpoint: int = field(default=0, init=False)
-    _start: int | None = field(init=False)
+    _start: int = field(init=False)
     _start_ns: int = field(init=False)
     _last_term: int | None = field(default=None, init=False)
 
@@ -91,7 +92,7 @@ class Indexer:
         check_index(self.history, self.history.last)
         start, position = self.history.earliest or 0, memoryview(bytearray(24)).cast("Q")
         self.machine = begin(self.history, self.builds.app, start, position, load=self.builds.load)
-        self._start, self._start_ns = self.history.earliest, max(1, self.machine.state.time_ns)
+        self._start, self._start_ns = start, time_ns_of(self.history, max(1, start))
         self._changes = FieldChanges(self.machine, position, self._rows)
         self._steps = Steps(self.machine)
         self._changes.record_all(0)
@@ -123,7 +124,7 @@ class Indexer:
         if not is_same or history.first > index + 1 or set(history.skips) - set(self.history.skips):
             return False
         is_expired = self._start_ns <= self.machine.state.forgetting.expired.time_ns
-        if is_expired and history.earliest != self._start:
+        if is_expired and history.kept_from > max(1, self._start):
             return False
         self.history = history
         self.machine.extend(history)
@@ -269,7 +270,8 @@ class Indexer:
     def _metadata(self) -> dict[str, object]:
         build = self.machine.build
         return {
-            "first_entry": self.history.earliest or 0,
+            "first_entry": self._start,
+            "first_time_s": self._start_ns // NS_PER_S,
             "indexed_entry": self.machine.state.index,
             "last_entry": self.history.last,
             "steps": self.step,
@@ -318,13 +320,15 @@ def _wait_while_starting(directory: Path) -> None:
             time.sleep(POLL_S)
 
 
-def _index_forever(directory: Path, work: Path, app: str | None, *, as_json: bool) -> int:
+def _index_forever(
+    directory: Path, work: Path, app: str | None, since: int, *, as_json: bool
+) -> int:
     while (directory / FRESH_NAME).exists() and not _journal_signature(directory):
         time.sleep(POLL_S)  # The replica has just been created.
-    signature, history = _journal_signature(directory), open_history(directory)
+    signature, history = _journal_signature(directory), open_history(directory, since)
     while history.last < 1:
         time.sleep(POLL_S)
-        signature, history = _journal_signature(directory), open_history(directory)
+        signature, history = _journal_signature(directory), open_history(directory, since)
     with (work / ENTRIES).open("ab") as copy:
         indexer = Indexer(history, builds_of(history, app), work, copy, Checkpoints(work), app)
         pause_s, is_settled = POLL_S, False
@@ -337,23 +341,33 @@ def _index_forever(directory: Path, work: Path, app: str | None, *, as_json: boo
                 time.sleep(POLL_S)
             _wait_while_starting(directory)
             is_settled, signature, started_s = now == signature, now, time.process_time()
-            if not indexer.follow(open_history(directory)):
+            if not indexer.follow(open_history(directory, indexer.machine.state.index + 1)):
                 return EXIT_LOG_REWRITTEN
             pause_s = max(POLL_S, IDLE_FACTOR * (time.process_time() - started_s))
 
 
+def _with_remedy(error: OperatorError) -> str:
+    if isinstance(error, BuildUnavailable):
+        return f"{error} To begin after an old build, run `leftfold console --since TIME`."
+    return str(error)
+
+
 def main() -> int:
     """Index until the parent exits. A failure is recorded in the index, where the page finds it."""
-    directory, work, app, parent, *flags = sys.argv[1:]
+    directory, work, app, parent, since, *flags = sys.argv[1:]
     die_with_parent(int(parent))
     gc.set_threshold(1_000_000)  # Rows hold no cycles, and each collection would visit them.
     try:
         return _index_forever(
-            Path(directory), Path(work), None if app == FROM_LOG else app, as_json="--json" in flags
+            Path(directory),
+            Path(work),
+            None if app == FROM_LOG else app,
+            int(since),
+            as_json="--json" in flags,
         )
     except OperatorError as error:
         with closing(connect(Path(work))) as database, database:
-            write_metadata(database, [("error", str(error))])
+            write_metadata(database, [("error", _with_remedy(error))])
         return 1
     except KeyboardInterrupt:
         return 0

@@ -27,6 +27,7 @@ from ...runtime.replica.identity import load_identity
 from ..history.comparing.fold_worker import FROM_LOG
 from ..history.comparing.worker import command_for
 from ..history.fold import environment_of
+from ..history.log_reader import BEGINNING
 from ..replicas.temporary_directory import temporary_directory
 from ..sql import run_sql
 from .index_files import DATABASE, create_index
@@ -69,9 +70,15 @@ class ConsoleServer(ThreadingHTTPServer):
     """Serves one replica's directory for the length of a `with` block."""
 
     def __init__(
-        self, directory: Path, port: int, app: str | None = None, *, as_json: bool = False
+        self,
+        directory: Path,
+        port: int,
+        app: str | None = None,
+        *,
+        since: int = BEGINNING,
+        as_json: bool = False,
     ) -> None:
-        self._indexer_flags = ["--json"] if as_json else []
+        self._indexer_options = [since, "--json"] if as_json else [since]
         self.directory, self.app = directory.resolve(), app
         self.identity = load_identity(directory)
         self.kept = read_kept(directory)
@@ -169,7 +176,7 @@ class ConsoleServer(ThreadingHTTPServer):
             self._work,
             self.app or FROM_LOG,
             os.getpid(),
-            *self._indexer_flags,
+            *self._indexer_options,
         )
         self._indexer = subprocess.Popen(
             [*command_for("indexer", "console"), *map(str, arguments)],

@@ -14,6 +14,8 @@ steps.py             what each position of an entry ran, however it arrived, and
 later_work.py        the effects and timers that each position started or cancelled
 batches.py           the steps and events of many entries in columns
 cluster_log.py       which replica's log to read in the directory of a local cluster
+older_files.py       the log and the snapshots that are kept beyond the journal
+history_status.py    how far back that reaches, for `leftfold status`
 kept_state.py        the state that is kept from before a release, by the release's name
 searching/           the first command after which a condition holds
 comparing/           two replays side by side: their states and their answers

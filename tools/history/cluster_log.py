@@ -1,5 +1,6 @@
 """Which replica's log a tool reads when it is given no directory, or that of `leftfold up`."""
 
+from datetime import datetime
 from pathlib import Path
 
 from ...runtime.errors import OperatorError
@@ -29,11 +30,11 @@ def choose_replica(directory: Path | None) -> Path:
     return replica
 
 
-def open_for_replay(directory: Path | None) -> History:
-    """Open the chosen replica's log, and continue in its environment."""
+def open_for_replay(directory: Path | None, *reach: int | datetime | None) -> History:
+    """Open the chosen replica's log like `open_history`, and continue in its environment."""
     target = find_cluster(directory)
     replica = replica_in(target.directory)
-    history = open_history(replica)
+    history = open_history(replica, *reach)
     restart_in_environment_of(history.identity)
     target.announce(replica)  # Only now, or a restart would repeat it.
     return history

@@ -24,7 +24,7 @@ from ...runtime.protocol.slots import EntryHeader, padded, slots_of
 from ...runtime.replica.identity import Identity
 from ..terminal.progress_bar import progress
 from .checked_replay import CutEntry, Replay
-from .log_reader import History
+from .log_reader import TOO_OLD, History
 from .start_point import restore_nearest
 
 Entry = tuple[EntryHeader, memoryview]
@@ -59,9 +59,11 @@ def check_index(history: History, index: int) -> None:
     if earliest is None:
         raise OperatorError(_nothing_before(history))
     if not max(1, earliest) <= index <= history.last:
+        first = history.kept_from
+        remedy = f" {TOO_OLD}" if 0 < index < first else ""
         raise OperatorError(
-            f"Entry {index} cannot be reached: the retained log goes from {max(1, earliest)} to "
-            f"{history.last}."
+            f"Entry {index} cannot be reached: the retained log goes from {first} to "
+            f"{history.last}.{remedy}"
         )
 
 

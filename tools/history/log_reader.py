@@ -4,16 +4,22 @@ The replica may be running: the log is read as it was when it was opened, and a 
 written at that moment is not part of it. The segments are kept open, so what the replica removes
 meanwhile can still be read. A damaged record is an error and is never skipped. Entries that a later
 leader overwrote are not shown.
+
+By default this is the journal alone. The older files of the history are added only as far as the
+caller wants to reach: reading them takes time, and replaying them needs the libraries of old builds.
 """
 
 import resource
+import sys
 from collections.abc import Iterator
+from datetime import datetime
 from pathlib import Path
 
 from attrs import define, field
 
 from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import CorruptJournal, JournalFailed, OperatorError
+from ...runtime.journal.history_files import history_directory
 from ...runtime.journal.kept_files import read_kept
 from ...runtime.journal.log_index import Inconsistent, LogIndex
 from ...runtime.journal.reader import Extent, Reader
@@ -30,9 +36,16 @@ from ...runtime.protocol import slots
 from ...runtime.protocol.slots import EntryHeader
 from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.identity import Identity, load_identity
+from .older_files import list_history, open_older
 from .open_files import LISTINGS_MAX, OpenFile, open_snapshots
 
 READ_BYTES = 1024 * 1024
+BEGINNING = 0
+"""The reach that opens all of the history."""
+TOO_OLD = (
+    "To look further back, restore a backup from that time into a new directory, with `leftfold "
+    "restore`. To keep more from now on, run the replica with --keep-history."
+)
 BUILD_KINDS = (EntryKind.TERM_START, EntryKind.UPGRADE)
 """The entries that may activate a build."""
 SCANS_MAX = 3
@@ -60,6 +73,10 @@ class History:
     """Whether the user has been told that a replay of this log differs."""
     end: int | None = field(default=None, init=False)
     """In a kept state, the entry before the release. Its segments hold a few later ones."""
+    reach: int | None = field(default=None, init=False)
+    """With this, `open_history` opens the same older files again; None if it looked for none."""
+    is_whole: bool = field(default=False, init=False)
+    """Whether all older files were opened, or as many as are intact."""
 
     @property
     def first(self) -> int:
@@ -79,6 +96,15 @@ class History:
         if self.first == 1:
             return 0
         return min(self.snapshots, default=None)
+
+    @property
+    def kept_from(self) -> int:
+        """The first entry whose state can be reconstructed, also from files that were not opened."""
+        earliest = self.earliest or 0
+        if self.is_whole or not history_directory(self.directory).exists():
+            return max(1, earliest)
+        starts = list_history(self.directory, self.identity).starts
+        return max(1, min(earliest, starts[0].index) if starts else earliest)
 
     @property
     def skips(self) -> list[tuple[int, int]]:
@@ -142,12 +168,17 @@ class History:
         return error
 
 
-def open_history(directory: Path) -> History:
-    """Read the log of a replica, running or not. Raises OperatorError if there is none."""
+def open_history(directory: Path, *reach: int | datetime | None) -> History:
+    """Read the log of a replica, running or not. `reach` names entries or times that are to be
+    replayed, and may be older than the journal. Raises OperatorError if there is no log."""
     identity = load_identity(directory)
     acknowledged = Acknowledged.read(directory)  # First, so that the log has its entry.
     snapshots = open_snapshots(directory)  # Before the segments: see start_point.py.
-    history = read_history(directory, identity, open_segments(directory / "journal"))
+    segments = open_segments(directory / "journal")
+    older = open_older(directory, identity, [each for each in reach if each is not None])
+    history = _read_with_older(directory, identity, older.segments, segments)
+    history.reach, history.is_whole = older.reach, older.is_whole
+    snapshots = dict(sorted((older.snapshots | snapshots).items()))
     history.acknowledged = acknowledged
     if kept := read_kept(directory):
         if history.last < kept.release.index:
@@ -157,6 +188,26 @@ def open_history(directory: Path) -> History:
         index: file for index, file in snapshots.items() if history.first - 1 <= index
     }
     return history
+
+
+def _read_with_older(
+    directory: Path, identity: Identity, older: dict[int, OpenFile], own: dict[int, OpenFile]
+) -> History:
+    """If one of the older segments is damaged, the log begins after it."""
+    older = {id: file for id, file in older.items() if id < min(own, default=0)}
+    while True:
+        try:
+            return read_history(directory, identity, older | own)
+        except CorruptJournal as damage:
+            damaged = [id for id, file in older.items() if file.path == damage.file]
+            if not damaged:
+                raise
+            print(
+                f"leftfold: The history up to {damage.file} is left out, because that file is "
+                f"damaged at offset {damage.offset}: {damage.why}.",
+                file=sys.stderr,
+            )
+            older = {id: file for id, file in older.items() if id > damaged[0]}
 
 
 def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFile]) -> History:

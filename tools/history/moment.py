@@ -11,7 +11,7 @@ from datetime import datetime, time, timedelta
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.snapshot_file import read_header
 from .log_position import POSITION, parse_position
-from .log_reader import History
+from .log_reader import TOO_OLD, History
 
 NS_PER_S = 1_000_000_000
 
@@ -44,6 +44,13 @@ def _last_time_of_day(text: str) -> datetime:
     return (today if today <= now else today - timedelta(days=1)).astimezone()
 
 
+def reach_of(text: str | None) -> int | datetime | None:
+    """The entry or the time that a position or a moment names, for `open_history`."""
+    if text is None:
+        return None
+    return parse_position(text)[0] if POSITION.fullmatch(text) else parse_moment(text)
+
+
 def position_at(history: History, at: str | None) -> tuple[int, int | None]:
     """The index and the ordinal that --at names; by default, the end of the log."""
     if at is None:
@@ -63,8 +70,8 @@ def index_at(history: History, moment: int | datetime) -> int:
     if not count:
         begins = time_text(time_ns_of(history, first))
         raise OperatorError(
-            f"{history.directory} begins later than {moment:%Y-%m-%d %H:%M:%S}, at {begins}: use "
-            "an older backup."
+            f"{history.directory} begins later than {moment:%Y-%m-%d %H:%M:%S}, at {begins}. "
+            f"{TOO_OLD}"
         )
     return indexes[count - 1]
 

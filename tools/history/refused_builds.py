@@ -30,7 +30,8 @@ def leave_out_refused(builds: Builds, history: History) -> None:
     last = max((index for index in later if _was_applied(history, index)), default=None)
     if last is None:
         return
-    arguments = "unchanged", str(history.directory.resolve()), "-", ".", str(first), str(last)
+    log = str(history.directory.resolve()), "-", ".", str(history.reach or "")
+    arguments = "unchanged", *log, str(first), str(last)
     process = worker.start("fold_worker", history.identity, Path("."), subprocess.PIPE, *arguments)
     output, errors = process.communicate()
     if process.returncode:

@@ -105,6 +105,8 @@ HELP = {
         "snapshot_written_bytes": "Bytes written so far for the snapshot in progress.",
         "oldest_snapshot_index": "Index of the last entry that the oldest snapshot covers.",
         "log_begin_ms": "How far back the log reaches, as a Unix timestamp in milliseconds.",
+        "history_bytes": "Size of the older log and snapshots that are kept only for the tools.",
+        "history_begin_ms": "How far back their data reaches, as a Unix timestamp in milliseconds.",
         "kept_bytes": "Size of the files that only the states kept from before releases use.",
         "kept_begin_ms": "How far back the kept states reach, as a Unix timestamp in milliseconds.",
         "write_ns": "How long a write to the log took.",
@@ -167,6 +169,7 @@ GAUGES = {
     *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
     *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
     *("oldest_snapshot_index", "log_begin_ms", "kept_bytes", "kept_begin_ms"),
+    *("history_bytes", "history_begin_ms"),
 }
 """The counters that are really gauges, as are those that end in _used_bytes."""
 ALIASES = {

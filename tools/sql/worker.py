@@ -30,8 +30,8 @@ from ...shm import die_with_parent
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
 from ..history.fold import check_index, entries_between, fold
-from ..history.log_reader import History, open_history
-from ..history.moment import NS_PER_S, parse_moment, position_at, time_ns_of
+from ..history.log_reader import BEGINNING, History, open_history
+from ..history.moment import NS_PER_S, parse_moment, position_at, reach_of, time_ns_of
 from ..history.refused_builds import leave_out_refused
 from ..terminal.progress_bar import progress
 from . import formats, parquet
@@ -95,7 +95,10 @@ def execute(job: Job) -> Result:
     database.execute("set enable_progress_bar = false; set TimeZone = 'UTC'")
     database.execute("set enable_external_access = false; set lock_configuration = true")
     needs = Needs(frozenset(), None) if job.statement is None else analyze(database, job.statement)
-    history = open_history(Path(job.directory))
+    since = reach_of(job.since) or BEGINNING
+    history = open_history(
+        Path(job.directory), reach_of(job.at), since if _log_tables(needs) else None
+    )
     loader = Loader(job, history, needs, *_position(history, job.at))
     converter = Converter(needs, loader.notes, keeps_places=job.format in ("json", "csv"))
     tables = loader.tables(converter)
@@ -130,6 +133,13 @@ def execute(job: Job) -> Result:
     return Result(columns, [], len(table), len(table) < len(fetched), loader.index, time_ns, notes)
 
 
+def _log_tables(needs: Needs) -> list[str]:
+    """Those that the statement may read. Which of their names an actor type takes is known only after
+    the replay."""
+    read = None if needs.tables is None else {name.lstrip("_") for name in needs.tables}
+    return [name for name in LOG_TABLES if read is None or name in read]
+
+
 def _position(history: History, at: str | None) -> tuple[int, int | None]:
     position = position_at(history, at)
     if history.end is not None and position == (history.end + 1, None):
@@ -156,13 +166,7 @@ class Loader:
     def tables(self, converter: Converter) -> dict[str, Any]:
         """All tables, by name."""
         builds, needs = builds_of(self.history, self.job.app), self.needs
-        # Which of these names an actor type takes is known only after the replay.
-        read = None if needs.tables is None else {name.lstrip("_") for name in needs.tables}
-        filled = {
-            name: LogTable(columns, needs)
-            for name, columns in LOG_TABLES.items()
-            if read is None or name in read
-        }
+        filled = {name: LogTable(LOG_TABLES[name], needs) for name in _log_tables(needs)}
         machine = None if needs.tables == frozenset() else self._replay(builds, filled)
         if machine is None:
             leave_out_refused(builds, self.history)

@@ -1,6 +1,7 @@
-"""Periods as options give them: 90s, 15m, 1h, 14d, 2w, 6mo, 1y."""
+"""Periods as options give them: 90s, 15m, 1h, 14d, 2w, 6mo, 1y. One option also takes a size."""
 
 import re
+from typing import NamedTuple
 
 from ...runtime.errors import OperatorError
 
@@ -9,6 +10,15 @@ LONG_UNITS_S = {"w": 7 * 86_400, "mo": 30 * 86_400, "y": 365 * 86_400}
 """These are read, but periods are shown in days."""
 PERIOD_S_MAX = 100 * 366 * UNITS_S["d"]
 """Longer ones would overflow log time."""
+UNITS_BYTES = {"MiB": 2**20, "GiB": 2**30, "TiB": 2**40, "MB": 10**6, "GB": 10**9, "TB": 10**12}
+
+
+class HistoryOption(NamedTuple):
+    """The value of --keep-history."""
+
+    size_bytes: int | None = None
+    """None for the default."""
+    age_s: int = 0
 
 
 def parse_period(text: str, what: str = "backup interval") -> int:
@@ -31,6 +41,23 @@ def parse_forget_after(text: str | None) -> int | None:
 def parse_period_or_never(text: str) -> int:
     """A period in seconds, or 0 for `never`. Raises OperatorError."""
     return 0 if text == "never" else min(parse_period(text, "period"), PERIOD_S_MAX)
+
+
+def parse_keep_history(text: str | None) -> HistoryOption:
+    """An age, a size or `never`. Raises OperatorError."""
+    if text is None:
+        return HistoryOption()
+    if text == "never":
+        return HistoryOption(size_bytes=0)
+    if size := re.fullmatch(r"(\d{1,6}(?:\.\d+)?) ?([MGT]i?B)", text):
+        return HistoryOption(size_bytes=int(float(size[1]) * UNITS_BYTES[size[2]]))
+    try:
+        return HistoryOption(age_s=parse_period_or_never(text))
+    except OperatorError:
+        raise OperatorError(
+            f"{text!r} is not a valid --keep-history: write an age such as 90d, a size such as "
+            "20GiB, or never."
+        ) from None
 
 
 def period_text(seconds: int) -> str:

@@ -181,6 +181,8 @@ class ForgettingSchedule:
         copies = [Copy(state.swept.oldest_ns, keeper, detail), *self._files()]
         if kept_ms := self.journal_counters["kept_begin_ms"].value:
             copies.append(Copy(kept_ms * (NS_PER_S // 1_000), Keeper.KEPT_STATE))
+        if history_ms := self.journal_counters["history_begin_ms"].value:
+            copies.append(Copy(history_ms * (NS_PER_S // 1_000), Keeper.LOG, "its history"))
         if keeper is Keeper.STALLED_LOG:  # Then the files cannot be replaced either.
             return [min(copies)._replace(keeper=keeper)]
         return copies

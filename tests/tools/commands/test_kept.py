@@ -12,7 +12,9 @@ from processes.command import leftfold
 from processes.console_server import console
 from processes.replica import replica, wait_until
 
+from leftfold.runtime.journal.kept_files import HISTORY_NAME
 from leftfold.runtime.replica.token_file import read_token_file
+from leftfold.tools.history.log_reader import open_history
 
 pytestmark = pytest.mark.campaign
 
@@ -96,6 +98,33 @@ def test_the_tools_open_it_by_name(depot):
         assert [each["name"] for each in page.api("live")["replicas"]] == ["data"]
 
 
+def test_the_tools_reach_the_commands_from_before_the_journal(depot):
+    status = json.loads(depot.run("status", "--json"))
+    assert status["history"]["first_index"] == 1 < open_history(depot.data).first
+    assert "history: complete, from" in depot.run("status")
+    lines = map(json.loads, leftfold("log", depot.data, cwd=depot.folder).stdout.splitlines())
+    index = next(line["index"] for line in lines if "fill" in json.dumps(line))
+    shown = json.loads(depot.run("state", "Shipment", 1, "--at", index))
+    assert shown["state"]["tracking"] == "T1"
+    statement = "select min(log_index) from commands where message ilike '%fill%'"
+    assert depot.run("sql", statement, "--format", "csv").split()[-1] == str(index)
+    assert "fill" in depot.run("trace", index)
+    since = json.loads(depot.run("diff", "--from", index, "--json", code=3))
+    assert since["state"]["different_actors"] >= SHIPMENTS
+    found = leftfold(
+        "replay", depot.data, "--until", "Shipment[1].tracking", "--json", cwd=depot.folder
+    )
+    assert json.loads(found.stdout)["index"] == index, found.stderr
+    with console(depot.data, depot.folder) as page:
+        overview = page.indexed()
+        assert (overview["first_entry"], overview["first_time_s"]) == (
+            0,
+            status["history"]["begins_s"],
+        )
+    with console(depot.data, depot.folder, f"--since={overview['last_entry']}") as page:
+        assert page.indexed()["first_entry"] > index
+
+
 def test_the_changes_of_a_release_leave_out_renames_and_new_defaults(depot):
     assert depot.run("diff", "--release", "last", code=3).splitlines()[1:] == [
         "Shipment.tracking: reset in 2,999 actors",
@@ -135,7 +164,7 @@ def test_the_values_go_back_by_the_manual_and_the_audit_log_counts_them(depot):
 
 
 def test_no_replica_starts_in_it_and_an_operator_can_discard_it(depot, tmp_path):
-    shutil.copytree(depot.data / "kept", tmp_path / "kept")
+    shutil.copytree(depot.data / "kept", tmp_path / "kept", ignore=lambda *_: [HISTORY_NAME])
     shutil.copy(depot.data / "identity.json", tmp_path)
     (kept,) = (tmp_path / "kept").iterdir()
     started = leftfold("run", "shipments:app", "--dir", kept, "--port", 0, cwd=depot.folder)

@@ -455,6 +455,15 @@ function showProblem(text) {
   Object.assign($("#problem"), { textContent: text ?? "", hidden: !text });
 }
 
+function showReach(firstEntry, firstTimeS) {
+  if (!firstTimeS) return;
+  const date = time(firstTimeS * 1000).slice(0, -4);
+  Object.assign($("#reach"), {
+    textContent: firstEntry ? `History since ${date}` : `Whole history, since ${date}`,
+    title: firstEntry ? `It begins at entry ${firstEntry}. To look further back, restore a backup.` : "",
+  });
+}
+
 async function poll() {
   try {
     const before = overview;
@@ -466,6 +475,7 @@ async function poll() {
     document.title = `${app} · leftfold console`;
     $("#app").textContent = app;
     Object.assign($("#directory"), { textContent: directory.split("/").at(-1), title: directory });
+    showReach(first, overview.first_time_s);
     $("#indexing").hidden = Boolean(error) || done === last;
     $("#indexing-text").textContent = last ? `Indexing entry ${count(done)} of ${count(last)}` : "Reading the log";
     if (last > first) $("progress").value = (done - first) / (last - first);

@@ -51,7 +51,7 @@ class Side:
             process = worker.start(
                 *("fold_worker", self.history.identity, self.sources, errors.fileno()),
                 *(verb, directory, FROM_LOG if self.is_from_log else self.app),
-                *(str(self.sources), *arguments),
+                *(str(self.sources), str(self.history.reach or ""), *arguments),
                 stdin=subprocess.PIPE,
             )
             trace = WorkerOutput(self, process, errors)

@@ -1,25 +1,27 @@
 """One side of a comparison: replays a log with an app, and writes the result to stdout for
 comparison.py to read.
 
-python -P -m leftfold.tools.history.comparing.fold_worker outputs DIRECTORY APP SOURCES FIRST LAST
+python -P -m leftfold.tools.history.comparing.fold_worker outputs DIRECTORY APP SOURCES REACH FIRST LAST
     a MARK for each entry: what the entry is, and the digest of all outputs up to it
-python -P -m leftfold.tools.history.comparing.fold_worker entry DIRECTORY APP SOURCES INDEX [1]
+python -P -m leftfold.tools.history.comparing.fold_worker entry DIRECTORY APP SOURCES REACH INDEX [1]
     a JSON line for each command of one entry, with its outputs, and given 1, its later work
     (later_work.py); then one with `Replay.difference`
-python -P -m leftfold.tools.history.comparing.fold_worker answers DIRECTORY APP SOURCES FIRST LAST
+python -P -m leftfold.tools.history.comparing.fold_worker answers DIRECTORY APP SOURCES REACH FIRST LAST
     for each command, and each entry of timers: INDEX ORDINAL, the command as JSON and its outputs
     as JSON, separated by tabs
-python -P -m leftfold.tools.history.comparing.fold_worker build DIRECTORY APP SOURCES
+python -P -m leftfold.tools.history.comparing.fold_worker build DIRECTORY APP SOURCES REACH
     the names of the app's build, one per line
-python -P -m leftfold.tools.history.comparing.fold_worker state DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
+python -P -m leftfold.tools.history.comparing.fold_worker state DIRECTORY APP SOURCES REACH DIGEST SINCE INDEX [ORDINAL]
     a JSON line about the state, with its digest if DIGEST is 1; the actors that have changed after
     entry SINCE, unless that is 0; then a line for each actor, sorted by type name and key
-python -P -m leftfold.tools.history.comparing.fold_worker state_by_id DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
+python -P -m leftfold.tools.history.comparing.fold_worker state_by_id DIRECTORY APP SOURCES REACH DIGEST SINCE INDEX [ORDINAL]
     the same, sorted by type id, which a rename does not change
-python -P -m leftfold.tools.history.comparing.fold_worker state_with_records DIRECTORY APP SOURCES DIGEST SINCE INDEX [ORDINAL]
+python -P -m leftfold.tools.history.comparing.fold_worker state_with_records DIRECTORY APP SOURCES REACH DIGEST SINCE INDEX [ORDINAL]
     the same, with a second line that describes the app's record classes (field_alignment.py)
-python -P -m leftfold.tools.history.comparing.fold_worker unchanged DIRECTORY APP SOURCES FIRST LAST
+python -P -m leftfold.tools.history.comparing.fold_worker unchanged DIRECTORY APP SOURCES REACH FIRST LAST
     a line for each entry that could have changed the build, but did not (refused_builds.py)
+
+REACH is `History.reach`, or empty.
 
 Only the actors that differ between two sides are wanted. So wherever a side's actors are sorted, it
 first writes a line with their digests (actor_digests.py), and reads from stdin which ones to write.
@@ -84,8 +86,10 @@ def main() -> int:
     return serve(_result(*sys.argv[1:]))
 
 
-def _result(operation: str, directory: str, name: str, sources: str, *rest: str) -> Iterator[bytes]:
-    history = open_history(Path(directory))
+def _result(
+    operation: str, directory: str, name: str, sources: str, reach: str, *rest: str
+) -> Iterator[bytes]:
+    history = open_history(Path(directory), int(reach) if reach else None)
     builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
     if operation == "build":
         yield build_of(builds.app, name.partition(":")[0]).text.encode()

@@ -1,0 +1,182 @@
+"""The files of the *history*: the segments and snapshots that recovery no longer needs.
+
+Just before the journal removes one, it is linked into `kept/0.history/`. Only the tools read these
+files, so they cost a start no time, and damage to them stops no replica. Release 0.5 takes a folder
+of that name for an incomplete kept state, and deletes it. So a rollback leaves no data behind that
+nothing would forget.
+
+There is no record that a crash could make wrong: what the files can replay follows from their
+headers. Whatever does not lead up to the journal without a gap is useless, such as the log from
+before a leader's snapshot. kept_history.py decides how much is kept.
+"""
+
+import errno
+import os
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeVar
+
+from attrs import define, frozen
+
+from ..errors import OperatorError
+from ..protocol import slots, snapshot_file
+from ..replica.durable_files import create_directory, sync_directory
+from .journal import Owner
+from .kept_files import HISTORY_NAME, KEPT_NAME
+from .records import BLOCK_BYTES, RECORD_HEADER_BYTES, SegmentHeader, crc_of, decode_record_header
+from .segments import read_header
+from .snapshot_store import list_snapshots
+
+_Header = TypeVar("_Header")
+
+
+@frozen
+class KeptSegment:
+    """A segment of the history."""
+
+    id: int
+    path: Path
+    size_bytes: int
+
+
+@frozen
+class Start:
+    """A point from which the log can be replayed: a snapshot, or the log's beginning."""
+
+    index: int
+    """The last entry that it includes; 0 at the log's beginning."""
+    time_ns: int
+    segment_id: int
+    """The first segment that a replay from here reads."""
+    segment_ns: int
+    """A log time before which that segment holds no entry."""
+    log_bytes: int
+    """The size of the segments from that one on, without the journal's last."""
+    snapshot: Path | None = None
+    """Its file, if that is in the history."""
+    snapshot_bytes: int = 0
+
+
+@define
+class HistoryFiles:
+    """What a replica's history holds. The lists have the oldest first."""
+
+    starts: list[Start]
+    """Those in the replica's own snapshots are included."""
+    segments: list[KeptSegment]
+    useless: list[Path]
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the files that are of use."""
+        log_bytes = sum(segment.size_bytes for segment in self.segments)
+        return log_bytes + sum(start.snapshot_bytes for start in self.starts)
+
+
+def history_directory(replica: Path) -> Path:
+    """Where the files are. It exists only once the journal has removed one."""
+    return replica / KEPT_NAME / HISTORY_NAME
+
+
+def link_into_history(replica: Path, files: Sequence[Path]) -> None:
+    """Link these segments or snapshots of the replica, durably. Raises OSError."""
+    directory = history_directory(replica)
+    create_directory(directory.parent, private=True)
+    create_directory(directory)
+    for path in files:
+        (directory / path.name).unlink(missing_ok=True)  # A crash came before the removal.
+        os.link(path, directory / path.name)
+    sync_directory(directory)
+
+
+def read_history_files(replica: Path, owner: Owner) -> HistoryFiles:
+    """Read the headers of the history and of the replica's own files. Raises OSError, and in
+    particular FileNotFoundError if a running replica has just removed one of them."""
+    directory = history_directory(replica)
+    # The replica's own first: a file that moves meanwhile is then listed twice, and not missed.
+    own_snapshots, own_segments = _snapshots(replica / "snapshots"), _segments(replica / "journal")
+    snapshots, segments = _snapshots(directory), _segments(directory)
+    paths = segments | own_segments
+    headers = _unbroken_log(paths, max(own_segments, default=0), owner)
+    sizes = {header.segment_id: paths[header.segment_id].stat().st_size for header in headers[:-1]}
+    log_bytes = sum(sizes.values())
+    candidates = sorted((snapshots | own_snapshots).items())
+    starts: list[Start] = []
+    for header, following in zip(headers, [*headers[1:], None], strict=False):
+        id = header.segment_id
+        begin_ns = header.last_time_ns or _first_entry_ns(paths[id], header)
+        if header.first == 1 and not starts:
+            starts.append(Start(0, begin_ns, id, begin_ns, log_bytes))
+        while candidates and (following is None or candidates[0][0] + 1 < following.first):
+            index, path = candidates.pop(0)
+            found = _intact(snapshot_file.read_header, path) if header.first <= index + 1 else None
+            if found is not None:
+                file = (None, 0) if index in own_snapshots else (path, path.stat().st_size)
+                starts.append(Start(index, found.time_ns, id, begin_ns, log_bytes, *file))
+        log_bytes -= sizes.get(id, 0)
+    needed = range(starts[0].segment_id, min(own_segments)) if starts else range(0)
+    kept = [KeptSegment(id, segments[id], sizes[id]) for id in needed]
+    used = {start.snapshot for start in starts} | {segment.path for segment in kept}
+    useless = [path for path in (*segments.values(), *snapshots.values()) if path not in used]
+    return HistoryFiles(starts, kept, useless)
+
+
+def _snapshots(directory: Path) -> dict[int, Path]:
+    with suppress(FileNotFoundError):
+        return dict(list_snapshots(directory))
+    return {}
+
+
+def _segments(directory: Path) -> dict[int, Path]:
+    with suppress(FileNotFoundError):
+        logs = (path for path in directory.iterdir() if path.suffix == ".log")
+        return {int(path.stem): path for path in logs if path.stem.isdecimal()}
+    return {}
+
+
+def _unbroken_log(paths: dict[int, Path], last_id: int, owner: Owner) -> list[SegmentHeader]:
+    """The headers of the segments that lead up to the last one without a gap, oldest first."""
+
+    def header_of(path: Path) -> SegmentHeader:
+        with path.open("rb") as file:
+            block = file.read(BLOCK_BYTES)
+        return read_header(path, block, int(path.stem), owner.cluster_id, owner.replica_id)
+
+    headers: list[SegmentHeader] = []
+    for id in range(last_id, 0, -1):
+        if id not in paths or (header := _intact(header_of, paths[id])) is None:
+            break
+        headers.append(header)
+        if header.restarts_log:
+            break
+    return headers[::-1]
+
+
+def _intact(read: Callable[[Path], _Header], path: Path) -> _Header | None:
+    """The file's header; None if it is damaged. Any other failure may pass, and is raised, so that
+    no file is deleted for it."""
+    try:
+        return read(path)
+    except (OperatorError, OSError) as error:
+        cause = error if isinstance(error, OSError) else error.__context__
+        if isinstance(cause, OSError) and cause.errno != errno.EIO:
+            raise cause from None
+        return None
+
+
+def _first_entry_ns(path: Path, header: SegmentHeader) -> int:
+    """The time of the segment's first entry; 0 if it has none that can be read."""
+    with path.open("rb") as file:
+        offset = file.seek(BLOCK_BYTES)
+        while record := decode_record_header(
+            file.read(RECORD_HEADER_BYTES), 0, header.seed, offset
+        ):
+            body = memoryview(file.read(record.body_bytes))
+            if crc_of(body) != record.body_crc:
+                break
+            for kind, _, slot in slots.slots_of(body):
+                if kind == slots.ENTRY:
+                    return slots.unpack_entry(slot).time_ns
+            offset += RECORD_HEADER_BYTES + record.body_bytes
+    return 0

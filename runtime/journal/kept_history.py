@@ -1,0 +1,143 @@
+"""Decides how much of the history is kept (history_files.py), by its size and age alone.
+
+The history gets what the journal leaves of an allowance for the two. When that is used up, the
+snapshots that are close to their neighbors go first, since every restart takes one, and no entry is
+lost with them. Then the oldest log goes, up to the next snapshot each time, unless it is younger
+than the age that the operator has asked for. Whatever the size and the age, the oldest log goes:
+
+- when it may hold data that was deleted three quarters of `--forget-after` ago, which is as far as
+  the journal itself reaches then;
+- when the journal will soon need its space.
+
+kept_states.py calls all of this, in the snapshot writer's thread.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from attrs import define, field, frozen
+
+from ...actors.machine_state.forgetting import Forgetting
+from .history_files import HistoryFiles, link_into_history, read_history_files
+from .journal import Owner
+
+FORGETTING_SHARE = 0.75
+CLOSE_SNAPSHOTS_MAX = 32
+"""How many snapshots may stay although they are close to their neighbors. A tool opens them all."""
+
+
+@frozen
+class HistoryLimits:
+    """What the operator has asked for."""
+
+    allowance_bytes: int
+    """For the history and the journal's entries together; 0 keeps no history."""
+    age_ns: int
+    """The history reaches at least this far back, even beyond the allowance."""
+    close_bytes: int
+    """A snapshot is close to its neighbors if there is less log than this between them."""
+
+
+@define(eq=False)
+class KeptHistory:
+    """One replica's history. The methods raise OSError."""
+
+    replica: Path
+    owner: Owner
+    limits: HistoryLimits
+    size_bytes: int = field(default=0, init=False)
+    _files: HistoryFiles = field(factory=lambda: HistoryFiles([], [], []), init=False)
+    _own_files: object = field(default=None, init=False)
+    _is_thin: bool = field(default=True, init=False)
+    """Whether no snapshot is close to its neighbors."""
+
+    def add(self, files: Sequence[Path]) -> None:
+        """Keep these segments or snapshots, which the journal is about to remove."""
+        if self.limits.allowance_bytes:
+            self._own_files = None
+            link_into_history(self.replica, files)
+
+    def reload_if_changed(self, own_files: object) -> None:
+        """Read which files there are, and delete the useless ones. `own_files` changes whenever the
+        journal has removed one of its own."""
+        if own_files == self._own_files:
+            return
+        self._files = read_history_files(self.replica, self.owner)
+        self.size_bytes, self._is_thin = self._files.size_bytes, False
+        for path in self._files.useless:
+            path.unlink(missing_ok=True)
+        while len(close := self._close_snapshots()) > CLOSE_SNAPSHOTS_MAX:
+            self._remove_start(close[0])
+        self._own_files = own_files
+
+    def fit(self, journal_bytes: int) -> None:
+        """Delete what exceeds the allowance, and is not needed for the age. That is counted from the
+        newest snapshot, so that neither an outage nor a wrong clock uses it up."""
+        starts, limits = self._files.starts, self.limits
+        while self.size_bytes > max(0, limits.allowance_bytes - journal_bytes):
+            close = [] if self._is_thin else self._close_snapshots()
+            self._is_thin = not close
+            if close:
+                self._remove_start(close[0])
+            elif (
+                limits.age_ns
+                and starts[1:]
+                and starts[-1].time_ns - starts[1].time_ns < limits.age_ns
+            ):
+                return
+            else:
+                self._remove_start(0)
+
+    def forget(self, forgetting: Forgetting, period_ns: int, now_ns: int) -> None:
+        """Delete what `--forget-after` requires, which has this period."""
+        until_ns = now_ns - int(FORGETTING_SHARE * period_ns)
+        while self.size_bytes and self.oldest_ns(forgetting) <= until_ns:
+            self._remove_start(0)
+
+    def make_room(self, missing_bytes: int) -> None:
+        """Delete the oldest files, until this much space is free or none is left."""
+        while self.size_bytes and missing_bytes > 0:
+            missing_bytes -= self._remove_start(0)
+
+    def oldest_ns(self, forgetting: Forgetting) -> int:
+        """The files hold nothing that was deleted before this log time. It is 0 if there are none,
+        or if nothing is known."""
+        if not self.size_bytes:
+            return 0
+        start = self._files.starts[0]
+        if not (start.index and forgetting.marks):
+            return start.segment_ns
+        if start.index < forgetting.marks[0].index:
+            return 0  # Before the first sweep, events and replies stayed for any time.
+        return min(start.segment_ns, forgetting.oldest_ns_in(start.index))
+
+    def _close_snapshots(self) -> list[int]:
+        """Their places among the starts, first that of the one which would be missed least."""
+        starts = self._files.starts
+        spans = [
+            (after.time_ns - before.time_ns, at)
+            for at, (before, after) in enumerate(zip(starts, starts[2:], strict=False), 1)
+            if starts[at].snapshot and before.log_bytes - after.log_bytes < self.limits.close_bytes
+        ]
+        return [at for _, at in sorted(spans)]
+
+    def _remove_start(self, at: int) -> int:
+        """Delete a start, and the segments that no other needs. Returns the space that this frees."""
+        starts, segments = self._files.starts, self._files.segments
+        start = starts[at]
+        freed_bytes = self._unlink(start.snapshot, start.snapshot_bytes) if start.snapshot else 0
+        del starts[at]
+        while segments and (not starts or segments[0].id < starts[0].segment_id):
+            freed_bytes += self._unlink(segments[0].path, segments[0].size_bytes)
+            del segments[0]
+        return freed_bytes
+
+    def _unlink(self, path: Path, size_bytes: int) -> int:
+        """Returns the space that this frees, which is none if a kept state has the file too."""
+        is_shared = False
+        with suppress(FileNotFoundError):  # An operator may delete the history at any time.
+            is_shared = path.stat().st_nlink > 1
+            path.unlink()
+        self.size_bytes -= size_bytes
+        return 0 if is_shared else size_bytes
