@@ -26,6 +26,8 @@ from .replay_output import ReplayOutput
 NAMES = ("position", "actor", "key", "handler", "caller")
 PREFIX = "leftfold_"
 NOT_EXTRA = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime"})
+ALL_LEVELS = logging.DEBUG - 1
+"""No app sets this level, so a logger that has it got it from `show_all_levels`."""
 
 
 @define(eq=False)
@@ -94,6 +96,33 @@ class HandlerLogs:
             if handler is not None and is_printing and handler not in self._diverted:
                 self._diverted.add(handler)
                 handler.addFilter(partial(_send, handler))
+
+
+def show_all_levels() -> None:
+    """Print the records below WARNING too, unless the app has configured logging.
+
+    No other process makes these records, so one that cannot be made must not fail its handler here:
+    every replay would differ.
+    """
+    if logging.root.handlers or logging.root.level != logging.WARNING:
+        return
+
+    def log(logger: logging.Logger, level: int, *arguments: Any, **keywords: Any) -> None:
+        keywords["stacklevel"] = keywords.get("stacklevel", 1) + 1
+        if level >= logging.WARNING or logger.getEffectiveLevel() != ALL_LEVELS:
+            return usual(logger, level, *arguments, **keywords)
+        try:
+            return usual(logger, level, *arguments, **keywords)
+        except Exception as error:  # noqa: BLE001 (the application's arguments)
+            print(
+                f"This call of `logging` fails wherever its level is on: {error}", file=sys.stderr
+            )
+
+    usual: Callable[..., None] = vars(logging.Logger)["_log"]
+    setattr(logging.Logger, "_log", log)  # noqa: B010 (a type checker refuses the assignment)
+    logging.root.setLevel(ALL_LEVELS)
+    if logging.lastResort is not None:
+        logging.lastResort.setLevel(ALL_LEVELS)
 
 
 def _send(handler: logging.Handler, record: logging.LogRecord) -> bool:

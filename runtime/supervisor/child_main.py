@@ -349,7 +349,7 @@ def _run_logic(context: ProcessContext) -> int:
     from ...actors.machine.self_test import check_interpreter
     from ...raft import Role
     from ..logic.forked_child import ForkedChild
-    from ..logic.handler_logs import HandlerLogs
+    from ..logic.handler_logs import HandlerLogs, show_all_levels
     from ..logic.muting import muted
     from ..logic.replay_output import ReplayOutput
     from ..logic.startup import start_logic
@@ -394,6 +394,8 @@ def _run_logic(context: ProcessContext) -> int:
         speaks=lambda: config.follower_logs or role.value == leader,
     )
     logs.install()
+    if config.debug_logs:
+        show_all_levels()
     with muted(logs.is_muted):
         duty_cycle.run(process, attachment.bell, spin, _never)
     return 0

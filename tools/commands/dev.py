@@ -4,14 +4,19 @@ Each save is first tried on a copy of the state (dev_check.py). If the saved cod
 or cannot read the state, the replica keeps running unchanged. Otherwise it restarts, which activates
 the saved code and keeps the state. Everything else waits until that code serves: the comparison of
 the last commands, and the generated types.
+
+The log runs each command with the code of its time, so correcting an endless loop does not end the
+command that is caught in it. The check finds that command, and the next start skips it.
 """
 
 import contextlib
 import importlib.util
+import math
 import os
 import select
 import subprocess
 import sys
+import time
 from enum import Enum
 from pathlib import Path
 from typing import Annotated, Any
@@ -22,6 +27,7 @@ from rich.console import Console
 
 from ...actors.protocol import error_texts
 from ...runtime.errors import OperatorError
+from ...runtime.fix.config import DEFAULT_FIX_PORT
 from ...runtime.replica.identity import FRESH_NAME, IDENTITY_NAME
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.web.config import DEFAULT_WEB_PORT
@@ -34,14 +40,17 @@ from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
-from .dev_check import Check, check_server
+from .dev_check import Check, EndlessCommand, check_server, unfinished
 from .dev_files import forget_compiled, is_save, set_aside, type_files
-from .dev_processes import Processes, listen_for_pages
+from .dev_ports import WantedPort, require_free
+from .dev_processes import Processes
 from .upgrade_report import print_different_actors, print_effects_on_data
 
 REPLIES_SHOWN_MAX = 40
 COMMAND_S_MAX = 3_600
 POLL_MS = 50
+SILENT_S_MAX = 15
+"""After this long, `dev` says what it is waiting for."""
 
 
 def dev(
@@ -93,7 +102,13 @@ def dev(
         web = tables["web"].get("port", DEFAULT_WEB_PORT)
     if caller and web is None:
         raise OperatorError("--caller is an option of the web server: add --web PORT.")
-    web_host = tables.get("web", {}).get("host", "127.0.0.1")
+    ports = {"run": WantedPort(host, port, "--port")}
+    if web is not None:
+        ports["web"] = WantedPort(tables.get("web", {}).get("host", "127.0.0.1"), web, "--web")
+    if (fix := tables.get("fix")) is not None:
+        address = fix.get("host", "127.0.0.1"), fix.get("port", DEFAULT_FIX_PORT)
+        ports["fix"] = WantedPort(*address, "`port` under [fix]")
+    require_free(directory, list(ports.values()))
     console = stdout_console(soft_wrap=True)
 
     def say(line: str) -> None:
@@ -103,7 +118,7 @@ def dev(
         return is_save(Path(path), root, directory, app, is_new=change.name == "added")
 
     with sigterm_as_interrupt(), contextlib.ExitStack() as stack:
-        pages = None if web is None else stack.enter_context(listen_for_pages(web_host, web))
+        pages = None if web is None else stack.enter_context(ports["web"].listen())
         processes = Processes(app, directory, host, port, pages, caller, say, "fix" in tables)
         stack.callback(processes.close)
         session = Session(processes, root, last, console)
@@ -202,6 +217,10 @@ class Session:
     _is_starting: bool = field(default=False, init=False)
     _has_started: bool = field(default=False, init=False)
     _has_saved: bool = field(default=False, init=False)
+    _skips: list[str] = field(factory=list[str], init=False)
+    """The commands that have never ended, as INDEX.ORDINAL."""
+    _waiting: tuple[object, float] = field(default=(None, 0.0), init=False)
+    """The check that is awaited, and when to say so."""
     _checks: ForkServer = field(
         default=Factory(lambda self: check_server(self.processes.directory), takes_self=True),
         init=False,
@@ -232,6 +251,7 @@ class Session:
 
     def poll(self) -> None:
         """Do what is due between saves."""
+        self._explain_long_wait()
         if self._next_check is not None:
             self._poll_verdict(self._next_check)
             return
@@ -250,6 +270,20 @@ class Session:
         self._end_next_check()
         self._end_last_check()
         self._checks.close()
+
+    def _explain_long_wait(self) -> None:
+        """A check cannot tell slow code from an endless loop, so it is left to run."""
+        check = self._next_check or (None if self._is_starting else self._last_check)
+        if check is not self._waiting[0]:
+            self._waiting = check, time.monotonic() + SILENT_S_MAX
+        elif check is not None and time.monotonic() >= self._waiting[1]:
+            self._waiting = check, math.inf
+            what, where = (
+                ("loading the saved code and the state", "an import, an upcaster or a migration")
+                if check is self._next_check
+                else ("comparing the last commands", "a handler")
+            )
+            self._say(f"Still {what}. If {where} has an endless loop, correct it and save again.")
 
     def _poll_offer(self) -> None:
         """Act on an answer to the last offer."""
@@ -276,6 +310,7 @@ class Session:
         """Restart with the saved code and empty data."""
         self.offers_reset = self.offers_drop = False
         self._end_last_check()
+        self._skips.clear()
         had_console = self.processes.stop_console()
         self.processes.stop()
         if aside := set_aside(self.processes.directory):
@@ -286,7 +321,9 @@ class Session:
 
     def _restart(self) -> None:
         self.processes.stop()
-        self.processes.start()
+        # One that was only slow may have been answered since the check.
+        skips, self._skips = unfinished(self.processes.directory, self._skips), []
+        self.processes.start(skips)
         self._is_starting = self._has_started = True
 
     def _write_types(self) -> None:
@@ -312,7 +349,7 @@ class Session:
             return
         app, directory = self.processes.app, self.processes.directory
         try:
-            self._next_check = Check(self._checks, app, directory, self.last)
+            self._next_check = Check(self._checks, app, directory, self.last, self._skips)
         except OperatorError as error:
             self._say(f"Not reloaded. {error}")
             self._keep_running_code()
@@ -322,15 +359,35 @@ class Session:
             return
         try:
             refusal = check.refusal()
+        except EndlessCommand as endless:
+            self._skip(endless.position)
+            return
         except OperatorError as error:
             self._say(f"Not reloaded. {error}")
         else:
             if not refusal:
-                self._last_check, self._next_check = check, None
+                if self._skips:  # The report would replay them.
+                    self._end_next_check()
+                self._last_check, self._next_check = self._next_check, None
                 self._restart()
                 return
             self._offer_remedies(refusal)
         self._keep_running_code()
+
+    def _skip(self, position: str) -> None:
+        """Check the saved code again, without this command."""
+        if position in self._skips:
+            self._say(f"The log cannot be replayed past {position}, even if that is skipped.")
+            self._say("To start with empty data, run `leftfold dev --fresh`.")
+            self._end_next_check()
+            return
+        self._say(
+            f"The command at {position} has never ended, and the log would run it with the code of "
+            "that time. So the next start skips it, and it changes nothing."
+        )
+        self._skips.append(position)
+        self.processes.is_stuck = True
+        self._check_saved_code()
 
     def _keep_running_code(self) -> None:
         """If none runs yet, a replica may still serve the build that the log has."""

@@ -3,16 +3,19 @@
 The fork gives two answers, each as a line of JSON:
 
 1. The verdict: it imports the saved code, and activates it on its own copy of the state. The replica
-   is not restarted until that has succeeded.
+   is not restarted until that has succeeded. If the log holds a command that has never ended, and
+   does not end here either, the verdict names it instead.
 2. The report of `leftfold upgrade --check`, on the log as it was at the verdict. This takes much
    longer, so it is requested once the saved code serves.
 """
 
+import mmap
 import os
 import select
+import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -25,13 +28,38 @@ from ...runtime.builds.load_app import load_app
 from ...runtime.builds.source_archive import preload_schedules
 from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import load_identity
+from ...runtime.supervisor.forked_process import ForkedProcess
+from ...runtime.supervisor.stalls import STUCK_BUDGETS
 from ..history.builds import Builds, builds_for_replay, newest_stored_build
 from ..history.comparing import worker
 from ..history.comparing.check_worker import try_build
 from ..history.comparing.upgrade_check import check_upgrade
-from ..history.fold import environment_of, fold
+from ..history.fold import advance_to, begin, environment_of
+from ..history.log_position import parse_command
 from ..history.log_reader import History, open_history
+from ..history.refused_builds import was_applied
 from ..replicas.fork_server import ForkServer, Invocation, next_fork
+
+STUCK_S = float(STUCK_BUDGETS)
+"""A replica counts as stuck after this long, with the default budget of a second."""
+WATCH_S = 0.25
+INDEX, ORDINAL, _, HAS_REPLAYED = range(4)
+"""The words that a replay shares with the process that watches it. A machine writes the first three."""
+
+
+class EndlessCommand(Exception):
+    """The command at this position, INDEX.ORDINAL, has never ended."""
+
+    def __init__(self, position: str) -> None:
+        self.position = position
+
+
+def unfinished(directory: Path, positions: Sequence[str]) -> list[str]:
+    """Those of these commands that the replica has still not finished."""
+    if not positions:
+        return []
+    history = open_history(directory)
+    return [each for each in positions if not was_applied(history, parse_command(each)[0])]
 
 
 def check_server(directory: Path) -> ForkServer:
@@ -45,10 +73,12 @@ def check_server(directory: Path) -> ForkServer:
 class Check:
     """The fork, as `leftfold dev` sees it."""
 
-    def __init__(self, server: ForkServer, app: str, directory: Path, last: int) -> None:
-        """Start it. Raises OperatorError."""
+    def __init__(
+        self, server: ForkServer, app: str, directory: Path, last: int, skips: Sequence[str] = ()
+    ) -> None:
+        """Start it. It does not run the commands in `skips`. Raises OperatorError."""
         server.prepare()
-        arguments = [app, str(directory), str(last)]
+        arguments = [app, str(directory), str(last), *skips]
         environment = {**server.environment(), "PYTHONDONTWRITEBYTECODE": "1"}
         with ExitStack() as stack:
             (stdin, requests), (answers, stdout) = os.pipe(), os.pipe()
@@ -67,8 +97,11 @@ class Check:
 
     def refusal(self) -> str:
         """Why the saved code cannot continue the log; empty if it can. Raises OperatorError if it
-        cannot be imported."""
-        return self._answer()
+        cannot be imported, and EndlessCommand."""
+        verdict = self._answer()
+        if not isinstance(verdict, str):
+            raise EndlessCommand(verdict["endless"])
+        return verdict
 
     def request_report(self) -> None:
         """Begin the comparison, after a verdict without a refusal."""
@@ -108,11 +141,11 @@ def main() -> int:
     """The server, and in each of its forks one check."""
     preload_schedules()
     Invocation.read(next_fork()).adopt()
-    app, directory, last = sys.argv[1:]
-    return worker.serve(_answers(app, Path(directory), int(last)))
+    app, directory, last, *skips = sys.argv[1:]
+    return worker.serve(_answers(app, Path(directory), int(last), skips))
 
 
-def _answers(app: str, directory: Path, last: int) -> Iterator[bytes]:
+def _answers(app: str, directory: Path, last: int, skips: list[str]) -> Iterator[bytes]:
     requests, flush = worker.take_stdin(), b""
     load_app(app)
     # Its files stay open. A restart takes snapshots, after which the replica may remove them.
@@ -126,7 +159,13 @@ def _answers(app: str, directory: Path, last: int) -> Iterator[bytes]:
         refusal = str(error)
     else:
         # What the app's code leaves in its modules must not reach the report's replays.
-        refusal = _in_fork(partial(_refusal, history, builds, active))
+        words = memoryview(mmap.mmap(-1, 8 * (HAS_REPLAYED + 1))).cast("Q")
+        compute = partial(_refusal, history, builds, active, skips, words)
+        try:
+            refusal = _in_fork(compute, partial(_watch, history, words))
+        except EndlessCommand as endless:
+            yield msgspec.json.encode({"endless": endless.position}) + b"\n"
+            return
     yield msgspec.json.encode(refusal) + b"\n"
     yield flush
 
@@ -136,9 +175,15 @@ def _answers(app: str, directory: Path, last: int) -> Iterator[bytes]:
         yield msgspec.json.encode(report.to_dict()) + b"\n"
 
 
-def _refusal(history: History, builds: Builds, active: App) -> str:
+def _refusal(
+    history: History, builds: Builds, active: App, skips: list[str], words: memoryview
+) -> str:
     try:
-        machine = fold(history, active, history.last, load=builds.load)
+        machine = begin(history, active, history.last, words[:HAS_REPLAYED], load=builds.load)
+        for position in skips:
+            machine.skip(*parse_command(position))
+        advance_to(machine, history, history.last)
+        words[HAS_REPLAYED] = 1
         if builds.load is None:  # The log names no build, so the saved code has replayed it.
             return ""
         return try_build(machine, builds.local_record)
@@ -146,7 +191,22 @@ def _refusal(history: History, builds: Builds, active: App) -> str:
         return str(error)
 
 
-def _in_fork(compute: Callable[[], str]) -> str:
+def _watch(history: History, words: memoryview, replay: ForkedProcess) -> int:
+    """Wait for the exit code. Raises EndlessCommand, but never for a command that the replica has
+    finished: that one is only slow."""
+    seen, waits = (0, 0), 0
+    while True:
+        with suppress(subprocess.TimeoutExpired):
+            return replay.wait(WATCH_S)
+        index, ordinal = position = words[INDEX], words[ORDINAL]
+        seen, waits = position, waits + 1 if position == seen else 0
+        is_stuck = index and waits * WATCH_S >= STUCK_S and not words[HAS_REPLAYED]
+        if is_stuck and not was_applied(history, index):
+            replay.kill()
+            raise EndlessCommand(f"{index}.{ordinal}")
+
+
+def _in_fork(compute: Callable[[], str], wait: Callable[[ForkedProcess], int]) -> str:
     """What `compute` returns in a fork of this process. Raises OperatorError if that fails."""
     with tempfile.TemporaryFile() as result:
 
@@ -155,7 +215,7 @@ def _in_fork(compute: Callable[[], str]) -> str:
             result.flush()
             return 0
 
-        if code := worker.fork(run).wait():
+        if code := wait(worker.fork(run)):
             raise OperatorError(_exit_message(code))
         result.seek(0)
         return result.read().decode()

@@ -14,7 +14,7 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -38,17 +38,8 @@ QUIET_S = 3.0
 """Progress is shown only once a start or a stop has taken this long."""
 REPLICA_STOP_S = 60.0
 NOTICES_MAX = 1_000
-
-
-def listen_for_pages(host: str, port: int) -> socket.socket:
-    """The web server's socket. Raises OperatorError."""
-    try:
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        return socket.create_server((host, port), family=family, backlog=1024)
-    except OSError as error:
-        raise OperatorError(
-            f"Cannot listen on {host}:{port}: {error.strerror}. Choose another port with --web."
-        ) from None
+STUCK = "no client is served until it ends"
+"""Part of the warning of a replica that is stuck (runtime/supervisor/stalls.py)."""
 
 
 def _fork_server(command: str, environment: Callable[[], dict[str, str]]) -> ForkServer:
@@ -87,6 +78,8 @@ class Processes:
     has_fix: bool = False
     is_ready: bool = field(default=False, init=False)
     """Whether the replica has become ready since its last start."""
+    is_stuck: bool = field(default=False, init=False)
+    """Whether it runs a command that may never end, for which a stop does not wait."""
     _display: Display = field(
         default=Factory(lambda self: Display(self.directory), takes_self=True), init=False
     )
@@ -101,6 +94,7 @@ class Processes:
     """The last acceptor, whose arguments name the port that it had."""
     _console: Sidecar | None = field(default=None, init=False)
     _notices: set[str] = field(factory=set[str], init=False)
+    _is_draining: bool = field(default=False, init=False)
     _showing: threading.Lock = field(factory=threading.Lock, init=False)
 
     @property
@@ -124,12 +118,12 @@ class Processes:
         except OperatorError:
             return clean_environment(self._new_hash_seed)
 
-    def start(self) -> None:
-        """Start the replica, and the servers once that is ready."""
-        self.is_ready = False
+    def start(self, skips: Sequence[str] = ()) -> None:
+        """Start the replica, which skips these commands, and the servers once that is ready."""
+        self.is_ready = self.is_stuck = self._is_draining = False
         self._display.recovery_began_s = None  # The last start may have failed.
         self._display.quiet_until_s = time.monotonic() + QUIET_S
-        self._running = Generation(self._new_replica(), [])
+        self._running = Generation(self._new_replica(skips), [])
         self._running.replica.start()
 
     def stop(self) -> None:
@@ -164,7 +158,7 @@ class Processes:
             host, self.port = fields["address"]
             self._address = address_text((host, self.port))
             self._start_servers()
-            self.is_ready = True
+            self.is_ready, self.is_stuck = True, False
         if event == "exited":
             self.say(f"The replica {fields['reason']}. It starts again when you save.")
         elif event == "output" and "process" not in fields:
@@ -173,6 +167,18 @@ class Processes:
                 self.say(fields["line"])
         elif event not in ROUTINE_EVENTS:
             self._show(event, fields)
+        self._follow_stuck(event, fields)
+
+    def _follow_stuck(self, event: str, fields: dict[str, Any]) -> None:
+        if event == "draining":
+            self._is_draining = True
+        elif event == "warning" and STUCK in fields["sentence"]:
+            self.is_stuck = True
+            self.say("If it has an endless loop, correct that and save: it is then skipped.")
+        else:
+            return
+        if self.is_stuck and self._is_draining and (running := self._running):
+            running.replica.hurry()
 
     def _start_servers(self) -> None:
         assert self._running is not None
@@ -183,10 +189,11 @@ class Processes:
             with suppress(OSError):  # The vite.config.js of `leftfold new --react` reads this.
                 (self.directory / "web-port").write_text(str(self.pages.getsockname()[1]))
 
-    def _new_replica(self) -> Sidecar:
-        address = ("--host", self.host, "--port", str(self.port))
+    def _new_replica(self, skips: Sequence[str]) -> Sidecar:
+        options = ["--host", self.host, "--port", str(self.port)]
+        options += [f"--skip={position}" for position in skips]
         return Sidecar(
-            ["run", self.app, f"--directory={self.directory}", *address],
+            ["run", self.app, f"--directory={self.directory}", *options],
             self._on_replica_event,
             environment={TOKEN_VARIABLE: ""},
             stop_s=REPLICA_STOP_S,

@@ -11,7 +11,15 @@ from .run import run
 
 
 def dev_replica(
-    app: str, /, *, directory: Path, host: str, port: int, json: bool, end_with: int
+    app: str,
+    /,
+    *,
+    directory: Path,
+    host: str,
+    port: int,
+    json: bool,
+    end_with: int,
+    skip: tuple[str, ...] = (),
 ) -> int:
     """Run a replica. If the log does not have the old sources, the saved code replays all of it."""
     return run(
@@ -21,7 +29,9 @@ def dev_replica(
         port=port,
         json=json,
         end_with=end_with,
+        skip=skip,
         accept_build=True,
         listed=False,  # `dev` reports the replies that differ.
         lazy_rings=True,
+        debug_logs=True,
     )

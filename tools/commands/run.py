@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 EXIT_OPERATOR = 1
 GIB = 1024 * MIB
 TIB = 1024 * GIB
-HIDDEN_OPTIONS = ("end_with", "listed", "lazy_rings")
+HIDDEN_OPTIONS = ("end_with", "listed", "lazy_rings", "debug_logs")
 """Other commands pass these, and no variable sets them."""
 GENERAL = Parameter(group=Group("General", sort_key=1))
 CLIENTS = Parameter(group=Group("Serving", sort_key=2))
@@ -129,6 +129,7 @@ def run(
     accept_clock_step: Annotated[bool, OBSOLETE] = False,
     listed: Annotated[bool, Parameter(show=False, negative="--unlisted")] = True,
     lazy_rings: Annotated[bool, Parameter(show=False)] = False,
+    debug_logs: Annotated[bool, Parameter(show=False)] = False,
 ) -> int:
     """Run a replica of an app in the foreground, until Ctrl-C.
 
@@ -293,6 +294,8 @@ def run(
         With --accept-build: list the replies that differ, unless the caller has done so.
     lazy_rings
         Allocate the memory of the rings as it is used, which makes a start quicker.
+    debug_logs
+        Show what handlers log at any level, unless the app configures logging.
     """
     del accept_clock_step
     if end_with is not None:
@@ -378,6 +381,7 @@ def run(
         raft_trace=raft_trace,
         fast_path=fast_path,
         lazy_rings=lazy_rings,
+        debug_logs=debug_logs,
         tls_certificate=renewable_path(options.tls_certificate),
         tls_key=renewable_path(options.tls_key),
         tls_authority=renewable_path(options.tls_authority),

@@ -27,7 +27,7 @@ def leave_out_refused(builds: Builds, history: History) -> None:
     if first is None:
         return
     later = (entry.index for entry, _ in history.build_entries() if entry.index >= first)
-    last = max((index for index in later if _was_applied(history, index)), default=None)
+    last = max((index for index in later if was_applied(history, index)), default=None)
     if last is None:
         return
     log = str(history.directory.resolve()), "-", ".", str(history.reach or "")
@@ -62,7 +62,8 @@ def _stored_build(history: History, index: int) -> BuildRecord | None:
     return None
 
 
-def _was_applied(history: History, index: int) -> bool:
+def was_applied(history: History, index: int) -> bool:
+    """Whether the replica is known to have finished this entry."""
     if max(history.snapshots, default=0) >= index:
         return True
     return history.acknowledged.reaches(index) or any(

@@ -133,6 +133,11 @@ class Sidecar:
             self._process.wait()
         self._thread.join(STOP_S)  # Delivers its last events; a grandchild may hold the pipe open.
 
+    def hurry(self) -> None:
+        """Send another SIGTERM to a child that is stopping. A replica then drops its remaining steps."""
+        if self._process is not None and self._stopping.is_set():
+            self._process.terminate()
+
     def _supervise(self) -> None:
         code_fd = memory_file("leftfold-code")
         try:

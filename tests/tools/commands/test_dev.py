@@ -23,6 +23,7 @@ from leftfold.actors.schema.compatibility import Incompatibility
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.journal.segments import READ_BYTES
 from leftfold.tools.cli import call
+from leftfold.tools.commands import dev_ports
 from leftfold.tools.commands.dev import Session
 from leftfold.tools.commands.dev_check import Check, check_server
 from leftfold.tools.commands.dev_files import forget_compiled, is_save, is_source
@@ -192,6 +193,70 @@ def add(url: str, body: dict[str, object]) -> str:
     )
     with urllib.request.urlopen(request, timeout=DEADLINE_S) as response:
         return json.load(response)
+
+
+TALLY = """
+import logging
+from leftfold import Actor, App, command
+
+class Tally(Actor[str]):
+    total: int = 0
+
+    @command
+    def add(self) -> int:
+        self.total += 1
+        print("printed", self.total)
+        logging.getLogger("tally").debug("logged %d", self.total)
+        logging.getLogger("tally").info("a wrong call", extra={"name": "ann"})
+        return self.total
+
+    @command
+    def fill(self) -> int:
+        while self.total < 5:
+            pass
+        return self.total
+
+app = App(actors=[Tally], strict_releases=True)
+"""
+
+
+def tally_call(root: Path, method: str) -> subprocess.Popen[bytes]:
+    words = [sys.executable, "-m", "leftfold.tools", "call", "Tally", "a", method]
+    return subprocess.Popen(words, cwd=root, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+
+
+@pytest.mark.campaign
+def test_handlers_are_heard_and_a_save_gets_past_an_endless_loop(root: Path):
+    (root / "bank.py").write_text(TALLY)
+    with Dev(root, "--no-console") as dev:
+        dev.wait_for("Ready on")
+        assert tally_call(root, "add").communicate()[0].split() == [b"1"]
+        output = dev.wait_for("fails wherever its level is on")
+        assert "printed 1" in output and re.search(r"logged 1 \(at \d+\.0, Tally 'a'", output)
+
+        with tally_call(root, "fill") as stuck:
+            dev.wait_for("correct that and save")
+            stuck.kill()
+        (root / "bank.py").write_text(TALLY.replace("pass", "self.total += 2"))
+        assert "So the next start skips it" in dev.wait_for("Ready on", times=2)
+        assert tally_call(root, "fill").communicate()[0].split() == [b"5"]
+        dev.process.terminate()
+        assert dev.process.wait(DEADLINE_S) == 0
+
+
+def test_all_clashes_are_reported_at_once(root: Path, monkeypatch, capsys):
+    monkeypatch.chdir(root)
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    monkeypatch.delitem(sys.modules, "bank", raising=False)
+    monkeypatch.setattr(dev_ports, "is_running", lambda directory: True)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        (root / "leftfold.toml").write_text(f"[fix]\nport = {port}\n")
+        assert call(["dev", "bank:app", f"--port={port}", f"--web={port}"]) == 1
+    said = " ".join(capsys.readouterr().err.split())
+    assert said.count(f"Cannot listen on 127.0.0.1:{port}: it is in use.") == 3
+    assert all(each in said for each in ("with --dir", "with --port", "with --web", "under [fix]"))
+    assert "when you save" not in said
 
 
 @pytest.mark.long

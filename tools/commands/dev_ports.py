@@ -1,0 +1,56 @@
+"""Finds out, before `leftfold dev` starts anything, whether its directory and its ports are free.
+
+All clashes are reported together. No save would end one, so `dev` does not wait for that.
+"""
+
+import errno
+import socket
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from attrs import frozen
+
+from ...runtime.errors import OperatorError
+from ..replicas.admin_client import is_running
+
+
+@frozen
+class WantedPort:
+    """Where one of the servers is to listen."""
+
+    host: str
+    number: int
+    option: str
+    """How to choose another."""
+
+    def listen(self) -> socket.socket:
+        """Raises OperatorError."""
+        try:
+            family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
+            return socket.create_server((self.host, self.number), family=family, backlog=1024)
+        except OSError as error:
+            is_taken = error.errno == errno.EADDRINUSE
+            reason = "it is in use" if is_taken else error.strerror
+            raise OperatorError(
+                f"Cannot listen on {self.host}:{self.number}: {reason}. Choose another port with "
+                f"{self.option}."
+            ) from None
+
+
+def require_free(directory: Path, ports: Sequence[WantedPort]) -> None:
+    """Raise OperatorError, with a line for each clash."""
+    clashes: list[str] = []
+    if is_running(directory):
+        clashes.append(
+            f"A replica already runs in {directory}, perhaps that of another `leftfold dev`. Stop "
+            "it, or choose another directory with --dir."
+        )
+    with ExitStack() as held:  # Two of these ports may also clash with each other.
+        for port in ports:
+            try:
+                held.enter_context(port.listen())
+            except OperatorError as error:
+                clashes.append(str(error))
+    if clashes:
+        raise OperatorError("\n".join(clashes))
