@@ -29,7 +29,7 @@ from ...runtime.replica.config import KIB, MIB, TransportLimits
 from ...runtime.replica.topology import RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
-from ..history.history_status import history_lines, history_status
+from ..history.history_status import history_status, past_lines
 from ..replicas.admin_client import AdminClient, address_of, is_running, recorded_address
 from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.event_text import quarantine_lines
@@ -37,7 +37,7 @@ from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import damaged_batch
 from ..replicas.fix_record import fix_lines, fix_status
 from ..replicas.health import health_of, lag_line, memory_line
-from ..replicas.kept_record import kept_lines, kept_status
+from ..replicas.kept_record import kept_status
 from ..replicas.member_address import advertised
 from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.oldest_copies import forgetting_lines
@@ -49,7 +49,6 @@ from ..terminal.plurals import counted
 
 REPLY_TIMEOUT_S = 1.0
 RATE_S = 0.5
-KEPT_SHOWN_MAX = 3
 WATCH_S = 1.0
 RATES = (
     ("consensus", "commands", "commands"),
@@ -352,10 +351,7 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append("indices: " + ", ".join(indices))
     lines.extend(overview_lines(report))
     lines.extend(forgetting_lines(report.get("forgetting")))
-    lines.extend(history_lines(report.get("history")))
-    lines.extend(kept_lines(report.get("kept", [])[-KEPT_SHOWN_MAX:]))
-    if (older := len(report.get("kept", [])) - KEPT_SHOWN_MAX) > 0:
-        lines.append(f"kept: {counted(older, 'older state')}, which `leftfold kept` lists")
+    lines.extend(past_lines(report.get("history"), report.get("kept", [])))
     lines.extend(backup_lines(report["backup"]))
     lines.extend(fix_lines(report["fix"]))
     if report["log"]:

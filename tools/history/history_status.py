@@ -3,12 +3,17 @@ the replica need not run."""
 
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB, NS_PER_S
 from ...runtime.replica.identity import load_identity
+from ..replicas.kept_record import kept_lines
 from ..replicas.oldest_copies import date_text
+from ..terminal.plurals import counted
 from .older_files import list_history
+
+KEPT_SHOWN_MAX = 3
 
 
 def history_status(replica: Path) -> dict[str, int] | None:
@@ -28,11 +33,13 @@ def history_status(replica: Path) -> dict[str, int] | None:
     }
 
 
-def history_lines(status: dict[str, int] | None) -> Iterator[str]:
-    """The result of `history_status` in human-readable form."""
-    if status is None:
-        return
-    first = status["first_index"]
-    reach = "complete, from" if first == 1 else f"back to entry {first},"
-    size = f"; {status['bytes'] / MIB:.1f} MiB beyond the journal" if status["bytes"] else ""
-    yield f"history: {reach} {date_text(status['begins_s'])}{size}"
+def past_lines(history: dict[str, int] | None, kept: list[dict[str, Any]]) -> Iterator[str]:
+    """The results of `history_status` and `kept_status` in human-readable form."""
+    if history is not None:
+        first, size_mib = history["first_index"], history["bytes"] / MIB
+        reach = "complete, from" if first == 1 else f"back to entry {first},"
+        size = f"; {size_mib:.1f} MiB beyond the journal" if size_mib else ""
+        yield f"history: {reach} {date_text(history['begins_s'])}{size}"
+    yield from kept_lines(kept[-KEPT_SHOWN_MAX:])
+    if older := kept[:-KEPT_SHOWN_MAX]:
+        yield f"kept: {counted(len(older), 'older state')}, which `leftfold kept` lists"
