@@ -22,6 +22,7 @@ from ..protocol.client_frames import ANY_CLUSTER
 from ..redaction import redact
 from .asyncio_client import Client
 from .cluster_client import inherit_addresses
+from .codec import DEADLINE_S
 from .errors import (
     BadRequest,
     ClientError,
@@ -38,6 +39,9 @@ Report = Callable[[str, str], None]
 """Tells the operator (level, message); the levels are "info" and "warning"."""
 
 RETRY_S = 0.25
+PAUSED_S = 2.0
+"""A request that times out this late shows that the process was paused, and not that the cluster is
+gone."""
 POLL_FIRST_S, POLL_MAX_S = 0.002, 0.05
 
 
@@ -172,6 +176,7 @@ class ServiceClient:
     async def _send(self, request: Command[Reply], *, is_query: bool) -> Reply:
         while True:
             client = self._client or await self._connect()
+            deadline_s = time.monotonic() + DEADLINE_S
             try:
                 reply = await (client.query if is_query else client.ask)(NO_KEY, request)
             except (UnknownMessage, NoSuchActor, BadRequest) as error:
@@ -187,9 +192,10 @@ class ServiceClient:
                 if isinstance(error, SessionExpired) and client.session.dead is None:
                     continue  # The client has a new session, and the cluster is there.
                 if client is self._client:
-                    self._client = None
+                    self._client, was_paused = None, time.monotonic() > deadline_s + PAUSED_S
                     await client.aclose()
-                    await self._outage.wait(error)
+                    if not was_paused:
+                        await self._outage.wait(error)
             else:
                 self._outage.end()
                 return reply
