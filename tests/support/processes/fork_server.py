@@ -90,8 +90,9 @@ class ForkServer:
     """An interpreter that is prepared for replicas or for commands. It starts on first use, and
     ends with the test process, as do its forks."""
 
-    def __init__(self, purpose: str) -> None:
-        self._purpose = purpose
+    def __init__(self, purpose: str, variables: Mapping[str, str] | None = None) -> None:
+        """`variables` are added to the environment with which the interpreter starts."""
+        self._purpose, self._variables = purpose, variables or {}
         self._requests: socket.socket | None = None
         self._lock = threading.Lock()
 
@@ -119,6 +120,12 @@ class ForkServer:
             os.close(reporting)
         return Fork(reports)
 
+    def end(self) -> None:
+        """End the interpreter and its forks before the test process does."""
+        if self._requests is not None:
+            self._requests.close()
+            self._requests = None
+
     def _start_server(self) -> socket.socket:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         # A process title can only be as long as the arguments and environment that it overwrites.
@@ -127,7 +134,7 @@ class ForkServer:
             server = subprocess.Popen(
                 [sys.executable, "-P", MAIN, self._purpose, str(theirs.fileno()), room],
                 cwd="/",
-                env=clean_environment(HASH_SEED),
+                env={**clean_environment(HASH_SEED), **self._variables},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],
