@@ -385,8 +385,8 @@ export class Outbox {
   }
 
   /** The session is gone. A command that was sent once, just now, has not run; the outcome of one that was sent earlier
-   *  is unknown, and the page's later calls must not run in its place. With `isAllUnknown`, the outcome of every command
-   *  is unknown. Returns whether any has failed. */
+   *  is unknown, and the page's later calls must not run in its place. With `isAllUnknown`, the outcome of every
+   *  command is unknown. Returns whether any has failed. */
   expire(reason, isAllUnknown) {
     const isUnknown = ({ isInDoubt }) => isAllUnknown || isInDoubt;
     const doubtful = [...this.waiting.values()].filter(isUnknown);
