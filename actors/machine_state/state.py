@@ -6,6 +6,7 @@ snapshot can write and rebuild it.
 
 from attrs import Factory, define, field, frozen
 
+from ..protocol.build_record import HistoryId
 from ..table import Table
 from .creations import Creations
 from .forgetting import Forgetting
@@ -108,6 +109,8 @@ class State:
     build_parts: bytes = field(default=b"", repr=False, kw_only=True)
     # The secret behind `context.secure_rng`; empty if the log holds no entropy.
     random_key: bytes = field(default=b"", repr=False, kw_only=True)
+    # None before cluster version 11.
+    history: HistoryId | None = field(default=None, repr=False, kw_only=True)
     receipts: Receipts = field(factory=Receipts, repr=False)
     wills: Wills = field(factory=Wills, repr=False)
     jobs: Jobs = field(factory=Jobs, repr=False, kw_only=True)

@@ -13,6 +13,9 @@ From cluster version 8 on, an operator may let an UPGRADE entry drop stored valu
 bit of `rules` is set, or a rollback has the body DROPPING_ROLLBACK. From version 9 on, either body of a
 rollback may go on with the classes whose actors it drops, each after DROPPING_ACTORS.
 
+From version 11 on, a leader also proposes a random id for the log's history. Then the second highest
+bit of `rules` is set, and the id precedes the sources. The first such entry of a log decides.
+
 Once all voters know version 9, a leader whose preparation has failed says so in an UPGRADE entry:
 
     REFUSING │ the reason, on one line │ newline │ the names of the build
@@ -32,9 +35,21 @@ END_OF_NAMES = b"\0"
 DROPPING_ROLLBACK = b"back, dropping values"
 DROPPING_ACTORS = b"\ndropping the actors of "
 REFUSING = b"refusing, because "
+HISTORY_ID_BYTES = 8
 _RULES = Struct("<H")
 _MAY_DROP = 1 << 15
+_HAS_HISTORY_ID = 1 << 14
 _PYTHON_IN_NAME = re.compile(rb"^[0-9a-f]{16} leftfold-\S+ python-3\.(\d{1,3})$", re.MULTILINE)
+
+
+@frozen
+class HistoryId:
+    """Tells a log from that of another cluster with the same cluster id."""
+
+    value: str
+    """Random, in hex."""
+    since: int
+    """The entry that has it."""
 
 
 @frozen
@@ -46,6 +61,8 @@ class BuildRecord:
     rules: int
     sources: bytes = b""
     """The application's sources, packed; empty if they cannot be stored."""
+    history_id: bytes = field(default=b"", eq=False, repr=False, kw_only=True)
+    """Only in an entry. It is no part of the build."""
 
     @classmethod
     def read(cls, body: bytes) -> "BuildRecord | None":
@@ -59,11 +76,19 @@ class BuildRecord:
         if not end or len(rest) < _RULES.size:
             return None
         (rules,) = _RULES.unpack_from(rest)
-        return cls(names.decode(errors="replace"), rules & ~_MAY_DROP, rest[_RULES.size :])
+        sources_at = _RULES.size + (HISTORY_ID_BYTES if rules & _HAS_HISTORY_ID else 0)
+        return cls(
+            names.decode(errors="replace"),
+            rules & ~(_MAY_DROP | _HAS_HISTORY_ID),
+            rest[sources_at:],
+            history_id=rest[_RULES.size : sources_at],
+        )
 
     def encode(self) -> bytes:
         """The bytes that `read` reads."""
-        return self.names.encode() + END_OF_NAMES + _RULES.pack(self.rules) + self.sources
+        assert len(self.history_id) in (0, HISTORY_ID_BYTES)
+        rules = _RULES.pack(self.rules | (_HAS_HISTORY_ID if self.history_id else 0))
+        return self.names.encode() + END_OF_NAMES + rules + self.history_id + self.sources
 
     @property
     def name(self) -> str:
@@ -73,6 +98,15 @@ class BuildRecord:
     def is_called(self, name: str) -> bool:
         """Whether this is one of its names. A later leftfold may put another one first."""
         return bool(name) and name in self.names.split("\n")
+
+
+def split_history_id(body: bytes) -> tuple[bytes, bytes]:
+    """The id that an entry with this body proposes, which may be empty, and the body without it."""
+    record = BuildRecord.read(body)
+    if record is None or not record.history_id:
+        return b"", body
+    rest = evolve(record, history_id=b"").encode()
+    return record.history_id, dropping_values(rest) if may_drop_values(body) else rest
 
 
 def is_rollback(body: bytes) -> bool:

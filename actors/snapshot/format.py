@@ -57,6 +57,7 @@ from ..machine_state.state import AppliedMigration, FormerEventClass, FormerKeyT
 from ..machine_state.streams import Streams
 from ..machine_state.timers import Dropped, Parked, Schedule, Timer
 from ..machine_state.wills import WillOwner
+from ..protocol.build_record import HistoryId
 from ..schema.routes import encode_body
 
 FORMAT = 2
@@ -170,6 +171,8 @@ class Header:
     timers: dict[int, TimerSummary]
     # The schema of the App that wrote it, as canonical JSON.
     schema: bytes
+    # Left out while it is unset, as cluster versions before 11 require.
+    history: HistoryId | msgspec.UnsetType = msgspec.UNSET
 
 
 @frozen

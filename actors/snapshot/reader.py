@@ -229,6 +229,7 @@ class Reader:
         state.time_ns = header.time_ns
         state.jumps_ns = header.jumps_ns
         state.digest = header.digest
+        state.history = header.history or None
         state.timers.next_id = header.next_timer_id
         state.events.floor = header.events_floor
         self._timer_versions = {id: summary.version for id, summary in header.timers.items()}

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any
 
 from attrs import Factory, define
+from msgspec import UNSET
 
 from ..app import App
 from ..errors import StateNotEncodable
@@ -228,6 +229,7 @@ class Writer:
             types,
             timers,
             app.schema_json(),
+            state.history or UNSET,
         )
 
     def _items(self, kind: Kind, items: Iterable[Any], decode: Any) -> Iterator[bytes]:

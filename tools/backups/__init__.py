@@ -5,6 +5,7 @@ targets.py          writes a backup to a directory, a tar file or stdout
 encryption.py       encrypts a backup in the age format, and decrypts it
 remembered_keys.py  a replica's public keys, for `leftfold backup`
 
+histories.py        tells apart the logs of clusters with the same id
 series.py           backup names, retention, and which backup a restore uses
 stores.py           the folder or the bucket: list, put, get, remove
 schedule.py         when a backup is due, and on which replica

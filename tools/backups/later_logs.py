@@ -22,6 +22,7 @@ from ..history.comparing.digest_worker import STUCK_S
 from ..history.decoding import Line
 from ..history.log_reader import History
 from ..terminal.progress_bar import progress
+from .histories import Lineage, lineage_of
 from .opening import is_series, list_series, logs_at, open_log
 from .series import StoredBackup
 
@@ -46,11 +47,13 @@ class LaterLogs:
 
     def add(self, location: str) -> None:
         """Use a data directory, a backup or a series too. Raises OperatorError."""
-        cluster = self.backup.identity.cluster_id
+        cluster, lineage = self.backup.identity.cluster_id, lineage_of(self.backup)
         if is_series(location):
             series = list_series(location, cluster.hex())
             self._stored |= {
-                stored: location for stored in series if stored.last > self.backup.last
+                stored: location
+                for stored in series
+                if stored.last > lineage.last and lineage.may_share_history(stored.lineage)
             }
             return
         for path in logs_at(location):
@@ -59,6 +62,11 @@ class LaterLogs:
                 raise OperatorError(
                     f"{path} is of cluster {history.identity.cluster_id.hex()}, and the backup of "
                     f"{cluster.hex()}. Give --later only logs of the backup's cluster."
+                )
+            if _is_of_another_history(history, lineage):
+                raise OperatorError(
+                    f"{path} has the backup's cluster id, but another history: one of the two was "
+                    "started with empty directories. Give --later only logs of the backup's history."
                 )
             self._opened.append(history)
 
@@ -131,6 +139,13 @@ class LaterLogs:
                     reason = f"a handler has not returned within {STUCK_S} s"
                 self.warnings.append(f"Entry {after + done + 1} cannot be replayed: {reason}")
         return part
+
+
+def _is_of_another_history(log: History, lineage: Lineage) -> bool:
+    try:
+        return not lineage.may_share_history(lineage_of(log))
+    except OperatorError:  # Its replay fails too, and leaves a gap.
+        return False
 
 
 def _differ_at(index: int, *logs: History) -> bool:

@@ -22,7 +22,7 @@ from ..replicas.temporary_directory import temporary_directory
 from .encryption import decrypt, is_encrypted
 from .manifest import MEMBER, NAME, damaged, verify
 from .restore_target import scratch_directory
-from .series import StoredBackup, backups_among
+from .series import StoredBackup, backups_among, by_history
 from .stores import open_store
 
 CHUNK_BYTES = 1 << 20
@@ -71,14 +71,20 @@ def is_series(location: str) -> bool:
         return False
 
 
-def list_series(location: str, cluster: str) -> dict[StoredBackup, int]:
-    """The backups of a series with their sizes, oldest first."""
+def list_series(location: str, cluster: str, history: str = "") -> dict[StoredBackup, int]:
+    """The backups whose ids have these prefixes, with their sizes, by history and oldest first."""
     sizes = open_store(location).sizes()
-    backups = {stored: sizes[stored.name] for stored in backups_among(sizes, cluster)}
+    backups = {
+        stored: sizes[stored.name]
+        for (_, id), group in by_history(backups_among(sizes, cluster)).items()
+        if id.startswith(history)
+        for stored in group
+    }
     if not backups:
+        given = [flag for flag, id in (("--cluster", cluster), ("--history", history)) if id]
         remedy = (
-            "leave out --cluster to list them all"
-            if cluster
+            f"leave out {' and '.join(given)} to list them all"
+            if given
             else "name the target of `leftfold backup`"
         )
         raise OperatorError(f"{location} holds no such backup: {remedy}.")

@@ -5,10 +5,12 @@ period has begun and the store has none for that period. Followers go first, in 
 leader last, so with a shared store it only acts if no follower did. There is no lock, so replicas
 that start together may each take one. A replica that is not serving takes none, since its stale
 state would displace newer backups. Backups that reach their maximum age are removed in any case.
+Only those of the replica's own history count; it warns of any others as soon as it serves.
 """
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NoReturn
@@ -16,11 +18,20 @@ from typing import NoReturn
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
-from ...runtime.replica.identity import load_identity
+from ...runtime.replica.identity import Identity, load_identity
+from ..history.log_reader import open_history
 from ..replicas.backup_record import BackupRecord
 from ..replicas.health import health_of
 from ..terminal.log_lines import time_text
-from .series import Retention, StoredBackup, backups_among, dates_of
+from .histories import Lineage, lineage_of
+from .series import (
+    Retention,
+    StoredBackup,
+    backups_among,
+    dates_of,
+    other_histories_warning,
+    split_own,
+)
 from .stores import Store
 
 FOLLOWER_SLOTS = 7
@@ -55,16 +66,22 @@ class Schedule:
     """The period of the last attempt, if it has failed."""
     _served_s: float | None = field(default=None, init=False)
     _record: BackupRecord | None = field(default=None, init=False)
+    _settled: tuple[Identity, Lineage] | None = field(default=None, init=False)
+    """The directory's history once it cannot change, which saves reading the log again."""
+    _others: int | None = field(default=None, init=False)
+    """How many backups of other histories it has warned of; None until it has looked."""
 
     def start(self, now_s: float) -> None:
         """Check the directory and the store now, not when a backup is due. Raises OperatorError."""
-        cluster = load_identity(self.directory).cluster_id.hex()
+        load_identity(self.directory)
         try:
-            stored = backups_among(self.store.sizes(), cluster)
+            stored = self._cluster_backups()
         except OperatorError as error:
             self._record_failure(error, now_s)
             raise
-        self._record_newest(stored, now_s)
+        with suppress(OperatorError):  # The replica may be about to repair its log.
+            own, _ = split_own(stored, self._lineage().history)
+            self._record_newest(own, now_s)
         self._save(now_s)
 
     def announcement(self, now_s: float) -> str:
@@ -111,12 +128,13 @@ class Schedule:
             return
         self._expiry_s, now = now_s, datetime.fromtimestamp(now_s, UTC)
         try:
-            stored = backups_among(
-                self.store.sizes(), load_identity(self.directory).cluster_id.hex()
-            )
+            lineage = self._lineage()
+            stored, _ = split_own(self._cluster_backups(), lineage.history)
             for backup in retention.too_old(stored, now):
-                self.store.remove(backup.name)
-                stored.remove(backup)
+                # A log without an id may be an empty one that is about to get its own.
+                if lineage.history or backup.last <= lineage.last:
+                    self.store.remove(backup.name)
+                    stored.remove(backup)
             self.store.remove_unfinished(now_s - retention.max_age_s + retention.margin_s)
         except OperatorError as error:
             self.warn(f"Backups that are too old could not be removed. {error}")
@@ -139,10 +157,12 @@ class Schedule:
                 f"{self.directory}`."
             )
         self._served_s = now_s
-        if now_s % self.every_s < self._offset_s(identity.replica_id, health.is_leader):
+        is_due = now_s % self.every_s >= self._offset_s(identity.replica_id, health.is_leader)
+        if not is_due and self._others is not None:
             return
-        stored = backups_among(self.store.sizes(), identity.cluster_id.hex())
-        self._record_newest(stored, now_s)
+        stored = self._survey(now_s)
+        if not is_due:
+            return
         record = self._record_at(now_s)
         if not any(backup.taken.timestamp() // self.every_s == period for backup in stored):
             record.last_s, record.last_entry = now_s, self.take()
@@ -152,6 +172,28 @@ class Schedule:
             record.failures, record.error = 0, None
         self._done_period = period
         self._save(now_s)
+
+    def _survey(self, now_s: float) -> list[StoredBackup]:
+        """Record what the store holds, and return the backups of this history."""
+        own, others = split_own(self._cluster_backups(), self._lineage().history)
+        if others and len(others) != self._others:
+            self.warn(other_histories_warning(len(others)))
+        self._record_at(now_s).of_other_histories = self._others = len(others)
+        self._record_newest(own, now_s)
+        self._save(now_s)
+        return own
+
+    def _cluster_backups(self) -> list[StoredBackup]:
+        return backups_among(self.store.sizes(), load_identity(self.directory).cluster_id.hex())
+
+    def _lineage(self) -> Lineage:
+        if self._settled and self._settled[0] == load_identity(self.directory):
+            return self._settled[1]
+        log = open_history(self.directory)
+        lineage = lineage_of(log)
+        if lineage.history and lineage.history.since <= log.log_index.commit:
+            self._settled = log.identity, lineage
+        return lineage
 
     def _offset_s(self, replica_id: int, is_leader: bool) -> float:
         """How far into each period this replica's slot begins."""

@@ -2,10 +2,11 @@
 
     20261223T140000.125Z_from_20261223T125958.031Z_entry_1042_cluster_5d1c…e6a7_replica_2.tar
 
+From cluster version 11 on, `_history_<id>_since_<entry>` follows the replica (histories.py).
 `_unverified` before the suffix marks one whose replay differed, and `.age` after it an encrypted one.
 The name holds everything needed to choose one, so a series has no index that two writers could
-corrupt. Files with other names, and backups of other clusters, never expire. Backups are ordered by
-their last entry, since a machine's clock may be wrong. Nothing here does I/O.
+corrupt. Files with other names, and backups of other clusters or histories, never expire. Backups are
+ordered by their last entry, since a machine's clock may be wrong. Nothing here does I/O.
 """
 
 import re
@@ -16,18 +17,23 @@ from typing import Any
 
 from attrs import frozen
 
+from ...actors.protocol.build_record import HistoryId
 from ...runtime.errors import OperatorError
 from ..terminal.periods import parse_period, period_text
+from ..terminal.plurals import counted
 from .encryption import encryption_text
+from .histories import Lineage
 
 TIME = r"(\d{8}T\d{6}\.\d{3}Z)"
 NAME = re.compile(
     rf"{TIME}_from_{TIME}_entry_([1-9]\d*)_cluster_([0-9a-f]{{32}})_replica_([1-9]\d*)"
-    r"(_unverified)?\.tar(\.age)?"
+    r"(?:_history_([0-9a-f]{16})_since_([1-9]\d*))?(_unverified)?\.tar(\.age)?"
 )
 PERIODS = {"": "%F %T.%f", "h": "%F %H", "d": "%F", "w": "%G %V", "mo": "%Y %m", "y": "%Y"}
 """The units of --keep. Two times are in the same period if its format renders them alike."""
 MARGIN_S_MAX = 600.0
+NO_ID = "none"
+"""Stands for the id of a history that has none."""
 
 
 @frozen
@@ -41,6 +47,12 @@ class StoredBackup:
     replica: int
     verified: bool = True
     encrypted: bool = False
+    history: HistoryId | None = None
+
+    @property
+    def lineage(self) -> Lineage:
+        """That of the log in it."""
+        return Lineage(self.last, self.history)
 
     @property
     def name(self) -> str:
@@ -49,6 +61,8 @@ class StoredBackup:
             f"{at.astimezone(UTC):%Y%m%dT%H%M%S.%f}"[:-3] for at in (self.taken, self.begins)
         )
         suffix = f"{'' if self.verified else '_unverified'}.tar{'.age' if self.encrypted else ''}"
+        if self.history:
+            suffix = f"_history_{self.history.value}_since_{self.history.since}{suffix}"
         return f"{taken}Z_from_{begins}Z_entry_{self.last}_cluster_{self.cluster}_replica_{self.replica}{suffix}"
 
 
@@ -60,13 +74,56 @@ def backups_among(names: Iterable[str], cluster: str = "") -> list[StoredBackup]
             with suppress(ValueError):
                 taken, begins = datetime.fromisoformat(match[1]), datetime.fromisoformat(match[2])
                 numbers = int(match[3]), match[4], int(match[5])
-                backups.append(StoredBackup(taken, begins, *numbers, not match[6], bool(match[7])))
+                history = HistoryId(match[6], int(match[7])) if match[6] else None
+                marks = not match[8], bool(match[9])
+                backups.append(StoredBackup(taken, begins, *numbers, *marks, history))
     first_taken = {
         backup.cluster: backup.taken for backup in sorted(backups, key=_log_order, reverse=True)
     }
     return sorted(
         backups,
         key=lambda backup: (first_taken[backup.cluster], backup.cluster, _log_order(backup)),
+    )
+
+
+def by_history(backups: Sequence[StoredBackup]) -> dict[tuple[str, str], list[StoredBackup]]:
+    """The backups by the ids of their cluster and their history, each group in the same order."""
+    known = {(backup.cluster, backup.history) for backup in backups if backup.history}
+    groups: dict[tuple[str, str], list[StoredBackup]] = {}
+    for backup in backups:
+        of_cluster = (history for cluster, history in known if cluster == backup.cluster)
+        history = _history_of(backup, of_cluster)
+        groups.setdefault((backup.cluster, history.value if history else NO_ID), []).append(backup)
+    return groups
+
+
+def split_own(
+    backups: Sequence[StoredBackup], history: HistoryId | None
+) -> tuple[list[StoredBackup], list[StoredBackup]]:
+    """Split the backups of one cluster into those of this history, and all others."""
+    known = {*filter(None, (history, *(backup.history for backup in backups)))}
+    own: list[StoredBackup] = []
+    others: list[StoredBackup] = []
+    for backup in backups:
+        (own if _history_of(backup, known) == history else others).append(backup)
+    return own, others
+
+
+def _history_of(backup: StoredBackup, known: Iterable[HistoryId]) -> HistoryId | None:
+    """A backup without an id belongs to the history that went longest without one, if it fits."""
+    if backup.history:
+        return backup.history
+    latest = max(known, key=lambda history: (history.since, history.value), default=None)
+    return latest if latest and backup.last < latest.since else None
+
+
+def other_histories_warning(count: int) -> str:
+    """What to tell the operator of a cluster whose series has so many backups that are not its own."""
+    return (
+        f"The series has {counted(count, 'backup')} of another history with this cluster's id, so "
+        "the cluster may have started empty after a loss of its data. If so, stop it and restore: "
+        "`leftfold restore` lists both histories. If it was emptied on purpose, move or remove "
+        "those backups, since they never expire."
     )
 
 
@@ -112,13 +169,13 @@ class Retention:
         )
 
     def expired(self, backups: Sequence[StoredBackup]) -> list[StoredBackup]:
-        """The backups of one cluster that no rule keeps."""
+        """The backups of one history that no rule keeps."""
         verified = [backup for backup in backups if backup.verified]
         retained = self._retained(verified) | self._retained(backups)
         return [backup for backup in backups if backup not in retained]
 
     def too_old(self, backups: Sequence[StoredBackup], now: datetime) -> list[StoredBackup]:
-        """The backups of one cluster that have reached the maximum age, or are about to."""
+        """The backups of one history that have reached the maximum age, or are about to."""
         if self.max_age_s is None:
             return []
         age_max = timedelta(seconds=self.max_age_s - self.margin_s)
@@ -161,6 +218,16 @@ def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> St
     if len(clusters) > 1:
         raise OperatorError(
             f"There are backups of the clusters {', '.join(clusters)}: name one with --cluster."
+        )
+    if len(histories := by_history(backups)) > 1:
+        lines = (
+            f"\n  {id:<16}  {counted(len(group), 'backup')} up to entry {group[-1].last}, from "
+            f"{local_text(group[0].begins)} to {local_text(group[-1].taken)}"
+            for (_, id), group in histories.items()
+        )
+        raise OperatorError(
+            f"Cluster {clusters[0]} has backups of {len(histories)} histories, since it was "
+            f"started again with empty directories. Name one with --history:{''.join(lines)}"
         )
     if moment is None:
         return backups[-1]

@@ -37,11 +37,19 @@ from ...runtime.replica.durable_files import contents_of
 from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
 from ..backups.encryption import SUFFIX, encrypt, encryption_text, parse_recipients
+from ..backups.histories import lineage_of
 from ..backups.manifest import NAME, Blocks, Manifest, Member
 from ..backups.opening import ENCRYPTED_NAME, unpacked
 from ..backups.remembered_keys import remembered_keys, split_keys
 from ..backups.schedule import Schedule, UnverifiedBackup
-from ..backups.series import Retention, StoredBackup, backups_among, describe_backup
+from ..backups.series import (
+    Retention,
+    StoredBackup,
+    backups_among,
+    describe_backup,
+    other_histories_warning,
+    split_own,
+)
 from ..backups.stores import Folder, Store, open_store
 from ..backups.targets import STDOUT, Target, open_target
 from ..history.cluster_log import choose_replica
@@ -218,6 +226,8 @@ def _series(
         added = add_backup(directory, store, retention, recipients)
         fields = {"event": "backup", "target": target, "encrypted_to": keys} | added
         print(msgspec.json.encode(fields).decode() if json else describe_backup(fields), flush=True)
+        if every is None and (count := added["of_other_histories"]):  # A schedule says so sooner.
+            warn(other_histories_warning(count))
         return int(added["last"])
 
     def warn(message: str) -> None:
@@ -243,29 +253,25 @@ def add_backup(
     """Write, verify and store a backup, and remove the expired ones. Raises OperatorError."""
     identity = load_identity(directory)
     cluster = identity.cluster_id.hex()
-    existing = backups_among(store.sizes(), cluster)
+    of_cluster = backups_among(store.sizes(), cluster)
     taken = datetime.now(UTC)
     history = open_history(directory)
+    history_id = lineage_of(history).history
+    existing, others = split_own(of_cluster, history_id)
     if existing and history.last < existing[-1].last:
         raise OperatorError(
             f"{directory} ends at entry {history.last}, and the last backup at "
             f"{existing[-1].last}: let this replica catch up, or name another target."
         )
     # Reach back to the last retained backup, if the log allows, so that the series has no gap.
-    new = StoredBackup(
-        taken, taken, history.last, cluster, identity.replica_id, encrypted=bool(recipients)
-    )
+    new = StoredBackup(taken, taken, history.last, cluster, identity.replica_id)
+    new = evolve(new, encrypted=bool(recipients), history=history_id)
     expired = _expired(retention, existing, new)
     reach = max((stored.last for stored in existing if stored not in expired), default=0)
     first = max(1, history.earliest or 0, min(reach, history.last))
     with _scratch_directory() as scratch:
         tar = scratch / "backup.tar"
-        try:
-            with open_target(str(tar)) as destination:
-                manifest = write_backup(history, destination, first)
-        except CorruptSnapshot:  # An older snapshot is corrupt; the newest is enough.
-            with open_target(str(tar)) as destination:
-                manifest = write_backup(history, destination)
+        manifest = _write_tar(history, tar, first)
         with unpacked(str(tar), scratch / "copy") as (copy, _):
             (scratch / "restored").mkdir()
             copied = open_history(copy)
@@ -306,7 +312,17 @@ def add_backup(
         "last": manifest.last,
         "state_digest": state_digest,
         "removed": [stored.name for stored in expired],
+        "of_other_histories": len(others),
     }
+
+
+def _write_tar(history: History, tar: Path, first: int) -> Manifest:
+    try:
+        with open_target(str(tar)) as destination:
+            return write_backup(history, destination, first)
+    except CorruptSnapshot:  # An older snapshot is corrupt; the newest is enough.
+        with open_target(str(tar)) as destination:
+            return write_backup(history, destination)
 
 
 def _expired(

@@ -55,7 +55,7 @@ from ..backups.later_logs import LaterLogs
 from ..backups.manifest import verify
 from ..backups.opening import SCRATCH, is_series, list_series, unpacked
 from ..backups.restore_target import move_into_place, require_empty, scratch_directory
-from ..backups.series import choose, local_text
+from ..backups.series import StoredBackup, by_history, choose, local_text
 from ..backups.stores import open_store
 from ..history.builds import recorded_builds
 from ..history.comparing.digest_worker import digest_log
@@ -78,6 +78,7 @@ def restore(
     later: tuple[str, ...] = (),
     forgotten: Path | None = None,
     cluster: str = "",
+    history: str = "",
     identity: tuple[Path, ...] = (),
     json: bool = False,
 ) -> None:
@@ -105,6 +106,9 @@ def restore(
         Write the whole list of what is forgotten to this new file, as JSON lines.
     cluster
         If the series has backups of several clusters: the id of one, or a prefix of it.
+    history
+        Likewise, if a cluster has backups of several histories, because it was started again with
+        empty directories.
     identity
         For an encrypted backup: a file with the secret key, from `age-keygen` or SSH. May be
         repeated.
@@ -119,7 +123,7 @@ def restore(
                 "the backups instead, name a folder or bucket with a series of them, and omit "
                 "--to."
             )
-        _list(backup, cluster, json)
+        _list(list_series(backup, cluster, history), json)
         return
     if directory is not None:
         require_empty(directory)
@@ -129,18 +133,18 @@ def restore(
         )
     with ExitStack() as stack:
         place = directory or stack.enter_context(temporary_directory(SCRATCH))
-        chosen, name = stack.enter_context(_fetch_backup(backup, cluster, moment, place))
+        chosen, name = stack.enter_context(_fetch_backup(backup, cluster, history, moment, place))
         source, label = stack.enter_context(unpacked(chosen, place, identity, name))
-        history = _open_backup(source, label)
-        index = _restore_index(history, moment)
-        logs = LaterLogs(history, index, identity, stack)
+        log = _open_backup(source, label)
+        index = _restore_index(log, moment)
+        logs = LaterLogs(log, index, identity, stack)
         for location in (backup, *later) if is_series(backup) else later:
             logs.add(location)
-        time_ns = time_ns_of(history, index)
+        time_ns = time_ns_of(log, index)
         at = datetime.fromtimestamp(time_ns / NS_PER_S, UTC).isoformat(timespec="milliseconds")
         fields: dict[str, Any] = {"index": index, "time": at}
         if directory is not None:
-            fields |= _create_replica(history, index, directory, is_quiet=json)
+            fields |= _create_replica(log, index, directory, is_quiet=json)
         summary = _write_forgotten(logs, time_ns, forgotten)
     if json:
         print(msgspec.json.encode(fields | {"forgotten": summary.fields()}).decode())
@@ -235,32 +239,33 @@ def _restore_index(history: History, moment: int | datetime | None) -> int:
 # A series
 
 
-def _list(location: str, cluster: str, json: bool) -> None:
-    backups = list_series(location, cluster)
+def _list(backups: dict[StoredBackup, int], json: bool) -> None:
+    ids = {stored: id for (_, id), group in by_history(list(backups)).items() for stored in group}
     if json:
         rows = [
-            attrs.asdict(stored) | {"name": stored.name, "bytes": size}
+            attrs.asdict(stored) | {"history": ids[stored], "name": stored.name, "bytes": size}
             for stored, size in backups.items()
         ]
         print(msgspec.json.encode({"backups": rows}).decode())
         return
-    print(f"{'restores from':<25}{'to':<25}{'entry':>10}{'MiB':>9}  cluster")
+    print(f"{'restores from':<25}{'to':<25}{'entry':>10}{'MiB':>9}  cluster   history")
     for stored, size in backups.items():
         times = f"{local_text(stored.begins):<25}{local_text(stored.taken):<25}"
         note = "" if stored.verified else "  not verified"
-        print(f"{times}{stored.last:>10}{size / 2**20:>9.1f}  {stored.cluster[:8]}{note}")
+        owner = f"{stored.cluster[:8]}  {ids[stored][:8]}"
+        print(f"{times}{stored.last:>10}{size / 2**20:>9.1f}  {owner}{note}")
 
 
 @contextmanager
 def _fetch_backup(
-    location: str, cluster: str, moment: int | datetime | None, directory: Path
+    location: str, cluster: str, history: str, moment: int | datetime | None, directory: Path
 ) -> Generator[tuple[str, str]]:
     """The backup at `location`; for a series, the one that covers `moment`, as a local file, and
     with the name that it has there."""
     if not is_series(location):
         yield location, ""
         return
-    stored = choose(list(list_series(location, cluster)), moment)
+    stored = choose(list(list_series(location, cluster, history)), moment)
     if isinstance(moment, datetime) and moment > stored.taken:
         print(
             f"leftfold: No backup covers {local_text(moment)}: using the last one before it, from "

@@ -36,6 +36,8 @@ class BackupRecord:
     max_age_s: int | None = None
     oldest_s: float | None = None
     """When the cluster's oldest backup was taken."""
+    of_other_histories: int = 0
+    """How many backups have this cluster's id, but are not of its history."""
 
     @classmethod
     def load(cls, directory: Path) -> "BackupRecord | None":
@@ -86,5 +88,10 @@ def backup_lines(status: dict[str, Any] | None) -> Iterator[str]:
         period, date = period_text(status["max_age_s"]), date_text(status["oldest_s"])
         late = "; OVERDUE, it stays until a newer one is verified" if status["too_old"] else ""
         yield f"backups expire after {period}: the oldest dates from {date}{late}"
+    if count := status["of_other_histories"]:
+        yield (
+            f"backups of ANOTHER HISTORY with this cluster's id: {count}; if it has lost its data, "
+            "stop it and restore"
+        )
     if status["failures"]:
         yield f"backups FAIL (attempts: {status['failures']}): {status['error']}"

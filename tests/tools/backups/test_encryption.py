@@ -20,6 +20,7 @@ from services.s3 import mock_bucket
 
 from leftfold.runtime.replica.identity import load_identity
 from leftfold.tools.backups import encryption, stores
+from leftfold.tools.backups.histories import lineage_of
 from leftfold.tools.backups.remembered_keys import remember_keys
 from leftfold.tools.backups.schedule import Schedule
 from leftfold.tools.backups.series import Retention, StoredBackup
@@ -218,7 +219,8 @@ def test_the_example_of_the_manual_and_the_program_age_in_both_directions():
 @pytest.mark.campaign
 def test_plain_text_in_an_encrypted_series_is_reported(capsys):
     cluster, now = load_identity(Path("data")).cluster_id.hex(), datetime.now(UTC)
-    encrypted = StoredBackup(now, now, 1, cluster, 2, encrypted=True)
+    history = lineage_of(open_history(Path("data"))).history
+    encrypted = StoredBackup(now, now, 1, cluster, 2, encrypted=True, history=history)
     stores.Folder(Path("series")).put(Path(__file__), encrypted.name)
 
     assert call(["backup", "data", "series", "--keep", "2"]) == 0

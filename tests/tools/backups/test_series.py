@@ -17,14 +17,16 @@ from services.s3 import mock_bucket
 
 from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError
-from leftfold.runtime.replica.identity import load_identity, member_identity, open_identity
+from leftfold.runtime.replica.identity import member_identity, open_identity
 from leftfold.tools.backups import schedule, stores
+from leftfold.tools.backups.histories import Lineage, lineage_of
 from leftfold.tools.backups.series import Retention, StoredBackup, backups_among, choose
 from leftfold.tools.cli import call
 from leftfold.tools.commands import backup as backup_module
 from leftfold.tools.commands.backup import add_backup
 from leftfold.tools.history.comparing import digest_worker
 from leftfold.tools.history.comparing.digest_worker import digest_log
+from leftfold.tools.history.log_reader import open_history
 from leftfold.tools.history.moment import parse_moment
 from leftfold.tools.metrics.prometheus import Collector
 from leftfold.tools.replicas.backup_record import backup_lines, backup_status
@@ -37,6 +39,11 @@ HOUR = timedelta(hours=1)
 
 def at_hour(hour: int, cluster: str = CLUSTER) -> StoredBackup:
     return StoredBackup(MONDAY + hour * HOUR, MONDAY + (hour - 1) * HOUR, hour + 1, cluster, 1)
+
+
+def of_replica(directory: Path, hour: int) -> StoredBackup:
+    log = open_history(directory)
+    return evolve(at_hour(hour, log.identity.cluster_id.hex()), history=lineage_of(log).history)
 
 
 def test_retention_keeps_hourly_daily_and_weekly_backups() -> None:
@@ -69,6 +76,7 @@ def test_backups_expire_in_time_even_while_none_can_be_taken(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(schedule, "health_of", lambda _: Health(True, False, False, "cut off"))
+    monkeypatch.setattr(schedule, "lineage_of", lambda _: Lineage(3))
     data, store = tmp_path / "data", stores.Folder(tmp_path / "backups")
     cluster = open_identity(data, "a:b").cluster_id.hex()
     series = [at_hour(hour, cluster) for hour in range(3)]
@@ -322,10 +330,9 @@ def test_a_backup_that_fails_its_check_displaces_none(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     store = stores.open_store(folder)
-    cluster = json.loads((running.directory / "identity.json").read_text())["cluster_id"]
-    old = at_hour(999 if fault == "catch up" else 0, cluster).name
+    old = of_replica(running.directory, 999 if fault == "catch up" else 0).name
     store.put(Path(__file__), old)
-    assert backups_among([old], cluster)
+    assert backups_among([old])
     if fault == "cannot be replayed":
         (tmp_path / "msgspec.py").write_text("raise ImportError")
         monkeypatch.setenv("PYTHONPATH", str(tmp_path))
@@ -345,7 +352,7 @@ def test_unverified_backups_expire_too_but_displace_no_verified_one(
         raise digest_worker.ReplayStuck("It has not returned.")
 
     store = stores.open_store(folder)
-    good = at_hour(0, load_identity(running.directory).cluster_id.hex())
+    good = of_replica(running.directory, 0)
     store.put(Path(__file__), good.name)
     monkeypatch.setattr(backup_module, "digest_log", stuck)
 
