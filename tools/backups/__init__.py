@@ -15,6 +15,8 @@ opening.py          opens a backup or a log, whatever its form
 restore_target.py   the directory that a restore fills
 later_logs.py       the logs that go on after the restored point
 forgotten_worker.py replays them
+forgotten_effects.py  follows each effect through that replay
+forgotten_lines.py  the lines that it writes
 forgotten.py        the list of what a restore forgets, and its summary
 
 One backup is written by tools/commands/backup.py, and read by tools/commands/restore.py.

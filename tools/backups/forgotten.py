@@ -8,15 +8,27 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import msgspec
 from attrs import Factory, asdict, define, field
 
 from ...actors.effect import is_named_key
-from ..history.decoding import Line
 from ..history.moment import time_text
 from ..terminal.plurals import counted
+from .forgotten_lines import (
+    EffectEvent,
+    EntryDone,
+    Fate,
+    PostReceived,
+    PostSent,
+    ReplayWarning,
+    ReturnReceived,
+    StreamMoved,
+    WorkerLine,
+    encode_line,
+)
 from .later_logs import LaterLogs
 
-FATES = {
+FATES: dict[Fate, str] = {
     "runs_again": "pending at that point: run again with the same key",
     "gives_up": "pending at that point, and now past the retry period: the actor gets GaveUp",
     "same_key": "started later with a named key: the same key if started again",
@@ -34,13 +46,15 @@ class Summary:
     last_time_ns: int | None = None
     """The time of the last entry that could be listed."""
     commands: int = 0
-    effects: dict[str, int] = Factory(lambda: dict.fromkeys(FATES, 0))
+    effects: dict[Fate, int] = Factory(lambda: dict.fromkeys(FATES, 0))
+    effects_revived: int = 0
+    """Those that run again, although they had been cancelled, given up or deleted since."""
     posts_sent: int = 0
     posts_received: int = 0
     posts_returned: int = 0
     """Those of the received posts that went back to their senders."""
     returns_received: int = 0
-    streams: list[Line] = Factory(list[Line])
+    streams: list[dict[str, Any]] = Factory(list[dict[str, Any]])
     gaps: list[tuple[int, int]] = Factory(list[tuple[int, int]])
     """The first and the last index of each range that could not be listed."""
     warnings: list[str] = Factory(list[str])
@@ -55,7 +69,7 @@ class Summary:
         return {"known": self.is_known, **asdict(self)}
 
 
-def list_forgotten(logs: LaterLogs, restored_ns: int, write: Callable[[Line], object]) -> Summary:
+def list_forgotten(logs: LaterLogs, restored_ns: int, write: Callable[[bytes], object]) -> Summary:
     """Pass each line of the list to `write`. `restored_ns` is the time of the restored entry."""
     summary = Summary(after=logs.index, last=logs.index, warnings=logs.warnings)
     listing = _Listing(summary, restored_ns, write)
@@ -69,67 +83,76 @@ def list_forgotten(logs: LaterLogs, restored_ns: int, write: Callable[[Line], ob
 class _Listing:
     summary: Summary
     restored_ns: int
-    write: Callable[[Line], object]
-    _unfinished: dict[str, Line] = field(factory=dict[str, Line], init=False)
-    _streams: dict[tuple[str, str], Line] = field(factory=dict[tuple[str, str], Line], init=False)
+    write: Callable[[bytes], object]
+    _unfinished: dict[str, EffectEvent] = field(factory=dict[str, EffectEvent], init=False)
+    """The first event of each effect that has not ended, with the outcome so far."""
+    _streams: dict[tuple[type, str], StreamMoved] = field(
+        factory=dict[tuple[type, str], StreamMoved], init=False
+    )
 
-    def take(self, line: Line) -> None:
+    def take(self, line: WorkerLine) -> None:
         """Process the next line of forgotten_worker.py."""
         summary = self.summary
-        match line["kind"]:
-            case "entry":
-                self._note_gap_until(line["index"] - 1)
-                summary.last, summary.last_time_ns = line["index"], line["time_ns"]
-                summary.commands += line["commands"]
-            case "start":
-                # Deleting an actor ends its effects without a result, and frees their names.
-                if earlier := self._unfinished.pop(line["effect_key"], None):
-                    self._write_effect(earlier)
-                self._unfinished[line["effect_key"]] = line
-            case "end":
-                self._write_effect(line | self._unfinished.pop(line["effect_key"], {}))
-            case "export" | "import":
-                self._streams.setdefault((line["kind"], line["name"]), line)["to"] = line["to"]
-            case "warning":
-                summary.warnings.append(line["text"])
-            case "post_sent":
+        match line:
+            case EntryDone():
+                self._note_gap_until(line.index - 1)
+                summary.last, summary.last_time_ns = line.index, line.time_ns
+                summary.commands += line.commands
+            case EffectEvent():
+                self._take_effect(line)
+            case StreamMoved():
+                self._streams.setdefault((type(line), line.name), line).end = line.end
+            case ReplayWarning():
+                summary.warnings.append(line.text)
+            case PostSent():
                 summary.posts_sent += 1
-                self.write(line)
-            case "post_received":
-                summary.posts_received += 1
-                summary.posts_returned += line["outcome"] == "returned"
-                self.write(line)
-            case kind:
-                assert kind == "return_received", kind
+                self.write(encode_line(line))
+            case ReturnReceived():
                 summary.returns_received += 1
-                self.write(line)
+                self.write(encode_line(line))
+            case PostReceived():
+                summary.posts_received += 1
+                summary.posts_returned += line.outcome == "returned"
+                self.write(encode_line(line))
 
     def finish(self, last: int) -> None:
         """Write the rest. The logs are known to go on to entry `last`."""
         self._note_gap_until(last)
-        for line in self._unfinished.values():
-            self._write_effect(line)
-        self.summary.streams = list(self._streams.values())
-        for line in self.summary.streams:
-            self.write(line)
-        self.write({"kind": "summary", **self.summary.fields()})
+        for event in self._unfinished.values():
+            self._write_effect(event)
+        self.summary.streams = msgspec.to_builtins(list(self._streams.values()))
+        for stream in self.summary.streams:
+            self.write(encode_line(stream))
+        self.write(encode_line({"kind": "summary", **self.summary.fields()}))
 
     def _note_gap_until(self, index: int) -> None:
         if index > self.summary.last:
             self.summary.gaps.append((self.summary.last + 1, index))
             self.summary.last = index
 
-    def _write_effect(self, line: Line) -> None:
-        started_ns, give_up_ns = line.pop("started_ns", None), line.pop("give_up_ns", None)
+    def _take_effect(self, event: EffectEvent) -> None:
+        effect, key = event.effect, event.effect.effect_key
+        if event.stage == "start" and key in self._unfinished:  # That one has ended in a gap.
+            self._write_effect(self._unfinished.pop(key))
+        first = self._unfinished.setdefault(key, event)
+        if effect.outcome != "unknown":
+            first.effect.outcome, first.effect.result = effect.outcome, effect.result
+            if first.stage == "change":  # Its end is of more interest than its lease.
+                first.effect.position, first.effect.time_ns = effect.position, effect.time_ns
+        if event.stage == "end":
+            self._write_effect(self._unfinished.pop(key))
+
+    def _write_effect(self, first: EffectEvent) -> None:
+        effect, period = first.effect, first.period
         # Without a start in the list, it was started either before the restored point or in a gap.
-        if line["kind"] == "end" and started_ns is not None and started_ns <= self.restored_ns:
-            fate = "gives_up" if give_up_ns <= time.time_ns() else "runs_again"
+        if period is not None and period.started_ns <= self.restored_ns:
+            effect.fate = "gives_up" if period.give_up_ns <= time.time_ns() else "runs_again"
         else:
-            fate = "same_key" if is_named_key(line["effect_key"]) else "new_key"
-        self.summary.effects[fate] += 1
-        line.setdefault("outcome", "unknown")
-        line.setdefault("result", None)
-        self.write(line | {"kind": "effect", "fate": fate})
+            effect.fate = "same_key" if is_named_key(effect.effect_key) else "new_key"
+        self.summary.effects[effect.fate] += 1
+        was_stopped = effect.outcome in ("abandoned", "removed")
+        self.summary.effects_revived += was_stopped and effect.fate == "runs_again"
+        self.write(encode_line(effect))
 
 
 def summary_lines(summary: Summary) -> Iterator[str]:
@@ -154,6 +177,11 @@ def _counts(summary: Summary) -> Iterator[str]:
     for fate, count in summary.effects.items():
         if count:
             yield f"{counted(count, 'effect')} {FATES[fate]}"
+    if summary.effects_revived:
+        yield (
+            f"{counted(summary.effects_revived, 'pending effect')} STOPPED later, which a worker "
+            "will run unless you stop it again"
+        )
     if summary.posts_sent:
         yield f"{counted(summary.posts_sent, 'post')} sent, which other clusters may have applied"
     if summary.posts_received:

@@ -2,10 +2,11 @@
 
 It runs in a process of its own (history/worker.py), with the arguments DIRECTORY AFTER LAST. The
 reason for a restore may be a command that crashes or never returns, so the lines are flushed after
-each entry. The last line of an entry has the kind "entry". forgotten.py makes the list from them.
+each entry. forgotten_lines.py defines them, and forgotten.py makes the list from them.
 """
 
 import sys
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -15,54 +16,92 @@ import msgspec
 from attrs import define, field
 
 from ...actors.codec.json_values import STATE, to_plain
-from ...actors.context import Output, SetTimer
+from ...actors.context import CancelTimer, Lifetime, Output, SetTimer
 from ...actors.effect import GaveUp
 from ...actors.machine.recording.witness import Position
 from ...actors.machine.requests.system import DECODERS
-from ...actors.machine_state.pending_effects import decode_effect
+from ...actors.machine_state.pending_effects import EFFECT, decode_effect
+from ...actors.machine_state.timers import Timer
 from ...actors.post import KEY_TYPES, POST, Post, by_id, decode_post
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, Status, parse_event
 from ...actors.schema.routes import decode_key
+from ...actors.system_messages import system_requests as requests
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from ...runtime.streams.records import position_text
 from ..history.builds import builds_of
 from ..history.comparing.digest_worker import STUCK_S, time_limit
 from ..history.comparing.worker import serve
-from ..history.decoding import Line, actor_name, plain_output
+from ..history.decoding import plain_output
 from ..history.fold import begin
 from ..history.log_reader import open_history
 from ..history.steps import DUPLICATE, Step, Steps, Via
+from .forgotten_effects import EffectTrail, Moment, actor_and_key, subject_of
+from .forgotten_lines import (
+    Cause,
+    Effect,
+    EffectEvent,
+    EntryDone,
+    Exported,
+    Imported,
+    Outcome,
+    PostReceived,
+    PostSent,
+    ReplayWarning,
+    ReturnReceived,
+    Subject,
+    WorkerLine,
+    encode_line,
+)
 
 COMMANDS = (Via.CLIENT, Via.IDEMPOTENCY_KEY, Via.OPERATOR)
 """The steps that nothing repeats after a restore."""
 ARRIVALS = (Via.EFFECT, Via.POST, Via.RETURNED_POST)
 APPLIED = (Status.OK.name, Status.REPLY_TOO_LARGE.name)
 
+StreamName = tuple[type[Exported] | type[Imported], str]
+
+
+@define
+class Commit:
+    """What one step has done to effects."""
+
+    started: list[Timer] = field(factory=list[Timer])
+    deleted: list[Timer] = field(factory=list[Timer])
+    """The effects that its deleted actors had before it."""
+
 
 @define(eq=False)
 class OutsideWork(Steps):
     """Follows a machine: call `lines` after each entry that it applies."""
 
-    _started: list[tuple[int, SetTimer]] = field(factory=list[tuple[int, SetTimer]], init=False)
+    _trail: EffectTrail = field(init=False)
+    _commits: dict[int, Commit] = field(factory=lambda: defaultdict(Commit), init=False)
+    """By ordinal."""
     _abandoned: dict[int, str] = field(factory=dict[int, str], init=False)
     """The keys of the effects that this entry has given up, by ordinal."""
-    _pending: dict[str, Line] = field(factory=dict[str, Line], init=False)
-    """The times of the effects that were pending before the first entry, by key."""
-    _positions: dict[tuple[str, str], str] = field(init=False)
+    _touched: list[str] = field(factory=list[str], init=False)
+    """The keys of the effects that this entry may have changed."""
+    _positions: dict[StreamName, str] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         Steps.__attrs_post_init__(self)
-        timers = self.machine.state.timers
-        for key, id in timers.effects.by_key.items():
-            effect = decode_effect(timers.by_id[id].body)
-            self._pending[key] = {"started_ns": effect.started_ns, "give_up_ns": effect.give_up_ns}
+        self._trail = EffectTrail(self.machine)
         self._positions = self._stream_positions()
 
     def committing(self, position: Position, outputs: Sequence[Output]) -> None:
         """Note the effects. Decoding them now would run the app's code inside the machine."""
         for output in outputs:
             if type(output) is SetTimer and output.effect is not None:
-                self._started.append((position[1], output))
+                owner = output.actor_type, output.key
+                timer = Timer(output.id, output.deadline_ns, *owner, EFFECT, output.body)
+                self._commits[position[1]].started.append(timer)
+                self._touched.append(output.effect.key)
+            elif type(output) is Lifetime and not output.begins:
+                timers = self.machine.state.timers.of_actor(output.actor_type, output.key)
+                effects = (timer for timer in timers if timer.message_id == EFFECT)
+                self._commits[position[1]].deleted += effects
+            elif type(output) is CancelTimer and isinstance(output.id, str):
+                self._touched.append(output.id)
 
     def result(
         self, position: Position, actor_type: int, key: bytes, message: object, result: object
@@ -72,113 +111,122 @@ class OutsideWork(Steps):
         if isinstance(result, GaveUp):
             self._abandoned[position[1]] = result.key
 
-    def lines(self, entry: EntryHeader, body: memoryview, egress: bytes) -> Iterator[Line]:
+    def lines(self, entry: EntryHeader, body: memoryview, egress: bytes) -> Iterator[WorkerLine]:
         """The lines of the entry that the machine has just applied, given its outputs."""
-        steps = self.of(entry, body, egress)
-        posts = [
-            decode_post(parse_event(bytes(slot)).body)
-            for kind, tag, slot in slots_of(memoryview(egress))
-            if tag == POST and kind == SlotType.EVENT
-        ]
-        # A result comes before the effects of its method, which may use the same key again.
-        found = list(self._arrivals(entry, body, steps, posts))
-        found += [(ordinal, self._start(timer)) for ordinal, timer in self._started]
-        found += [(_ordinal_of(post), self._sent(post)) for post in posts if post.failure is None]
-        for ordinal, line in sorted(found, key=lambda pair: pair[0]):
-            yield line | {"position": f"{entry.index}.{ordinal}", "time_ns": entry.time_ns}
-        self._started.clear()
+        steps = {step.ordinal: step for step in self.of(entry, body, egress)}
+        posts: dict[int, list[Post]] = {}
+        for kind, tag, slot in slots_of(memoryview(egress)):
+            if tag == POST and kind == SlotType.EVENT:
+                post = decode_post(parse_event(bytes(slot)).body)
+                posts.setdefault(_ordinal_of(post), []).append(post)
+        has_requests = entry.kind == EntryKind.COMMANDS
+        slots = [slot for _, _, slot in slots_of(body)] if has_requests else []
+        for ordinal in sorted(steps.keys() | self._commits.keys() | posts.keys()):
+            step, at = steps.get(ordinal), (f"{entry.index}.{ordinal}", entry.time_ns)
+            own_posts = posts.get(ordinal, ())
+            # A result comes before the effects of its method, which may use the same key again.
+            if step is not None and step.via in ARRIVALS and step.status != DUPLICATE:
+                yield from self._arrival(step, slots[ordinal] if slots else None, own_posts, at)
+            elif step is not None and step.via == Via.INTERNAL:
+                self._touched += _effects_named_by(step)
+            if ordinal in self._commits:
+                yield from self._effects(self._commits[ordinal], step, at)
+            yield from (self._sent(post, at) for post in own_posts if post.failure is None)
+        yield from self._trail.compare(self._touched, (f"{entry.index}.0", entry.time_ns))
+        self._commits.clear()
         self._abandoned.clear()
+        self._touched.clear()
 
         before, self._positions = self._positions, self._stream_positions()
-        for (kind, name), position in self._positions.items():
-            if position != before.get((kind, name)):
-                yield {"kind": kind, "name": name, "from": before.get((kind, name)), "to": position}
-        commands = sum(step.via in COMMANDS and step.status in APPLIED for step in steps)
-        yield {
-            "kind": "entry",
-            "index": entry.index,
-            "time_ns": entry.time_ns,
-            "commands": commands,
-        }
+        for (cls, name), position in self._positions.items():
+            if position != before.get((cls, name)):
+                yield cls(name=name, start=before.get((cls, name)), end=position)
+        commands = sum(step.via in COMMANDS and step.status in APPLIED for step in steps.values())
+        yield EntryDone(index=entry.index, time_ns=entry.time_ns, commands=commands)
 
-    def _stream_positions(self) -> dict[tuple[str, str], str]:
+    def _stream_positions(self) -> dict[StreamName, str]:
         streams = self.machine.state.streams
-        positions = {("import", name): source.position for name, source in streams.sources.items()}
+        positions: dict[StreamName, str] = {
+            (Imported, name): source.position for name, source in streams.sources.items()
+        }
         for name, hold in streams.holds.items():
             if hold.sink_end is not None:
-                positions["export", name] = position_text(hold.sink_end.position)
+                positions[Exported, name] = position_text(hold.sink_end.position)
         return positions
 
-    def _start(self, timer: SetTimer) -> Line:
-        app, effect = self.machine.app, decode_effect(timer.body)
-        return {
-            "kind": "start",
-            "effect_key": effect.key,
-            **self._actor(timer.actor_type, timer.key),
-            "message": app.messages[effect.message_id].__name__,
-            "fields": plain_output(app, effect.message_id, effect.body, effect.version),
-        }
+    def _effects(self, commit: Commit, step: Step | None, at: Moment) -> Iterator[EffectEvent]:
+        for timer in commit.deleted:
+            yield from self._trail.removed(decode_effect(timer.body).key, at)
+        if commit.started:
+            cause, caller = (self._cause(step), step.caller) if step else (None, None)
+            for timer in commit.started:
+                yield from self._trail.started(timer, at, cause, caller)
 
-    def _sent(self, post: Post) -> Line:
+    def _cause(self, step: Step) -> Cause:
+        actor, key = self._actor(step)
+        fields = step.fields(self.machine.app)
+        return Cause(via=step.via.value, actor=actor, key=key, message=step.name, fields=fields)
+
+    def _sent(self, post: Post, at: Moment) -> PostSent:
         app, command = self.machine.app, by_id(post.command, self.machine.state.ids)
-        return {
-            "kind": "post_sent",
-            "post": _name_of(post),
-            "cluster": post.to,
-            "to": to_plain(decode_key(KEY_TYPES[command.key_type], command.key), STATE),
-            **self._actor(post.sender_type, post.sender_key),
-            "message": app.messages[command.message_id].__name__,
-            "fields": plain_output(app, command.message_id, command.body, command.version),
-        }
+        subject = subject_of(
+            actor_and_key(app, post.sender_type, post.sender_key),
+            app.messages[command.message_id].__name__,
+            plain_output(app, command.message_id, command.body, command.version),
+            at,
+        )
+        to = to_plain(decode_key(KEY_TYPES[command.key_type], command.key), STATE)
+        return PostSent(**subject, post=_name_of(post), cluster=post.to, to=to)
 
-    def _actor(self, actor_type: int, key: bytes) -> Line:
-        app = self.machine.app
-        plain_key = to_plain(app.decode_key(actor_type, key), STATE)
-        return {"actor": actor_name(app.actor_types[actor_type]), "key": plain_key}
+    def _arrival(
+        self, step: Step, slot: memoryview | None, posts: Sequence[Post], at: Moment
+    ) -> Iterator[WorkerLine]:
+        """A result or a post. One that was parked counts only the first time, when it has a slot."""
+        if step.ordinal in self._abandoned:
+            yield self._answered(step, self._abandoned[step.ordinal], "abandoned", at)
+        elif slot is not None and step.via == Via.EFFECT:
+            yield self._answered(step, _request_in(slot).key, "completed", at)
+        elif slot is not None:
+            request = _request_in(slot)
+            is_returned = any(post.failure is not None for post in posts)
+            outcome = "applied" if step.status in APPLIED else "failed"
+            yield (PostReceived if step.via == Via.POST else ReturnReceived)(
+                **self._subject(step, at),
+                post=_name_of(request.post),
+                cluster=request.sender,
+                outcome="returned" if is_returned else outcome,
+                reason=step.reason or request.post.failure,
+            )
 
-    def _arrivals(
-        self, entry: EntryHeader, body: memoryview, steps: list[Step], posts: list[Post]
-    ) -> Iterator[tuple[int, Line]]:
-        """The results and posts that have arrived. One that was parked counts only the first time."""
-        steps = [step for step in steps if step.via in ARRIVALS and step.status != DUPLICATE]
-        has_requests = steps and entry.kind == EntryKind.COMMANDS
-        slots = [slot for _, _, slot in slots_of(body)] if has_requests else []
-        returned = {_ordinal_of(post) for post in posts if post.failure is not None}
-        for step in steps:
-            if step.ordinal in self._abandoned:
-                yield step.ordinal, self._end(step, self._abandoned[step.ordinal], "abandoned")
-            elif has_requests and step.via == Via.EFFECT:
-                key = _request_in(slots[step.ordinal]).key
-                yield step.ordinal, self._end(step, key, "completed")
-            elif has_requests:
-                request = _request_in(slots[step.ordinal])
-                yield (
-                    step.ordinal,
-                    self._received(step, request, is_returned=step.ordinal in returned),
-                )
+    def _answered(self, step: Step, key: str, outcome: Outcome, at: Moment) -> EffectEvent:
+        self._touched.append(key)  # It stays if its method has failed.
+        subject = self._subject(step, at)
+        return self._trail.answered(
+            Effect(**subject, effect_key=key, outcome=outcome, result=step.result)
+        )
 
-    def _end(self, step: Step, key: str, outcome: str) -> Line:
-        line = {"kind": "end", "effect_key": key, **self._call(step)}
-        return line | {"outcome": outcome, "result": step.result} | self._pending.pop(key, {})
+    def _subject(self, step: Step, at: Moment) -> Subject:
+        fields = plain_output(self.machine.app, step.message_id, step.body, step.version)
+        return subject_of(self._actor(step), step.name, fields, at)
 
-    def _received(self, step: Step, request: Any, *, is_returned: bool) -> Line:
-        outcome = "applied" if step.status in APPLIED else "failed"
-        return {
-            "kind": "post_received" if step.via == Via.POST else "return_received",
-            "post": _name_of(request.post),
-            "cluster": request.sender,
-            **self._call(step),
-            "outcome": "returned" if is_returned else outcome,
-            "reason": step.reason or request.post.failure,
-        }
-
-    def _call(self, step: Step) -> Line:
-        line: Line = {"actor": step.actor, "key": step.key_text}
+    def _actor(self, step: Step) -> tuple[str | None, Any]:
         if step.route is not None:
             with suppress(ValueError):  # Another cluster may post to any key.
-                line = self._actor(step.route.actor.id, step.key)
-        fields = plain_output(self.machine.app, step.message_id, step.body, step.version)
-        return line | {"message": step.name, "fields": fields}
+                return actor_and_key(self.machine.app, step.route.actor.id, step.key)
+        return step.actor, step.key_text
+
+
+def _effects_named_by(step: Step) -> Sequence[str]:
+    """The keys of the effects that a worker's or an operator's request has leased or stopped."""
+    if step.status != Status.OK.name:
+        return ()
+    match DECODERS[step.version](step.body):
+        case requests.LeaseEffect(key=key) | requests.FinishEffect(key=key):
+            return (key,)
+        case requests.GiveUpEffect(key=key):
+            return (key,)
+        case _:
+            return ()
 
 
 def _request_in(slot: memoryview) -> Any:
@@ -209,12 +257,10 @@ def _replay(directory: Path, after: int, last: int) -> Iterator[bytes]:
         with time_limit(entry, STUCK_S):
             egress = machine.replay(entry, body)
         if work is not None:
-            yield from (
-                msgspec.json.encode(line) + b"\n" for line in work.lines(entry, body, egress)
-            )
+            yield from map(encode_line, work.lines(entry, body, egress))
             yield b""
     if machine.known_difference:
-        yield msgspec.json.encode({"kind": "warning", "text": machine.warning()}) + b"\n"
+        yield encode_line(ReplayWarning(text=machine.warning()))
 
 
 def main() -> int:

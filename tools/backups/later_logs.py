@@ -13,15 +13,14 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import BinaryIO
 
-import msgspec
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
 from ..history.comparing import worker
 from ..history.comparing.digest_worker import STUCK_S
-from ..history.decoding import Line
 from ..history.log_reader import History
 from ..terminal.progress_bar import progress
+from .forgotten_lines import WorkerLine, decode_line
 from .histories import Lineage, lineage_of
 from .opening import is_series, list_series, logs_at, open_log
 from .series import StoredBackup
@@ -70,7 +69,7 @@ class LaterLogs:
                 )
             self._opened.append(history)
 
-    def lines(self) -> Iterator[Line]:
+    def lines(self) -> Iterator[WorkerLine]:
         """The lines of forgotten_worker.py, in the order of the log."""
         parts: list[BinaryIO] = []
         listed_after: int | None = None
@@ -89,7 +88,7 @@ class LaterLogs:
                     break
         for part in reversed(parts):
             part.seek(0)
-            yield from map(msgspec.json.decode, part)
+            yield from map(decode_line, part)
 
     def _fetch_each(self) -> Generator[History]:
         """The newer backups, newest first. Each is removed when the next is asked for."""

@@ -190,9 +190,7 @@ def _write_forgotten(logs: LaterLogs, time_ns: int, path: Path | None) -> Summar
         temporary, file = sibling_file(path)
         logs.stack.callback(temporary.unlink, missing_ok=True)
         with file:
-            summary = list_forgotten(
-                logs, time_ns, lambda line: file.write(msgspec.json.encode(line) + b"\n")
-            )
+            summary = list_forgotten(logs, time_ns, file.write)
             file.flush()
             temporary.rename(path)
     except OSError as error:

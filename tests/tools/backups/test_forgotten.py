@@ -4,6 +4,7 @@ import asyncio
 import json
 import random
 import shutil
+import sys
 from collections import defaultdict
 from itertools import count
 from pathlib import Path
@@ -18,6 +19,8 @@ from leftfold import Folded, GaveUp
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.post import hold_name
 from leftfold.actors.protocol.slot_layout import EntryKind, padded
+from leftfold.actors.system_messages import system_requests as requests
+from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.snapshot_store import snapshot_name
@@ -28,6 +31,7 @@ from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.importer import Importer
 from leftfold.runtime.streams.records import MessageReader, PostRecords
 from leftfold.runtime.streams.stream import stream_at
+from leftfold.tools.backups.forgotten_effects import EffectTrail
 from leftfold.tools.commands.backup import backup
 from leftfold.tools.commands.restore import restore
 from leftfold.tools.history.log_reader import open_history
@@ -112,6 +116,92 @@ def test_each_effect_is_listed_with_its_key_its_result_and_its_fate():
     paid = {"actor": "Account", "key": "ann", "fields": {"order": "b"}, "result": "receipt b"}
     assert paid.items() <= lines["effect"][3].items()
     assert lines["summary"][0]["commands"] == 3
+
+
+PAYOUTS = """
+from leftfold import Actor, App, Effect, GaveUp, Retry, command, effect, on_result
+
+@effect(retry=Retry(give_up_after_s=None))
+class Payout(Effect[str]):
+    cents: int
+
+class Seller(Actor[str]):
+    @command
+    def pay_out(self, cents: int) -> str:
+        return self.context.start(Payout(cents), key=f"payout-{self.key[:3]}")
+
+    @command
+    def cancel(self, key: str) -> None:
+        self.context.cancel_effect(key)
+
+    @command
+    def ban(self) -> None:
+        self.context.delete()
+
+    @on_result
+    def paid(self, payout: Payout, result: str | GaveUp) -> None:
+        assert payout.cents != 13
+
+app = App(actors=[Seller])
+"""
+
+
+def test_every_effect_that_a_restore_revives_is_listed_however_it_had_ended(capsys):
+    Path("revived_payouts.py").write_text(PAYOUTS)
+    identity = evolve(IDENTITY, app="revived_payouts:app")
+    fold = Folded(load_app(identity.app), strict=False)
+    seller = sys.modules["revived_payouts"].Seller
+    names = "running", "untouched", "banned", "leased", "discarded", "cancelled", "given up"
+    keys = {name: fold.at(seller, name).pay_out(13 if name == "discarded" else 5) for name in names}
+    fold.ask_system(requests.LeaseEffect(keys["running"]))
+    point = len(fold.log)
+
+    fold.at(seller, "banned").ban()
+    deletion = f"{len(fold.log)}.0"
+    assert fold.at(seller, "banned", caller="ann").pay_out(7) == keys["banned"]
+    fold.ask_system(requests.LeaseEffect(keys["leased"]))
+    fold.ask_system(requests.GiveUpEffect(keys["discarded"]))
+    fold.apply(EntryKind.TIME, b"")
+    assert fold.ask_system(requests.DiscardParked(None)) == requests.Affected(1)
+    # The log ends before these two get their results.
+    fold.at(seller, "cancelled").cancel(keys["cancelled"])
+    fold.ask_system(requests.GiveUpEffect(keys["given up"]))
+    backup(store(fold, "data", identity=identity), "backup.tar")
+
+    lines = forgotten("backup.tar", to=str(point))
+
+    effects = {(line["key"], line["fate"]): line for line in lines["effect"]}
+    assert len(effects) == len(lines["effect"])
+    assert {name: line["outcome"] for name, line in effects.items()} == {
+        ("running", "runs_again"): "unknown",
+        ("banned", "runs_again"): "removed",
+        ("banned", "same_key"): "unknown",
+        ("leased", "runs_again"): "unknown",
+        ("discarded", "runs_again"): "abandoned",
+        ("cancelled", "runs_again"): "abandoned",
+        ("given up", "runs_again"): "abandoned",
+    }
+    revived, again = effects["banned", "runs_again"], effects["banned", "same_key"]
+    assert (revived["fields"], revived["position"]) == ({"cents": 5}, deletion)
+    assert again["caller"] == "ann" and again["command"] == {
+        "via": "client",
+        "actor": "Seller",
+        "key": "banned",
+        "message": "Seller.pay_out",
+        "fields": {"cents": 7},
+    }
+    assert "4 pending effects STOPPED later" in capsys.readouterr().out
+
+
+def test_an_effect_that_goes_in_any_other_way_is_noticed():
+    fold = Folded(app)
+    key, timers = refund(fold, "a"), fold.machine.state.timers
+    trail = EffectTrail(fold.machine)
+
+    timers.take(timers.effects.by_key[key])
+
+    (event,) = trail.compare((), ("9.0", 0))
+    assert (event.effect.effect_key, event.effect.outcome) == (key, "removed")
 
 
 def test_a_series_and_a_survivor_are_joined_and_an_unreadable_backup_leaves_a_gap(capsys):

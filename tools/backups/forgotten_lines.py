@@ -1,0 +1,151 @@
+"""The JSON lines that forgotten_worker.py writes, most of which are also lines of the final list.
+
+docs/operations/restoring.md describes the final ones. A line's `kind` is its tag.
+"""
+
+from typing import Any, Literal, TypedDict
+
+import msgspec
+from msgspec import Struct
+
+Fate = Literal["runs_again", "gives_up", "same_key", "new_key"]
+Outcome = Literal["completed", "abandoned", "removed", "unknown"]
+
+
+class Line(Struct, tag_field="kind", kw_only=True):
+    """The base of all lines."""
+
+
+class Subject(TypedDict):
+    """The fields of a `MessageLine`, to pass on as keyword arguments."""
+
+    actor: str | None
+    key: Any
+    message: str
+    fields: Any
+    position: str
+    time_ns: int
+
+
+class MessageLine(Line, kw_only=True):
+    """A message of an actor, and a position in the lost log."""
+
+    actor: str | None
+    key: Any
+    message: str
+    fields: Any
+    position: str
+    time_ns: int
+
+
+class Cause(Struct, kw_only=True):
+    """The command, timer or result whose handler has started an effect."""
+
+    via: str
+    actor: str | None
+    key: Any
+    message: str
+    fields: Any
+
+
+class Effect(MessageLine, tag="effect", kw_only=True):
+    """The worker leaves the fate to forgotten.py, which knows the restored point."""
+
+    effect_key: str
+    fate: Fate | None = None
+    outcome: Outcome = "unknown"
+    result: Any = None
+    command: Cause | None = None
+    caller: str | None = None
+
+
+class PostSent(MessageLine, tag="post_sent", kw_only=True):
+    """A post to another cluster."""
+
+    post: str | None
+    cluster: str
+    to: Any
+
+
+class PostReceived(MessageLine, tag="post_received", kw_only=True):
+    """A post from another cluster."""
+
+    post: str | None
+    cluster: str
+    outcome: Literal["applied", "returned", "failed"]
+    reason: str | None
+
+
+class ReturnReceived(PostReceived, tag="return_received", kw_only=True):
+    """A post that has come back."""
+
+
+class StreamMoved(Line, kw_only=True):
+    """A stream's position before and after."""
+
+    name: str
+    start: str | None = msgspec.field(name="from")
+    end: str = msgspec.field(name="to")
+
+
+class Exported(StreamMoved, tag="export", kw_only=True):
+    """An exporter has written events."""
+
+
+class Imported(StreamMoved, tag="import", kw_only=True):
+    """An importer has consumed messages."""
+
+
+# Only between the worker and forgotten.py
+
+
+class RetryPeriod(Struct, kw_only=True):
+    """That of an effect which was pending before the replay's first entry."""
+
+    started_ns: int
+    give_up_ns: int
+
+
+class EffectEvent(Line, tag="effect_event", kw_only=True):
+    """An effect has started, has changed without ending, as by a lease, or has ended."""
+
+    stage: Literal["start", "change", "end"]
+    effect: Effect
+    period: RetryPeriod | None = None
+
+
+class EntryDone(Line, tag="entry", kw_only=True):
+    """The last line of an entry."""
+
+    index: int
+    time_ns: int
+    commands: int
+
+
+class ReplayWarning(Line, tag="warning", kw_only=True):
+    """The replay may not be what really happened."""
+
+    text: str
+
+
+WorkerLine = (
+    EffectEvent
+    | PostSent
+    | PostReceived
+    | ReturnReceived
+    | Exported
+    | Imported
+    | EntryDone
+    | ReplayWarning
+)
+_decoder = msgspec.json.Decoder[WorkerLine](WorkerLine)
+
+
+def decode_line(text: bytes) -> WorkerLine:
+    """Decode one line of the worker."""
+    return _decoder.decode(text)
+
+
+def encode_line(line: object) -> bytes:
+    """Encode a line, with its newline."""
+    return msgspec.json.encode(line) + b"\n"
