@@ -11,6 +11,11 @@ from typing import BinaryIO
 
 PRIVATE_DIRECTORY, PRIVATE_FILE = 0o700, 0o600
 NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
+NOT_SUPPORTED = (errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS)
+
+
+class NoHardLinks(OSError):
+    """The file system has no hard links."""
 
 
 def sync_directory(directory: Path) -> None:
@@ -49,6 +54,10 @@ def write_new(path: Path, content: bytes) -> bool:
         os.link(temporary, path)
     except FileExistsError:
         return False
+    except OSError as error:
+        if error.errno in NOT_SUPPORTED:  # It cannot be permissions: the file is our own.
+            raise NoHardLinks(error.errno, "its file system has no hard links") from error
+        raise
     finally:
         temporary.unlink()
     sync_directory(path.parent)

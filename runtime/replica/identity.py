@@ -27,7 +27,7 @@ from attrs import field, frozen
 
 from ..errors import DirectoryInUse, LostJournal, NewerFormat, NotAReplica, OperatorError
 from .clock import Clock
-from .durable_files import NO_SPACE, contents_of, create_directory, replace, write_new
+from .durable_files import NO_SPACE, NoHardLinks, contents_of, create_directory, replace, write_new
 
 FORMAT = 1
 IDENTITY_NAME = "identity.json"
@@ -263,6 +263,11 @@ def _refuse_other_content(directory: Path) -> None:
 
 
 def _unusable(directory: Path, error: OSError) -> OperatorError:
+    if isinstance(error, NoHardLinks):
+        return OperatorError(
+            f"Cannot use {directory}: {error.strerror}, which a replica needs. Choose a directory "
+            "on another one, such as ext4 or XFS."
+        )
     if error.errno in NO_SPACE:
         return OperatorError(
             f"Cannot use {directory}: {error.strerror}. Delete other programs' files or enlarge the "

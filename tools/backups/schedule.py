@@ -132,8 +132,8 @@ class Schedule:
             stored, _ = split_own(self._cluster_backups(), lineage.history)
             for backup in retention.too_old(stored, now):
                 # A log without an id may be an empty one that is about to get its own.
-                if lineage.history or backup.last <= lineage.last:
-                    self.store.remove(backup.name)
+                is_own = lineage.history or backup.last <= lineage.last
+                if is_own and self.store.remove(backup.name):
                     stored.remove(backup)
             self.store.remove_unfinished(now_s - retention.max_age_s + retention.margin_s)
         except OperatorError as error:

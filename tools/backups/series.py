@@ -251,8 +251,11 @@ def local_text(at: datetime) -> str:
 
 def describe_backup(fields: dict[str, Any]) -> str:
     """The log message for a backup that was added to a series."""
+    locked = (
+        f", and {fields['locked']} more will once they are unlocked" if fields["locked"] else ""
+    )
     return (
         f"Backup up to entry {fields['last']} in {fields['target']}: {fields['bytes']:,} bytes, "
         f"{encryption_text(fields['encrypted_to'])}, replayed to state {fields['state_digest']}; "
-        f"{len(fields['removed'])} expired."
+        f"{len(fields['removed'])} expired{locked}."
     )

@@ -5,15 +5,17 @@ failure is an OperatorError. The S3 endpoint, credentials and retries are left t
 AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and its other usual sources.
 """
 
+import base64
 import hashlib
 import os
+import re
 import shutil
-from collections.abc import Generator
+from collections.abc import Container, Generator
 from contextlib import closing, contextmanager, suppress
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, BinaryIO, Protocol
+from typing import Any, BinaryIO, NamedTuple, Protocol
 
 from attrs import frozen
 
@@ -26,6 +28,24 @@ from ..replicas.temporary_directory import sibling_directory
 S3 = "s3://"
 CHUNK_BYTES = 1 << 20
 WRITING = "writing"
+LOCKED = re.compile(r"object ?lock|\blocked\b|\bWORM\b|retention", re.IGNORECASE)
+"""Services have no common error code for an object that may not be deleted yet."""
+
+
+class Owner(NamedTuple):
+    """The user and the group of a file."""
+
+    user: int
+    group: int
+
+
+def owner_to_serve(directory: Path) -> Owner | None:
+    """For root, the user of the replica in this directory, who could not read root's backups."""
+    with suppress(OSError):  # Reading the replica will say what is wrong.
+        info = directory.stat()
+        if os.geteuid() == 0 and info.st_uid != 0:
+            return Owner(info.st_uid, info.st_gid)
+    return None
 
 
 class Store(Protocol):
@@ -43,8 +63,8 @@ class Store(Protocol):
         """A local file with this content, which may be created in the directory `scratch`."""
         ...
 
-    def remove(self, name: str) -> None:
-        """Remove a file, unless another writer already has."""
+    def remove(self, name: str) -> bool:
+        """Remove a file, unless another writer already has. False if the store still locks it."""
         ...
 
     def remove_unfinished(self, before_s: float) -> None:
@@ -71,11 +91,11 @@ def require_store(location: str) -> None:
         )
 
 
-def open_store(location: str) -> Store:
-    """Open the store at this location."""
+def open_store(location: str, owner: Owner | None = None) -> Store:
+    """Open the store at this location. In a folder, new files go to `owner`."""
     require_store(location)
     if not location.startswith(S3):
-        return Folder(lasting_path(Path(location)))
+        return Folder(lasting_path(Path(location)), owner)
     bucket, _, prefix = location.removeprefix(S3).partition("/")
     return Bucket(bucket, f"{prefix.strip('/')}/".lstrip("/"))
 
@@ -85,6 +105,7 @@ class Folder:
     """A store in a directory, which is created with the first file."""
 
     path: Path
+    owner: Owner | None = None
 
     def sizes(self) -> dict[str, int]:
         """The size of each file."""
@@ -102,11 +123,16 @@ class Folder:
         # Directory locks are invisible to other machines, which may share this folder.
         writer = self.path / os.uname().nodename
         with self._errors():
+            is_new = not self.path.exists()
             create_directory(self.path, private=True)
+            if is_new and self.owner:
+                os.lchown(self.path, *self.owner)
             with sibling_directory(writer, WRITING) as scratch:
                 (scratch / name).touch(PRIVATE_FILE)
                 shutil.copyfile(source, scratch / name)
                 with (scratch / name).open("rb") as copy:
+                    if self.owner:
+                        os.fchown(copy.fileno(), *self.owner)
                     os.fsync(copy.fileno())
                     os.posix_fadvise(copy.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
                     _compare(source, copy, str(self.path))
@@ -117,10 +143,11 @@ class Folder:
         """The file itself."""
         return self.path / name
 
-    def remove(self, name: str) -> None:
+    def remove(self, name: str) -> bool:
         """Remove a file."""
         with self._errors():
             (self.path / name).unlink(missing_ok=True)
+        return True
 
     def remove_unfinished(self, before_s: float) -> None:
         """By age, since the writer's machine may never come back, or never write again."""
@@ -178,10 +205,16 @@ class Bucket:
             client.download_file(self.bucket, self.prefix + name, str(scratch / name))
         return scratch / name
 
-    def remove(self, name: str) -> None:
-        """Remove an object."""
+    def remove(self, name: str) -> bool:
+        """Remove an object. A bucket with versions only hides it, even under Object Lock."""
         with self._client() as client:
-            client.delete_object(Bucket=self.bucket, Key=self.prefix + name)
+            try:
+                client.delete_object(Bucket=self.bucket, Key=self.prefix + name)
+            except client.exceptions.ClientError as error:
+                if LOCKED.search(str(error)):
+                    return False
+                raise
+        return True
 
     def remove_unfinished(self, before_s: float) -> None:
         """An interrupted upload is not an object: that takes a lifecycle rule of the bucket."""
@@ -197,7 +230,13 @@ class Bucket:
             ValueError,
         )
         try:
-            with closing(boto3.Session().client("s3", config=_s3_config())) as client:
+            session = import_module("botocore.session").get_session()
+            config = _s3_config(session.get_scoped_config())
+            with closing(
+                boto3.Session(botocore_session=session).client("s3", config=config)
+            ) as client:
+                for upload in ("PutObject", "UploadPart"):
+                    client.meta.events.register(f"before-parameter-build.s3.{upload}", _add_md5)
                 yield client
         except failures as error:
             reason = redact(" ".join(str(error).split()).rstrip("."))
@@ -207,10 +246,10 @@ class Bucket:
             ) from None
 
 
-def _s3_config() -> Any:
+def _s3_config(profile: Container[str]) -> Any:
     """Turn off the checksums that boto3 adds since 1.36, which many non-Amazon services reject.
 
-    `put` compares the whole file anyway. A user's own variable takes precedence.
+    `put` compares the whole file anyway. A user's own variable or profile takes precedence.
     """
     config = import_module("botocore.config").Config
     options = ("request_checksum_calculation", "response_checksum_validation")
@@ -218,9 +257,21 @@ def _s3_config() -> Any:
         **{
             option: "when_required"
             for option in options
-            if option in config.OPTION_DEFAULTS and f"AWS_{option.upper()}" not in os.environ
+            if option in config.OPTION_DEFAULTS
+            and option not in profile
+            and f"AWS_{option.upper()}" not in os.environ
         }
     )
+
+
+def _add_md5(params: dict[str, Any], **_: object) -> None:
+    """A bucket with Object Lock refuses an upload without a checksum, and all services know this one."""
+    body, digest = params["Body"], hashlib.md5(usedforsecurity=False)
+    start = body.tell()
+    while chunk := body.read(CHUNK_BYTES):
+        digest.update(chunk)
+    body.seek(start)
+    params["ContentMD5"] = base64.b64encode(digest.digest()).decode()
 
 
 def _compare(source: Path, copy: BinaryIO, location: str) -> None:

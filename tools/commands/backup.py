@@ -50,7 +50,7 @@ from ..backups.series import (
     other_histories_warning,
     split_own,
 )
-from ..backups.stores import Folder, Store, open_store
+from ..backups.stores import Folder, Store, open_store, owner_to_serve
 from ..backups.targets import STDOUT, Target, open_target
 from ..history.cluster_log import choose_replica
 from ..history.comparing.digest_worker import ReplayStuck, digest_log
@@ -220,7 +220,7 @@ def _series(
     json: bool,
 ) -> None:
     """Add one backup to a series, or one in each period."""
-    store, recipients = open_store(target), parse_recipients(keys)
+    store, recipients = open_store(target, owner_to_serve(directory)), parse_recipients(keys)
 
     def take() -> int:
         added = add_backup(directory, store, retention, recipients)
@@ -287,8 +287,7 @@ def add_backup(
         new = evolve(new, begins=datetime.fromtimestamp(begins_s, UTC), verified=not difference)
         store.put(encrypt(tar, recipients) if recipients else tar, new.name)
     expired = _expired(retention, existing, new)
-    for stored in expired:
-        store.remove(stored.name)
+    removed = [stored.name for stored in expired if store.remove(stored.name)]
     if retention.max_age_s is not None:
         store.remove_unfinished(taken.timestamp() - retention.max_age_s + retention.margin_s)
     if existing and existing[-1].encrypted and not recipients:
@@ -311,7 +310,8 @@ def add_backup(
         "first": manifest.first,
         "last": manifest.last,
         "state_digest": state_digest,
-        "removed": [stored.name for stored in expired],
+        "removed": removed,
+        "locked": len(expired) - len(removed),
         "of_other_histories": len(others),
     }
 

@@ -1,5 +1,6 @@
 """A replica keeps its identity, and only one replica can run in a directory."""
 
+import errno
 import json
 import os
 import subprocess
@@ -81,6 +82,17 @@ def test_an_identity_in_a_newer_format_is_refused(tmp_path):
 
     with pytest.raises(NewerFormat, match="99"):
         open_identity(tmp_path, "bank:app")
+
+
+def test_a_file_system_without_hard_links_is_named_as_the_cause(tmp_path, monkeypatch):
+    def link(source, target):
+        raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+
+    monkeypatch.setattr(os, "link", link)
+
+    with pytest.raises(OperatorError, match=r"no hard links.*on another one"):
+        open_identity(tmp_path, "a:b")
+    assert os.listdir(tmp_path) == []
 
 
 def test_a_file_in_place_of_the_directory_is_an_operator_error(tmp_path):

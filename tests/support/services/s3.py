@@ -16,9 +16,8 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.tools.backups import stores
 
 
-@contextlib.contextmanager
-def mock_bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Generator[str]:
-    """A bucket on a local mock server. The user's own AWS settings are ignored."""
+def use_dummy_account(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ignore the user's own AWS settings. The caller sets AWS_ENDPOINT_URL."""
     for name in list(os.environ):
         if name.startswith("AWS_") or name.lower().endswith("_proxy"):
             monkeypatch.delenv(name)
@@ -30,6 +29,12 @@ def mock_bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Generator[st
         "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
     }.items():
         monkeypatch.setenv(name, value)
+
+
+@contextlib.contextmanager
+def mock_bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Generator[str]:
+    """A bucket on a local mock server."""
+    use_dummy_account(monkeypatch)
     log = tmp_path / "s3.log"
     with log.open("wb") as out:
         server = subprocess.Popen(

@@ -398,9 +398,11 @@ def test_status_and_metrics_show_failures_and_then_the_last_good_backup(
 @pytest.mark.campaign
 def test_s3_gets_no_checksum_that_only_amazon_knows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("AWS_REQUEST_CHECKSUM_CALCULATION", raising=False)
-    assert stores._s3_config().request_checksum_calculation == "when_required"
+    assert stores._s3_config({}).request_checksum_calculation == "when_required"
+    profile = {"request_checksum_calculation": "when_supported"}
+    assert stores._s3_config(profile).request_checksum_calculation is None
     monkeypatch.setenv("AWS_REQUEST_CHECKSUM_CALCULATION", "when_supported")
-    assert stores._s3_config().request_checksum_calculation is None
+    assert stores._s3_config({}).request_checksum_calculation is None
 
 
 @pytest.mark.campaign

@@ -1,0 +1,121 @@
+"""Stores with rules of their own: a bucket that locks its objects, and a folder that root writes to."""
+
+import base64
+import hashlib
+import os
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
+
+import pytest
+from samples.written_log import written_deposits
+from services.s3 import use_dummy_account
+
+from leftfold.runtime.errors import OperatorError
+from leftfold.tools.backups import stores
+from leftfold.tools.cli import call
+
+pytestmark = pytest.mark.campaign
+SERVICE_USER = 770
+
+
+class LockedBucket(BaseHTTPRequestHandler):
+    """Takes an upload only with the right Content-MD5, and deletes nothing."""
+
+    protocol_version = "HTTP/1.1"
+
+    def answer(self, status, text=b""):
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(text)))
+        self.send_header("ETag", '"1"')
+        self.end_headers()
+        self.wfile.write(text)
+
+    def refuse(self, status, message):
+        self.answer(status, f"<Error><Code>No</Code><Message>{message}</Message></Error>".encode())
+
+    def parts(self):
+        name = urlsplit(self.path).path.removeprefix("/locked/")
+        return self.server.objects.setdefault(name, {})
+
+    def body(self):
+        return self.rfile.read(int(self.headers.get("Content-Length", 0)))
+
+    def do_PUT(self):
+        body = self.body()
+        if self.headers["Content-MD5"] != base64.b64encode(hashlib.md5(body).digest()).decode():
+            self.refuse(400, "Content-MD5 is missing or wrong")
+            return
+        (number,) = parse_qs(urlsplit(self.path).query).get("partNumber", [1])
+        self.parts()[int(number)] = body
+        self.answer(200)
+
+    def do_POST(self):
+        self.body()
+        self.answer(200, b"<Result><UploadId>1</UploadId></Result>")
+
+    def do_GET(self):
+        if "list-type" not in self.path:
+            self.answer(200, b"".join(part for _, part in sorted(self.parts().items())))
+            return
+        row = "<Contents><Key>{}</Key><Size>1</Size></Contents>"
+        rows = "".join(map(row.format, self.server.objects))
+        self.answer(200, f"<ListBucketResult>{rows}</ListBucketResult>".encode())
+
+    def do_DELETE(self):
+        self.refuse(403, self.server.refusal)
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def bucket(monkeypatch):
+    use_dummy_account(monkeypatch)
+    with ThreadingHTTPServer(("127.0.0.1", 0), LockedBucket) as server:
+        server.objects, server.refusal = {}, "The object is protected by Object Lock"
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
+        threading.Thread(target=server.serve_forever).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def data(tmp_path):
+    written_deposits(tmp_path / "data").close()
+    return tmp_path / "data"
+
+
+def test_a_locked_backup_stays_without_failing_the_next(bucket, data, capsys):
+    for _ in range(2):
+        assert call(["backup", str(data), "s3://locked", "--keep", "1"]) == 0
+
+    assert len(bucket.objects) == 2
+    assert "0 expired, and 1 more will once they are unlocked." in capsys.readouterr().out
+    bucket.refusal = "Access Denied"
+    with pytest.raises(OperatorError, match="Access Denied"):
+        stores.open_store("s3://locked").remove("any")
+
+
+def test_each_part_of_a_large_backup_has_its_checksum(bucket, tmp_path):
+    (tmp_path / "large").write_bytes(os.urandom(9 << 20))
+
+    stores.open_store("s3://locked").put(tmp_path / "large", "large")
+
+    assert len(bucket.objects["large"]) == 2
+
+
+def test_what_root_adds_to_a_series_belongs_to_the_replicas_user(data, tmp_path, monkeypatch):
+    given = []
+    if os.geteuid() == 0:
+        os.chown(data, SERVICE_USER, SERVICE_USER)
+    else:
+        monkeypatch.setattr(os, "geteuid", lambda: 0)
+        for name in ("lchown", "fchown"):
+            monkeypatch.setattr(os, name, lambda _, user, group: given.append(user))
+
+    assert call(["backup", str(data), str(tmp_path / "series"), "--keep", "1"]) == 0
+
+    paths = [tmp_path / "series", *Path(tmp_path, "series").iterdir()]
+    assert (given or [path.stat().st_uid for path in paths]) == [data.stat().st_uid] * 2
