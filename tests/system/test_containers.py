@@ -273,12 +273,15 @@ class TestKubernetes:
             kubernetes.load.wait_for_release(1)
 
     def test_an_image_that_does_not_start(self, kubernetes: Site, rig: Rig) -> None:
-        *release, _wait, _check = runbook("Kubernetes", RELEASE)
+        release = "\n".join(runbook("Kubernetes", RELEASE)).replace("bank:2", "bank:3")
         with kubernetes.load.running():
             write_release(MISTAKE)
-            rig.shell("\n".join(release).replace("bank:2", "bank:3"))
-            rig.wait_for("kubectl describe pod bank-2", MISTAKE)
-            kubernetes.follow(BROKEN_IMAGE)
+            failure = rig.run(release)
+            assert failure.returncode == 1 and MISTAKE in failure.stderr, failure
+        rig.shell("kubectl delete pod bank-1")  # It comes back with the image that it had.
+        rig.wait_for("kubectl get pod bank-1 -o jsonpath={.spec.containers[0].image}", "bank:1")
+        kubernetes.follow(BROKEN_IMAGE)
+        with kubernetes.load.running():
             kubernetes.wait_for_voters(3)
 
     def test_a_drained_pod_waits_for_a_node_of_its_own(self, kubernetes: Site, rig: Rig) -> None:

@@ -1,7 +1,7 @@
 """What `leftfold deploy` writes serves on three machines, by the commands of the manual.
 
 systemd does not run here: the tests read the unit, and start what it describes, in namespaces
-(machines.py). test_containers.py runs the files for containers.
+(machines.py). test_systemd.py runs the units under systemd, and test_containers.py the containers.
 """
 
 import contextlib
@@ -18,9 +18,9 @@ from pathlib import Path
 
 import pytest
 from built_wheels import built_wheels, shares_wheels
+from documentation.deployed_bank import RECEIPTS, bank_with_receipts, manual
 from documentation.manual import PAGE, readme_file, replace_words, steps_of
 from faults.machines import INSTALLATION, Machine, Machines, machines
-from paths import ROOT
 from processes.replica import DEADLINE_S, wait_until
 from processes.turns import CLUSTER_TURNS
 
@@ -37,13 +37,6 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]
     with machines(tmp_path) as made:
         Path("bank.py").write_text(readme_file("bank.py"))
         yield made
-
-
-def manual(heading: str, block: int = 0) -> list[str]:
-    """The commands of one block under a heading of the manual."""
-    pages = "".join(page.read_text() for page in sorted(ROOT.glob("docs/operations/*.md")))
-    section = pages.partition(f"# {heading}\n")[2].replace("\\\n", "")
-    return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[block].splitlines()
 
 
 def wait_ready(*replicas: Machine) -> None:
@@ -106,13 +99,13 @@ def wheels(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 
 def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_path: Path) -> None:
     """One is lost and replaced, and a backup is restored beside it. An hour takes five seconds."""
-    Path("bank.py").write_text(Path("bank.py").read_text().replace("@query", "@query(web=True)"))
+    Path("bank.py").write_text(bank_with_receipts())
     assert call([*shlex.split(manual("Write the files")[0])[1:], "--web"]) == 0
     backups = tmp_path / "backups"
     backups.mkdir()
 
     def install(name: str) -> Machine:
-        files = ["bank.py", "deploy/bank.service", "deploy/bank-metrics.service", f"deploy/{name}"]
+        files = ["bank.py", *Path().glob("deploy/*.service"), f"deploy/{name}"]
         mounts = {f"/copied/{Path(file).name}": tmp_path / file for file in files}
         lines = [line.replace("bank-1", name) for line in manual("Install them")]
         if wheels is None:
@@ -145,9 +138,10 @@ def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_
     then = datetime.now(UTC)
     for machine in (one, two, three):
         machine.wait_for("For browsers on")
-        assert (
-            json.loads(machine.shell("curl -sS 127.0.0.1:8000/query/Account/alice/balance")) == 100
-        )
+    query = "curl -sS --cacert /etc/bank/ca.pem https://bank-2:8000/query/Account/alice/balance"
+    assert json.loads(one.shell(query)) == 100
+    type_in(one, manual("The worker"))
+    wait_until(lambda: one.shell(f"cat {RECEIPTS} || true") == "100\n", "the effect has run")
 
     two.end()
     assert move(one, python, -30, "bank-1", "/etc/bank") == 70

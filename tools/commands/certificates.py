@@ -26,6 +26,8 @@ from ..terminal.option_ranges import between
 
 AUTHORITY_DAYS = 3650
 REPLICAS = "replicas"
+SHARED_NAME = "replica.invalid"
+"""In every certificate, for proxies that expect one name from all their servers. No host has it."""
 CONFIG = """
 [req]
 distinguished_name = subject
@@ -126,7 +128,9 @@ def _make_authority(scratch: Path) -> None:
 
 
 def _issue(scratch: Path, directory: Path, hosts: list[str], days: int) -> None:
-    names = ", ".join(f"{'IP' if is_numeric(host) else 'DNS'}:{host}" for host in hosts)
+    names = ", ".join(
+        f"{'IP' if is_numeric(host) else 'DNS'}:{host}" for host in (*hosts, SHARED_NAME)
+    )
     config = _config(scratch, hosts[0][:64], names)
     _make_key(scratch)
     _openssl("req", "-new", "-config", config, "-key", scratch / "key", "-out", scratch / "request")

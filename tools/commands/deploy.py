@@ -21,8 +21,8 @@ from cyclopts import Parameter
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.token_file import ROLES
-from ..deployment.compose import RELEASE_SCRIPT, compose_files
-from ..deployment.files import IMAGE_USER, Deployment
+from ..deployment.compose import compose_files
+from ..deployment.files import IMAGE_USER, RELEASE_SCRIPT, Deployment, wheels_folder
 from ..deployment.kubernetes import STORAGE_GIB, KubernetesOptions, Spread, kubernetes_files
 from ..deployment.services import FIX_MEMBERS, services_of
 from ..deployment.systemd import systemd_files
@@ -44,11 +44,11 @@ NO_MEMBERS = '# The acceptors reload this file when it changes.\n# [BANK]\n# pas
 NEXT_STEPS = {
     "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the "
     "application goes to /opt/{name}, with {requirement} in /opt/{name}/venv; then install and start "
-    "{name}.service and {name}-metrics.service.",
-    "compose": "Put leftfold's wheels in dist. Then start the cluster, and later release new code, "
+    "{units}.",
+    "compose": "Put leftfold's wheels in {wheels}. Then start the cluster, and later release new code, "
     "with: {to}/release.sh",
-    "kubernetes": "With leftfold's wheels in dist, build and push the image of {to}/Containerfile; "
-    "then: kubectl apply -k {to}",
+    "kubernetes": "With leftfold's wheels in {wheels}, build and push the image of {to}/Containerfile; "
+    "then: kubectl apply -k {to}. Release later changes with {to}/release.sh",
 }
 
 
@@ -108,7 +108,7 @@ def deploy(
     prometheus
         With Kubernetes: add a PodMonitor and the alert rules, for the Prometheus Operator.
     worker
-        With containers: run a worker. Default: if the app has effects.
+        Run a worker; with systemd, one on each machine. Default: if the app has effects.
     worker_module
         A module with the worker's @runs functions. May be repeated. Default: the app's module.
     web
@@ -135,8 +135,6 @@ def deploy(
     if platform != "kubernetes":
         _require_defaults(options)
     wants_worker = bool(worker or worker_module)
-    if wants_worker and platform == "systemd":
-        raise OperatorError("Only containers get a worker: run `leftfold work` on any machine.")
     name = name or app.partition(":")[0].rpartition(".")[2].lower().replace("_", "-")
     names = _host_names(platform, name, namespace)
     hosts = host or names[:INITIAL_REPLICAS]
@@ -157,10 +155,11 @@ def deploy(
             "--backup s3://BUCKET/PREFIX, or change `backup` in the new leftfold.toml."
         )
     if platform != "systemd":
-        deployment = evolve(deployment, spare_hosts=names[INITIAL_REPLICAS:])
-        if worker is not False:
-            found = worker_for(app, worker_module, is_required=wants_worker, warn=warnings.append)
-            deployment = evolve(deployment, worker=found)
+        spare_hosts = names[INITIAL_REPLICAS:]
+        deployment = evolve(deployment, spare_hosts=spare_hosts, wheels=wheels_folder())
+    if worker is not False:
+        found = worker_for(app, worker_module, is_required=wants_worker, warn=warnings.append)
+        deployment = evolve(deployment, worker=found)
     match platform:
         case "systemd":
             files = systemd_files(deployment)
@@ -185,10 +184,24 @@ def deploy(
     if to is None:
         print("\n".join(f"# ==> {path} <==\n{text}" for path, text in files.items()), end="")
     else:
-        print(f"Wrote to {to}: {', '.join(files)}.")
-        print(f"Clients need ca.pem and token from {to}/certificates. Keep ca.key there secret.")
-        print("Operators, web servers, workers and readers each have a ROLE.token there.")
-        print(NEXT_STEPS[platform].format(name=name, to=to, requirement=deployment.requirement))
+        _print_next_steps(to, files, deployment, platform)
+
+
+def _print_next_steps(
+    to: Path, files: dict[str, str], deployment: Deployment, platform: str
+) -> None:
+    print(f"Wrote to {to}: {', '.join(files)}.")
+    print(f"Clients need ca.pem and token from {to}/certificates. Keep ca.key there secret.")
+    print("Operators, web servers, workers and readers each have a ROLE.token there.")
+    print(
+        NEXT_STEPS[platform].format(
+            name=deployment.name,
+            to=to,
+            requirement=deployment.requirement,
+            wheels=deployment.wheels,
+            units=", ".join(path for path in files if path.endswith(".service")),
+        )
+    )
 
 
 def _require_defaults(options: KubernetesOptions) -> None:
@@ -247,8 +260,10 @@ def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
     tokens = {role: secrets.token_hex(24) for role in ROLES}
     for role, secret in tokens.items():
         _write_secret(secrets_dir / ("token" if role == "client" else f"{role}.token"), secret)
-    if deployment.worker and platform == "compose":
-        _write_secret(secrets_dir / "worker.env", f"LEFTFOLD_TOKEN={tokens['worker']}")
+    token_files = [secrets_dir / name for name in ("token", "operator.token", "worker.token")]
+    if deployment.worker and platform != "kubernetes":
+        token_files.append(secrets_dir / "worker.env")
+        _write_secret(token_files[-1], f"LEFTFOLD_TOKEN={tokens['worker']}")
         (secrets_dir / "ca.pem").chmod(0o644)  # The worker may run as another user.
     # A container only sees a replaced file if the folder is mounted, not the file.
     token_file = secrets_dir / ("access/tokens" if platform == "compose" else "tokens")
@@ -264,12 +279,7 @@ def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
     for host in hosts:
         host_files = [secrets_dir / name for name in ("ca.pem", f"{host}.pem", f"{host}.key")]
         if platform == "systemd":
-            for path in (
-                *host_files,
-                *access_files,
-                secrets_dir / "token",
-                secrets_dir / "operator.token",
-            ):
+            for path in (*host_files, *access_files, *token_files):
                 shutil.copy(path, folder / host)
         elif platform == "compose":
             mounted = secrets_dir / REPLICAS / host

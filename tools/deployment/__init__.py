@@ -3,7 +3,7 @@
 files.py        what all platforms share: the settings, the image, and how a template is filled in
 systemd.py      the units, and each machine's settings
 compose.py      the services, and the release script
-kubernetes.py   the manifests, and their options
+kubernetes.py   the manifests, their options, and the release script
 worker.py       whether the app needs a worker
 services.py     the servers that run beside each replica, such as the web server
 templates/      the templates, in which @name is a placeholder

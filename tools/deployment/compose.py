@@ -4,9 +4,7 @@ import json
 import os
 from pathlib import Path
 
-from .files import IMAGE_USER, Deployment
-
-RELEASE_SCRIPT = "release.sh"
+from .files import IMAGE_USER, RELEASE_SCRIPT, Deployment
 
 
 def compose_files(deployment: Deployment, folder: Path) -> dict[str, str]:
@@ -22,7 +20,7 @@ def compose_files(deployment: Deployment, folder: Path) -> dict[str, str]:
         volumes="\n".join(f"  {host}:" for host in deployment.all_hosts),
     )
     files = deployment.container_files("/backups", authority="tls/ca.pem", tokens="access/tokens")
-    return files | {"compose.yaml": compose, RELEASE_SCRIPT: deployment.fill(RELEASE_SCRIPT)}
+    return files | {"compose.yaml": compose, RELEASE_SCRIPT: deployment.fill("compose-release.sh")}
 
 
 def _replica(deployment: Deployment, host: str, folder: Path) -> str:

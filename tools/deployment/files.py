@@ -23,6 +23,8 @@ from .worker import WorkerService
 
 HERE = Path(__file__).parent
 IMAGE_USER = 10001
+RELEASE_SCRIPT = "release.sh"
+WHEELS = "dist"
 EXTRAS = "age,s3,prometheus"
 BACKUP_DEFAULTS = {"backup-every": "1h", "backup-keep": "24h,7d,4w"}
 LABEL = re.compile(r"[a-z]([a-z0-9-]{0,29}[a-z0-9])?")
@@ -58,6 +60,8 @@ class Deployment:
     spare_hosts: tuple[str, ...] = field(default=(), kw_only=True)
     """Replicas that are not started, but have what they need to join later."""
     worker: WorkerService | None = field(default=None, kw_only=True)
+    wheels: str = field(default=WHEELS, kw_only=True)
+    """The folder of the project from which an image installs leftfold."""
 
     def __attrs_post_init__(self) -> None:
         if not re.fullmatch(r"[\w.]+:\w+", self.app):
@@ -118,10 +122,13 @@ class Deployment:
             name: (HERE / name).read_text().replace(f"[{EXTRAS}]", extras)
             for name in ("Containerfile", "Containerfile.dockerignore")
         }
+        files["Containerfile"] = files["Containerfile"].replace(
+            f"ARG LEFTFOLD={WHEELS}", f"ARG LEFTFOLD={self.wheels}"
+        )
         settings = self.settings("/data/replica", backups, FROM_ENVIRONMENT, JOINING, **paths)
         secrets = os.path.dirname(paths.get("tokens", ""))
         for service in self.services:
-            settings += service.section("/app", "/data", in_container=True, secrets=secrets)
+            settings += service.section("/app", "/data", secrets=secrets)
         return files | {"leftfold.toml": settings}
 
     def settings(
@@ -160,6 +167,11 @@ class Deployment:
         """The text of a template, with the deployment's name and these values."""
         text = (HERE / "templates" / template).read_text()
         return FileTemplate(text).substitute(values, name=self.name)
+
+
+def wheels_folder() -> str:
+    """Where this project keeps leftfold's wheels. A build of its pages would empty `dist`."""
+    return "wheels" if Path("package.json").exists() else WHEELS
 
 
 def _toml_lines(table: Mapping[str, Any]) -> str:

@@ -1,4 +1,4 @@
-"""The files for `kubectl apply -k`: a StatefulSet with what it needs, a worker, and monitoring."""
+"""The files for `kubectl apply -k`: a StatefulSet with its release script, a worker, and monitoring."""
 
 import json
 import re
@@ -9,7 +9,7 @@ from typing import Literal
 from attrs import evolve, frozen
 
 from ...runtime.errors import OperatorError
-from .files import HERE, Deployment
+from .files import HERE, RELEASE_SCRIPT, Deployment
 from .services import FIX_MEMBERS
 
 Spread = Literal["hosts", "zones", "none"]
@@ -17,6 +17,8 @@ POD_MEMORY_GIB = 1
 STATE_COPIES, OTHER_PROCESSES_MIB = 3, 512
 """What a pod needs: see templates/kubernetes.yaml."""
 STORAGE_GIB = 30
+PARTITION = "100"
+"""Above the number of every pod, so that none is updated."""
 ALERTS = HERE.parent / "metrics/alerts.yml"
 PREFER_ZONES = "whenUnsatisfiable: ScheduleAnyway"
 REQUIRE_ZONES = "whenUnsatisfiable: DoNotSchedule\n          minDomains: 3"
@@ -60,6 +62,9 @@ def kubernetes_files(deployment: Deployment, options: KubernetesOptions) -> dict
     return {
         **deployment.container_files("/data/backups"),
         **resources,
+        RELEASE_SCRIPT: fill(
+            "kubernetes-release.sh", namespace=options.namespace, partition=PARTITION
+        ),
         "restore.yaml": fill("kubernetes-restore.yaml", image=image, namespace=options.namespace),
         "kustomization.yaml": fill(
             "kustomization.yaml",
@@ -79,6 +84,7 @@ def _replicas(deployment: Deployment, options: KubernetesOptions, image: str) ->
     return deployment.fill(
         "kubernetes.yaml",
         image=image,
+        partition=PARTITION,
         domain=deployment.hosts[0].partition(".")[2],
         memory=f"{ceil(STATE_COPIES * state_mib) + OTHER_PROCESSES_MIB}Mi",
         anti_affinity="" if options.spread == "none" else anti_affinity,

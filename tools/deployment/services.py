@@ -21,6 +21,14 @@ FIX_MEMBERS = "fix-members.toml"
 
 
 @frozen
+class Machine:
+    """The name of a machine, and the address that stands for all of its own."""
+
+    host: str
+    any_host: str
+
+
+@frozen
 class Service:
     """One server. `name` is its section in leftfold.toml, and its command."""
 
@@ -33,22 +41,32 @@ class Service:
     settings: Mapping[str, Any] = field(factory=dict[str, Any])
 
     def section(
-        self, app_directory: str, writable: str, *, in_container: bool, secrets: str = ""
+        self,
+        app_directory: str,
+        writable: str,
+        *,
+        secrets: str = "",
+        machine: Machine | None = None,
     ) -> str:
-        """Its part of the deployment's leftfold.toml. `secrets`: the folder of the token file."""
+        """Its part of the deployment's leftfold.toml. `secrets`: the folder of the token file.
+        Without a `machine`, it runs in a container."""
         own = self._own(app_directory, writable, secrets)
-        return "\n".join([f"\n[{self.name}]", *self._listening(in_container), *own, ""])
+        return "\n".join([f"\n[{self.name}]", *self._listening(machine), *own, ""])
 
     @property
     def left_out(self) -> list[str]:
         """The names of the settings that are not carried over."""
         return [name for name in self.settings if name in LOCAL | SECRET]
 
-    def _listening(self, in_container: bool) -> Iterator[str]:
+    def _listening(self, machine: Machine | None) -> Iterator[str]:
         yield f"port = {self.port}"
-        if in_container:
+        if machine is None:
             yield "# Without TLS, so only a proxy that has a certificate may reach this port."
             yield 'host = "0.0.0.0"\ninsecure-i-know = true'
+        elif self.name == WEB.name:
+            yield "# With this machine's certificate, which a proxy checks against ca.pem."
+            yield f'host = "{machine.any_host}"'
+            yield f'tls-certificate = "{machine.host}.pem"\ntls-key = "{machine.host}.key"'
         else:
             yield "# For a proxy on this machine. Without one, set host, tls-certificate and tls-key."
             yield 'host = "127.0.0.1"'

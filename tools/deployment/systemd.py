@@ -1,7 +1,10 @@
-"""The files for systemd: the units of a replica and its metrics, and each machine's settings."""
+"""The files for systemd: the units of a replica, its metrics and a worker, and each machine's settings."""
+
+import shlex
 
 from ...runtime.replica.host_address import address_text
 from .files import Deployment
+from .services import Machine
 
 JOINING = """\
 # To replace a lost replica with an empty one (`leftfold members` shows the lost one's id):
@@ -19,6 +22,9 @@ def systemd_files(deployment: Deployment) -> dict[str, str]:
         f"{name}.service": deployment.fill("unit.service", writable=writable),
         f"{name}-metrics.service": deployment.fill("metrics.service", any_host=deployment.any_host),
     }
+    if deployment.worker:
+        arguments = shlex.join(deployment.worker_arguments)
+        files[f"{name}-worker.service"] = deployment.fill("worker.service", arguments=arguments)
     state = f"/var/lib/{name}"
     for host in deployment.hosts:
         per_host = (
@@ -26,7 +32,8 @@ def systemd_files(deployment: Deployment) -> dict[str, str]:
             f'tls-certificate = "{host}.pem"\ntls-key = "{host}.key"'
         )
         settings = deployment.settings(f"{state}/data", f"{state}/backups", per_host, JOINING)
+        machine = Machine(host, deployment.any_host)
         for service in deployment.services:
-            settings += service.section(f"/opt/{name}", state, in_container=False)
+            settings += service.section(f"/opt/{name}", state, machine=machine)
         files[f"{host}/leftfold.toml"] = settings
     return files

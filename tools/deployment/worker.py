@@ -15,7 +15,7 @@ from ...runtime.worker.functions import marked_functions
 
 @frozen
 class WorkerService:
-    """`leftfold work`, in a container of its own."""
+    """`leftfold work`, in a container or a unit of its own."""
 
     modules: tuple[str, ...]
     sends_webhooks: bool = False

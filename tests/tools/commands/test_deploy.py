@@ -32,9 +32,9 @@ def checked(*command: str) -> str:
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
-@pytest.mark.parametrize("name", ["bank.service", "bank-metrics.service"])
+@pytest.mark.parametrize("name", ["bank.service", "bank-metrics.service", "bank-worker.service"])
 def test_systemd_finds_nothing_wrong_with_the_unit(name, capsys) -> None:
-    assert call(["deploy", "systemd", "bank:app", "--backup", "/mnt/b", "--json"]) == 0
+    assert call(["deploy", "systemd", "bank:app", "--backup", "/mnt/b", "--worker", "--json"]) == 0
     unit = json.loads(capsys.readouterr().out)["files"][name]
     assert os.listdir() == []
     Path(name).write_text(unit.replace("/opt/bank/venv", sys.prefix))
@@ -81,7 +81,7 @@ def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
     assert call(command) == 1
 
     assert Path("d/a/token").read_text() == token
-    secrets = {"a.key", "operator.token", "token", "tokens"}
+    secrets = {"a.key", "operator.token", "worker.token", "token", "tokens"}
     assert set(os.listdir("d/a")) == {"a.pem", "ca.pem", "leftfold.toml", *secrets}
     assert {Path("d/a", name).stat().st_mode & 0o777 for name in secrets} == {0o600}
     roles = {entry.secret: entry.role for entry in read_token_file(Path("d/a/tokens"))}
@@ -97,7 +97,7 @@ def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
 @pytest.mark.parametrize(
     ("platform", "config", "host", "static"),
     [
-        ("systemd", "d/bank-1/leftfold.toml", "127.0.0.1", "/opt/bank/site"),
+        ("systemd", "d/bank-1/leftfold.toml", "0.0.0.0", "/opt/bank/site"),
         ("compose", "d/leftfold.toml", "0.0.0.0", "/app/site"),
         ("kubernetes", "d/leftfold.toml", "0.0.0.0", "/app/site"),
     ],
@@ -115,7 +115,10 @@ def test_the_web_section_is_carried_over_without_its_secret(platform, config, ho
     assert (options["host"], options["port"], options["static"]) == (host, 8000, Path(static))
     assert (options["caller"], options["origin"]) == ("bank:who", ("https://bank.example",))
     assert "token" not in options and options["token_file"].name == "web-tokens"
-    assert platform == "systemd" or "prometheus,web]" in Path("d/Containerfile").read_text()
+    if platform == "systemd":
+        assert Path(options["tls_certificate"]).samefile("d/bank-1/bank-1.pem")
+    else:
+        assert "prometheus,web]" in Path("d/Containerfile").read_text()
     assert "[web]" not in Path(config.replace("d/", "without/", 1)).read_text()
 
 
@@ -203,7 +206,6 @@ def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> Non
         ("kubernetes bank:app --backup /mnt", "No volume"),
         ("kubernetes bank:app --storage-class Fast!", "not a valid storage class"),
         ("compose bank:app --prometheus", "--prometheus only applies to kubernetes"),
-        ("systemd bank:app --worker", "Only containers"),
     ],
 )
 def test_wrong_options_write_nothing(
@@ -295,6 +297,12 @@ def test_prometheus_gets_the_pods_and_every_alert(capsys):
     assert specs["PodMonitor"]["selector"] == specs["StatefulSet"]["selector"]
     assert specs["PrometheusRule"] == yaml.safe_load(ALERTS.read_text())
     assert "prometheus.yaml" in yaml.safe_load(files["kustomization.yaml"])["resources"]
+
+
+def test_a_project_with_npm_keeps_its_wheels_where_no_build_removes_them(capsys):
+    assert "LEFTFOLD=dist\n" in generated(capsys, "compose bank:app")["files"]["Containerfile"]
+    Path("package.json").touch()
+    assert "LEFTFOLD=wheels\n" in generated(capsys, "compose bank:app")["files"]["Containerfile"]
 
 
 LETTERS = """

@@ -26,6 +26,11 @@ is_ready() {
     [ "$(inspect "$1" '{{.State.Status}} {{.State.Health.Status}}')" = "running healthy" ]
 }
 
+# With containerd's image store, even a build from the cache has a new id.
+contents() {
+    docker image inspect --format '{{json .RootFS.Layers}} {{json .Config}}' "$1"
+}
+
 restart() {
     echo "Restarting $*."
     docker compose --progress quiet up --detach --no-build --force-recreate "$@@"
@@ -68,7 +73,7 @@ if [ $# = 0 ]; then docker compose build; else docker tag "$1" "$name:latest"; f
 remedy="Correct the cause, and release again."
 # A rollback leaves that tag alone, or repeating it would bring the faulty image back.
 if [ -n "$ready" ] && [ "${1:-}" != "$name:previous" ] &&
-    [ "$(docker images -q "$name:outgoing")" != "$(docker images -q "$name:latest")" ]; then
+    [ "$(contents "$name:outgoing")" != "$(contents "$name:latest")" ]; then
     docker tag "$name:outgoing" "$name:previous"
     remedy="$remedy To go back, run: $0 $name:previous"
 fi

@@ -32,6 +32,11 @@ spec:
   replicas: 3
   # The cluster forms once all three are up.
   podManagementPolicy: Parallel
+  # Kubernetes replaces no pod by itself: ./release.sh does. From 1.37 on, a rolling update would
+  # give an untried image to all pods that are not ready, such as healthy ones without a leader.
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {partition: @partition}
   minReadySeconds: 10
   selector:
     matchLabels:
