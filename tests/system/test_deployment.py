@@ -100,7 +100,8 @@ def wheels(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_path: Path) -> None:
     """One is lost and replaced, and a backup is restored beside it. An hour takes five seconds."""
     Path("bank.py").write_text(bank_with_receipts())
-    assert call([*shlex.split(manual("Write the files")[0])[1:], "--web"]) == 0
+    Path("leftfold.toml").write_text('[web]\norigin = ["https://bank-2:8000"]')
+    assert call(shlex.split(manual("Write the files")[0])[1:]) == 0
     backups = tmp_path / "backups"
     backups.mkdir()
 

@@ -66,7 +66,8 @@ def test_an_effect_runs_and_the_proxy_is_answered_even_after_a_machine_is_lost(
     monkeypatch.chdir(tmp_path)
     with cgroup_for_machines() as cgroup, machines(tmp_path) as world:
         Path("bank.py").write_text(bank_with_receipts())
-        assert call([*shlex.split(manual("Write the files")[0])[1:], "--web"]) == 0
+        Path("leftfold.toml").write_text('[web]\norigin = ["https://bank.example"]')
+        assert call(shlex.split(manual("Write the files")[0])[1:]) == 0
         replicas = [install(world, cgroup, name) for name in HOSTS]
 
         def receipts():
