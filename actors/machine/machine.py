@@ -31,8 +31,7 @@ from ..machine_state.jobs import Batch, read_batch
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..protocol.assigned_ids import assign
-from ..protocol.build_parts import join_build
-from ..protocol.build_record import BuildRecord, HistoryId, is_rollback, python_of, split_history_id
+from ..protocol.build_record import BuildRecord, is_rollback, python_of
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
 from ..schema.routes import Route
@@ -274,11 +273,7 @@ class Machine:
 
     def _change_build(self, kind: int, body: bytes) -> None:
         self._position[1] = self._position[2] = 0  # No command runs, whatever ends this process.
-        history_id, body = split_history_id(body)
-        if history_id and self.state.history is None:  # Whatever becomes of the build.
-            self.state.history = HistoryId(history_id.hex(), self.state.index)
-        body = join_build(self.state.build_parts, body)
-        self.state.build_parts = b""
+        body = self.state.take_build_entry(body)
         activation.change_build(self, kind, body, is_skipped=(self.state.index, 0) in self._skips)
         # A rollback names no build, and has the same leader as the entries before it.
         if not is_rollback(body) or kind == EntryKind.TERM_START:
