@@ -76,7 +76,8 @@ class BuildRecord:
         if not end or len(rest) < _RULES.size:
             return None
         (rules,) = _RULES.unpack_from(rest)
-        sources_at = _RULES.size + (HISTORY_ID_BYTES if rules & _HAS_HISTORY_ID else 0)
+        has_id = rules & _HAS_HISTORY_ID and len(rest) >= _RULES.size + HISTORY_ID_BYTES
+        sources_at = _RULES.size + (HISTORY_ID_BYTES if has_id else 0)
         return cls(
             names.decode(errors="replace"),
             rules & ~(_MAY_DROP | _HAS_HISTORY_ID),

@@ -24,9 +24,9 @@ NAMES = st.lists(
 )
 
 
-@given(NAMES, st.integers(0, 32_767), st.binary(max_size=300))
-def test_a_record_round_trips(names: list[str], rules: int, sources: bytes) -> None:
-    record = BuildRecord("\n".join(names), rules, sources)
+@given(NAMES, st.integers(0, 16_383), st.binary(max_size=300), st.sampled_from([b"", b"12345678"]))
+def test_a_record_round_trips(names: list[str], rules: int, sources: bytes, id: bytes) -> None:
+    record = BuildRecord("\n".join(names), rules, sources, history_id=id)
     encoded = record.encode()
 
     assert BuildRecord.read(encoded) == BuildRecord.read(dropping_values(encoded)) == record

@@ -41,7 +41,7 @@ def test_certificates_for_a_cluster_are_made_and_renewed(
         for host, paths in replicas.items()
     }
     assert handshake(files["bank-1"], "bank-1") == handshake(files["bank-1"], "10.0.0.1")
-    assert handshake(files["fd00::2"], "fd00::2") == {"fd00::2"}
+    assert handshake(files["fd00::2"], "fd00::2") == {"fd00::2", "replica.invalid"}
     with pytest.raises(StreamBroken, match="Hostname mismatch"):
         handshake(files["bank-1"], "bank-2")
     assert {path.stat().st_mode & 0o77 for path in directory.glob("*.key")} == {0}
