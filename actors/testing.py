@@ -33,6 +33,7 @@ from .app_warnings import AppWarning, Listener, ReleaseWarning, warn
 from .clock.instants import datetime_of, instant_ns
 from .codec.subclasses import may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
+from .determinism.breakpoints import BREAKPOINTS
 from .effect import Cancelled, Effect, GaveUp
 from .errors import ActorsError
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
@@ -519,7 +520,11 @@ class Folded:
             listener.known |= self._near_limits
             if self._is_strict:
                 HiddenState.of(app).forget_changes()
-            outputs = run(*arguments)
+            outer, BREAKPOINTS.debugger = BREAKPOINTS.debugger, lambda _: True
+            try:
+                outputs = run(*arguments)
+            finally:
+                BREAKPOINTS.debugger = outer
             self.machine.check_counts()
             if self._is_strict:
                 self.machine.collect_garbage(0)

@@ -5,6 +5,7 @@ handler_code.py    checks a handler's bytecode when its class is defined
 import_values.py   finds defaults that come from the clock or from randomness
 handler_calls.py   checks the calls that a handler makes while it runs; with handler_calls.c
 caching.py         recognizes the functions that fill a cache, which that check leaves alone
+breakpoints.py     what `breakpoint()` does in a handler
 address_hashes.py  finds results that depend on a set whose order differs in each process
 stack_allowance.py how many calls a handler may nest; with stack_allowance.c
 secure_random.py   random numbers that clients cannot predict

@@ -184,6 +184,25 @@ static PyObject *call_sum(const struct intercepted *function, PyObject *self, Py
     return portable_sum(arguments[0], start, choose_sum_version);
 }
 
+/* The substitute only says whether to stop. A debugger stops in the frame that calls it, which has to be the handler's. */
+static PyObject *call_breakpoint(struct intercepted *function, PyObject *self, PyObject *const *arguments, Py_ssize_t count,
+                                 PyObject *names)
+{
+    PyObject *new_stops = call_unintercepted(function->substitute, PyTuple_New(0), NULL);
+    if (!new_stops)
+        return NULL;
+    int stops = new_stops == Py_True;
+    Py_DECREF(new_stops);
+    if (!stops)
+        Py_RETURN_NONE;
+    PyObject *new_original = PyCFunction_New(&function->original, self), *new_named = NULL;
+    PyObject *new_arguments = new_original ? pack_arguments(NULL, arguments, count, names, &new_named) : NULL;
+    PyObject *new_result = call_unintercepted(new_original, new_arguments, new_named);
+    Py_XDECREF(new_named);
+    Py_XDECREF(new_original);
+    return new_result;
+}
+
 /* METH_FASTCALL, with and without METH_KEYWORDS */
 __attribute__((noinline)) static PyObject *call_fast(struct intercepted *function, PyObject *self,
                                                      PyObject *const *arguments, Py_ssize_t count, PyObject *names)
@@ -192,6 +211,8 @@ __attribute__((noinline)) static PyObject *call_fast(struct intercepted *functio
         return call_original(function, self, arguments, count, names);
     if (function->mode == ANY_SUM)
         return call_sum(function, self, arguments, count, names);
+    if (function->mode == BREAKPOINTS)
+        return call_breakpoint(function, self, arguments, count, names);
     double floats[2];
     if (function->float_function && !names && read_floats(arguments, count, floats)) {
         PyObject *new_nearest = if_nearest(function, floats, count, call_original(function, self, arguments, count, NULL));
@@ -402,5 +423,6 @@ int add_handler_calls(PyObject *module)
            PyModule_AddIntMacro(module, CHECKED_CALLS) == 0 && PyModule_AddIntMacro(module, TRACKED_WRITES) == 0 &&
            PyModule_AddIntMacro(module, SORTED_SETS) == 0 && PyModule_AddIntMacro(module, TABLE_ORDER) == 0 &&
            PyModule_AddIntMacro(module, SUM_3_11) == 0 && PyModule_AddIntMacro(module, SUM_3_12) == 0 &&
-           PyModule_AddIntMacro(module, SUM_3_14) == 0 && PyModule_AddIntMacro(module, ANY_SUM) == 0;
+           PyModule_AddIntMacro(module, SUM_3_14) == 0 && PyModule_AddIntMacro(module, ANY_SUM) == 0 &&
+           PyModule_AddIntMacro(module, BREAKPOINTS) == 0;
 }

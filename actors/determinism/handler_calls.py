@@ -16,6 +16,7 @@ mutated globals. Comparing the replicas finds those.
 
 import _random
 import _thread
+import builtins
 import math
 import os
 import random
@@ -37,6 +38,7 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import RefusedCall
 from ..protocol.file_paths import is_installed
 from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, READING, THREADS, Hazard
+from .breakpoints import BREAKPOINTS
 from .caching import fills_cache
 from .handler_code import STORE_GLOBAL
 from .python_versions import RUNNING, sum_of
@@ -123,6 +125,7 @@ def _intercept_functions() -> None:
         )
     for name in FLOAT_FUNCTIONS.split():
         _intercept(math, name, PORTABLE_FLOATS, _portable)
+    _intercept(builtins, "breakpoint", _native.BREAKPOINTS, BREAKPOINTS.reach)
 
 
 def _intercept(

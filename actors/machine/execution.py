@@ -141,6 +141,7 @@ class Executor(ABC):
         query_mode = _native.PORTABLE_FLOATS if rules.floats_portable else 0
         query_mode |= _native.TRACKED_WRITES if rules.transactions else 0
         query_mode |= _native.SORTED_SETS if self._sorts_sets else address_hashes.call_mode()
+        query_mode |= _native.BREAKPOINTS if rules.breakpoints_skipped else 0
         query_mode |= python_versions.call_mode(rules, state.writer_python)
         self._call_mode = query_mode | (_native.CHECKED_CALLS if checks_calls else 0)
         self.context = self._new_context(seed)

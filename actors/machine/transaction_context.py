@@ -468,6 +468,10 @@ class TransactionContext(Context):
             return route.method.function
         return UNKNOWN if actor is None else actor.cls
 
+    def _logged_position(self) -> tuple[int, int] | None:
+        """None in a client's query, which is not in the log."""
+        return self.position if self._asking is None else None
+
     def _wrong_reply(self, reply: object) -> None:
         raise WrongReply(f"returned {type(reply).__name__}, which it does not promise")
 

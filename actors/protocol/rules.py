@@ -251,6 +251,9 @@ class Rules:
     outgoing_values_checked = Rule(11)
     """A wrong value in an event, a timer or a reply of a message class fails the handler that produces
     it. Before, it took effect, and the receiver could not decode it."""
+    breakpoints_skipped = Rule(11)
+    """`breakpoint()` does nothing in a handler, unless somebody is debugging it
+    (determinism/breakpoints.py). Before, it started pdb, whose failure depended on the process."""
 
 
 def __getattr__(name: str) -> int:

@@ -1,5 +1,5 @@
 """Tells operators which handlers fail, and which timers and results are parked or dropped. It also
-passes on the warnings to the app's author.
+passes on the warnings to the app's author, and the breakpoints that handlers have skipped.
 
 A broken handler may fail thousands of times a second (I10). So logic reports at most once a second,
 and sends a handler's traceback at most once a minute. The counts are exact. They restart with the
@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
-from ...actors.app_warnings import Listener
+from ...actors.app_warnings import Listener, Place
 from ...actors.codec.json_values import STATE, to_plain
+from ...actors.determinism.breakpoints import BREAKPOINTS
 from ...actors.limit_warnings import NEAR_LIMIT
 from ...actors.protocol.plain_text import one_line
 from ..replica.reporting import reporting
@@ -88,6 +89,7 @@ class FailureReports:
     _dropped_timers: int = field(default=0, init=False)
     _due_ns: int = field(default=0, init=False)
     _warnings_due_ns: int = field(default=0, init=False)
+    _breakpoints_due_ns: dict[Place, int] = field(factory=dict[Place, int], init=False)
 
     def is_pending(self, machine: "Machine") -> bool:
         """Whether a report is pending."""
@@ -98,6 +100,7 @@ class FailureReports:
             or self._failures.unreported
             or self._drops.unreported
             or self._has_expired
+            or BREAKPOINTS.skipped
             or len(timers.parked) != self._parked
             or len(timers.dropped) != self._dropped
             or len(timers.dropped_timers) != self._dropped_timers
@@ -105,6 +108,7 @@ class FailureReports:
 
     def ignore(self, machine: "Machine") -> None:
         """Forget the failures of a replayed entry: they were reported when they happened."""
+        BREAKPOINTS.skipped.clear()
         for failures in machine.failures, machine.drops:
             if failures.unreported:
                 failures.unreported.clear()
@@ -128,11 +132,23 @@ class FailureReports:
         """Report what has failed since the last report, unless that was a moment ago."""
         if (listener := Listener.current) is not None:
             self._warn(machine, listener)
+        if BREAKPOINTS.skipped:
+            self._report_breakpoints()
         if not self.is_pending(machine) or (now_ns := self.clock_ns()) < self._due_ns:
             return
         self._due_ns = now_ns + REPORT_NS
         with reporting("The report of failed handlers"):
             self._send(machine, now_ns)
+
+    def _report_breakpoints(self) -> None:
+        now_ns = self.clock_ns()
+        while BREAKPOINTS.skipped:
+            place, position = BREAKPOINTS.skipped.popitem()
+            if now_ns >= self._breakpoints_due_ns.get(place, 0):
+                self._breakpoints_due_ns[place] = now_ns + TRACEBACK_NS
+                where = position and f"{position[0]}.{position[1]}"
+                with reporting("The report of a breakpoint"):
+                    self.report({"breakpoint": {"place": str(place), "position": where}})
 
     def _warn(self, machine: "Machine", listener: Listener) -> None:
         if (now_ns := self.clock_ns()) < self._warnings_due_ns:

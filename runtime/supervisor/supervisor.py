@@ -71,7 +71,7 @@ from .watchdog import Watchdog
 Observer = Callable[[str, dict[str, Any]], None]
 """A function that the supervisor calls with (event, fields). The events are starting, restoring,
 replaying, ready, role, snapshot, warning, notice, handler_failed, quarantined, died, overrun,
-draining, snapshotting, output, parked and stopped. It must not block.
+breakpoint, draining, snapshotting, output, parked and stopped. It must not block.
 """
 
 DECISIVE = frozenset(("listening", "ready", "restart", "fatal"))
@@ -545,6 +545,8 @@ class Supervisor:
                 self._write_record()
             case {"handler_failed": fields}:
                 self.observer("handler_failed", fields)
+            case {"breakpoint": fields}:
+                self.observer("breakpoint", fields)
             case {"quarantined": fields}:
                 self.quarantined = fields
                 self._write_record()

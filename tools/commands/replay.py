@@ -17,6 +17,7 @@ from attrs import define, field
 from cyclopts import Parameter
 
 from ...actors import App
+from ...actors.determinism.breakpoints import BREAKPOINTS
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
@@ -278,17 +279,21 @@ class Breakpoint:
     codes: frozenset[CodeType] = field(factory=frozenset[CodeType], init=False)
     reached: bool = field(default=False, init=False)
 
+    @property
+    def is_due(self) -> bool:
+        """Whether the wanted command is running."""
+        return self.position[0] == self.index and self.ordinal in (None, self.position[1])
+
+    def stop_again(self, frame: FrameType) -> bool:
+        """Stop at a `breakpoint()` of that command, in the same debugger."""
+        if self.reached and self.is_due:
+            self.debugger.set_trace(frame)
+        return False
+
     def trace(self, frame: FrameType, event: str, argument: object) -> Any:
         """The trace function, which inspects every call until the position is reached."""
         del argument
-        is_target = (
-            event == "call"
-            and not self.reached
-            and frame.f_code in self.codes
-            and self.position[0] == self.index
-            and self.ordinal in (None, self.position[1])
-        )
-        if not is_target:
+        if event != "call" or self.reached or frame.f_code not in self.codes or not self.is_due:
             return None
         self.reached = True
         self.debugger.set_trace(frame)
@@ -313,11 +318,13 @@ def _debug(
         machine.warn()
         stop.codes = _codes_of(machine.app)
         witness = Steps(machine)
+        BREAKPOINTS.debugger = stop.stop_again
         sys.settrace(stop.trace)
         try:
             apply(machine, entry, body, outputs)
         finally:
             sys.settrace(None)
+            BREAKPOINTS.debugger = None
         steps = witness.of(entry, body, outputs.egress)
     if not stop.reached:
         label = f"{index}" if ordinal is None else f"{index}.{ordinal}"

@@ -30,7 +30,7 @@ from ...runtime.replica.identity import IDENTITY_NAME
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.supervisor.supervisor import read_status
 from ..replicas.configured_app import default_app
-from ..replicas.event_text import messages_of
+from ..replicas.event_text import breakpoint_text, messages_of
 from ..replicas.fix_sidecar import fix_sidecar
 from ..replicas.lasting_path import lasting_path
 from ..replicas.local_cluster import (
@@ -254,6 +254,9 @@ class ClusterRunner:
                 )
             case {"event": "handler_failed", "handler": handler, "error": error}:
                 self._announce(id, f"{handler} failed: {one_line(error)} (traceback in {output})")
+            case {"event": "breakpoint"}:
+                directory = self.members.layout.replicas[id].directory
+                self._announce(id, f"says: {breakpoint_text(event, directory)}")
             case {"event": "overrun", "is_build_change": True}:
                 self._announce(id, f"is converting its state for another build (stack in {output})")
             case {"event": "overrun", "budget_ms": budget_ms}:

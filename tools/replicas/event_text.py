@@ -58,6 +58,8 @@ def messages_of(event: str, fields: dict[str, Any], directory: Path) -> Iterator
             yield f"{fields['role'].capitalize()} in term {fields['term']}; {leader}.", INFO
         case "handler_failed":
             yield traceback_text(fields, directory), WARNING
+        case "breakpoint":
+            yield breakpoint_text(fields, directory), WARNING
         case "quarantined":
             yield from _quarantined(fields, directory)
         case "parked":
@@ -123,6 +125,15 @@ def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Ite
         )
     if count > len(records):
         yield f"{count - len(records)} more actors are quarantined."
+
+
+def breakpoint_text(fields: dict[str, Any], directory: object) -> str:
+    """What the replica prints for a `breakpoint` event."""
+    skipped = f"A replica does not stop at the breakpoint() in {fields['place']}."
+    if fields["position"] is None:
+        return f"{skipped} Queries are not in the log: to stop there, run this one in a Folded."
+    command = f"leftfold replay {directory} --to {fields['position']} --pdb"
+    return f"{skipped} To stop there, type `c` in: {command}"
 
 
 def traceback_text(failure: dict[str, Any], directory: object) -> str:

@@ -1,0 +1,43 @@
+"""What `breakpoint()` does in a handler: nothing, unless somebody is debugging that handler.
+
+A replica has no terminal. A debugger would fail there, in a way that depends on the process's past,
+and so change the reply. Instead the line is noted, and the replica tells the operator how to get
+there. handler_calls.c diverts the call, from cluster version 11 on. None of this is state.
+"""
+
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from types import FrameType
+from typing import Any
+
+from attrs import define, field
+
+from .. import _native
+from ..app_warnings import Place
+
+Debugger = Callable[[FrameType], bool]
+"""Is given the frame that has called `breakpoint()`. Returns whether Python's own hook is to run."""
+
+
+@define
+class Breakpoints:
+    """One thread runs all handlers of a process, so there is one instance."""
+
+    debugger: Debugger | None = None
+    skipped: dict[Place, tuple[int, int] | None] = field(factory=dict[Place, Any])
+    """For each line, the position of the last command that has reached it; None for a query."""
+
+    def reach(self) -> bool:
+        """Whether the call goes on to Python's own hook."""
+        frame = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
+        if self.debugger is not None:
+            return self.debugger(frame)
+        with suppress(RuntimeError):  # No transaction is open.
+            context: Any = _native.active_context()
+            place = Place(frame.f_code.co_filename, frame.f_lineno)
+            self.skipped[place] = context._logged_position()
+        return False
+
+
+BREAKPOINTS = Breakpoints()
