@@ -15,7 +15,7 @@ their entry is in the log.
 
 import warnings
 from collections.abc import Callable, Generator, Iterable
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
 from functools import cache, lru_cache, partial
 from hashlib import blake2b
@@ -35,11 +35,12 @@ from .codec.subclasses import may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
 from .determinism.breakpoints import BREAKPOINTS
 from .effect import Cancelled, Effect, GaveUp
-from .errors import ActorsError
+from .errors import ActorsError, StrictViolation
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .fields.text_keys import Key
 from .limit_warnings import NEAR_LIMIT
 from .limits import SECOND_NS, Limits
+from .machine.interruptions import Checkpoint, EntryStart, replayed
 from .machine.jobs.waits import Waits
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
@@ -190,8 +191,11 @@ class Folded:
         fold.advance(seconds=60)  # fires the timers that are due
         assert fold.actor(Account, "alice").cents == 100
 
-    Commands succeed and fail as they do on a replica.
+    Commands succeed and fail as they do on a replica. After Ctrl-C or a `StrictViolation`, it goes
+    on as if that entry had never begun.
     """
+
+    _start_ns = START_NS
 
     def __init__(
         self,
@@ -224,9 +228,12 @@ class Folded:
         self.events: list[Event] = []
         self.posts: list[Post] = []
         """Posts to other clusters that `carry` has not delivered yet."""
-        self.time_ns = START_NS if now is None else instant_ns(now, "now")
+        self.time_ns = self._start_ns if now is None else instant_ns(now, "now")
         self._requests: dict[str, int] = {}
         """By caller, the last request of the caller's session."""
+        self._checkpoint: Checkpoint | None = None
+        self._is_spent = False
+        """Whether an entry was cut short, and could not be undone."""
         self.apply(EntryKind.TERM_START, BuildRecord("", rules).encode())
         if app.needs_entropy:
             self.apply(EntryKind.TIME, b"seed %d" % seed)
@@ -422,7 +429,8 @@ class Folded:
     def _ensure_session(self, caller: str) -> None:
         """A session expires while a test advances the time, since no client keeps it alive."""
         check_caller(caller)
-        if caller in self._requests and self.machine.state.sessions.table.find(_session(caller)):
+        if session := self.machine.state.sessions.find(_session(caller)):
+            self._requests[caller] = session.last  # An interrupt may have left it too high.
             return
         opening = pack_command(0, _session(caller), 0, 0, caller.encode(), b"", type_=SlotType.OPEN)
         self.apply(EntryKind.COMMANDS, padded(opening))
@@ -511,10 +519,35 @@ class Folded:
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         """Apply one entry at the current time; returns its outputs."""
-        return self._watched(self._apply, kind, body)
+        before = EntryStart.of(self.machine, kind, body)
+        entries, events, posts = len(self.log), len(self.events), len(self.posts)
+        try:
+            return self._watched(self._apply, kind, body)
+        except (KeyboardInterrupt, StrictViolation) as error:
+            if len(self.log) == entries and not self._is_spent:
+                del self.events[events:], self.posts[posts:]
+                self._undo_entry(before, error)
+            raise
+
+    def _undo_entry(self, before: EntryStart, error: BaseException) -> None:
+        """Return to the state before an entry that `error` has cut short."""
+        self._is_spent = True  # Another interrupt may come first.
+        old = self.machine
+        app, load = self._builds()
+        undone = before.resume(old, error) or replayed(old, app, load, self.log, self._checkpoint)
+        if undone is not None:
+            self.machine = Machine(
+                undone.app, old.limits, old.seed, strict=self._strict, state=undone.state, load=load
+            )
+            self.app, self._is_spent = self.machine.app, False
 
     def _watched(self, run: Callable[..., bytes], *arguments: object) -> bytes:
         """Call what runs handlers, and then issue their warnings."""
+        if self._is_spent:
+            raise RuntimeError(
+                "Ctrl-C or a StrictViolation has cut an entry of this Folded short, and its log "
+                "could not be replayed up to there: create a new Folded"
+            )
         app = self.machine.app
         with Listener() as listener:
             listener.known |= self._near_limits
@@ -541,14 +574,15 @@ class Folded:
         self.app = self.machine.app
         if self.machine.drops.unreported:
             self._warn_of_drops()
-        self.log.append(LoggedEntry(self.time_ns, kind, body, egress))
         for slot in slots_of(egress):
             if slot[4] != SlotType.EVENT:
                 continue
             if HEADER.unpack_from(slot)[2] == POST:
                 self.posts.append(decode_post(_body(slot, EVENT.size)))
             else:
-                self.events.append(self._event(slot))
+                with suppress(msgspec.ValidationError):  # Older rules commit a wrong value.
+                    self.events.append(self._event(slot))
+        self.log.append(LoggedEntry(self.time_ns, kind, body, egress))
         return egress
 
     def actor(self, cls: type, key: Key) -> Any:

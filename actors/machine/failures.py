@@ -99,6 +99,8 @@ class Failures:
         self.unreported: dict[str, Failure] = {}
         """The latest failure of each handler, removed once it is reported to the operator."""
         self.recent = OrderedDict[tuple[int, int], Failure]()
+        self.interruption: BaseException | None = None
+        """The last error that has ended an entry, after a complete rollback of its handler."""
         self._text_bytes_max = text_bytes_max
 
     def add(

@@ -396,6 +396,7 @@ class TransactionExecutor(Executor):
             transaction.roll_back()
             if self._strict:
                 self._check_unchanged("was changed in a way that cannot be rolled back")
+            self._note_rollback(error)
             raise
         try:
             transaction.commit()
@@ -413,7 +414,12 @@ class TransactionExecutor(Executor):
         return reply_id, body
 
     def end_command(self, error: BaseException, id: int, key: bytes) -> Answer:
+        self._note_rollback(error)
         return self._end(error, self.commands[id], key)
+
+    def _note_rollback(self, error: BaseException) -> None:
+        if isinstance(error, FATAL):
+            self._failures.interruption = error
 
     def _end(self, error: BaseException, target: Target, key: bytes) -> Answer:
         """The answer to a command that was rolled back."""

@@ -17,6 +17,7 @@ from ..errors import Rejected
 from ..fields.text_keys import Key
 from ..invariants import Invariant, Invariants
 from ..limits import Limits
+from ..machine.interruptions import Checkpoint
 from ..machine.machine import Machine
 from ..machine_state.jobs import Job, StoredCall, StoredJob, encode_keys
 from ..machine_state.pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phase
@@ -26,7 +27,7 @@ from ..post import EncodedCommand, Post, by_name
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType, Status
 from ..schema.routes import encode_body, key_and_message
 from ..system_messages import system_requests as requests
-from ..testing import START_NS, CommandFailed, Folded, UpgradeRefused
+from ..testing import START_NS, CommandFailed, Folded
 
 IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)
 IMPORTED = "imported"
@@ -97,15 +98,15 @@ class Scenario(Folded):
         self._invariants: Invariants | None = None
         self._padding = b""
         self._returned = 0
+        self._start_ns = time_ns
+        self._needs_checkpoint = False
         super().__init__(app, limits=limits, seed=seed, strict=self._checks_strictly)
-        self.time_ns = time_ns
-        self.machine.state.jumps_ns += time_ns - START_NS  # No session has aged.
-        self.machine.state.time_ns = time_ns
         self._invariants = Invariants(self.app, self.added_invariants)
 
     def _note(self, method: str, *arguments: object, **keywords: object) -> None:
         given = {name: value for name, value in keywords.items() if value not in (None, "")}
         self.noted_calls.append(NotedCall(len(self.log), method, arguments, given))
+        self._needs_checkpoint |= method.startswith("given")
 
     def connect(self, caller: str) -> None:
         """Open a caller's session, as their first request would. That takes a position in the log,
@@ -240,7 +241,7 @@ class Scenario(Folded):
         before, self._invariants = self._invariants, None
         try:
             activate()
-        except UpgradeRefused:
+        except BaseException:
             self._invariants = before
             raise
         self.added_invariants = tuple(invariants)
@@ -322,6 +323,9 @@ class Scenario(Folded):
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         """Apply one entry, then check the invariants."""
+        if self._needs_checkpoint:
+            self._checkpoint = Checkpoint(len(self.log), list(self.machine.snapshot(verify=False)))
+            self._needs_checkpoint = False
         padding, self._padding = self._padding, b""
         egress = super().apply(kind, padding + body if kind == EntryKind.COMMANDS else body)
         self.check_invariants()

@@ -231,8 +231,8 @@ def test_an_older_cluster_version_commits_the_value():
     app, calls, maker, _ = app_for(str, [None])
     fold = Folded(app, rules=10, strict=False)
     fold.ask("a", calls(0)["delay"])
-    for kind in "event", "Maker.reply_in_class":
-        with pytest.raises(msgspec.ValidationError):  # The test is the receiver.
-            fold.ask("a", calls(0)[kind])
+    fold.ask("a", calls(0)["event"])
+    with pytest.raises(msgspec.ValidationError):  # The test is the receiver.
+        fold.ask("a", calls(0)["Maker.reply_in_class"])
     assert fold.actor(maker, "a").count == 3
     assert len(fold.machine.state.timers.by_id) == 1

@@ -136,6 +136,15 @@ def test_a_search_leaves_the_fixture_midway_and_shrinks_its_steps(app):
     assert fold.machine.state_digest() == digest
 
 
+@pytest.mark.campaign
+@pytest.mark.parametrize("year", [2020, 2031])
+def test_the_replay_in_another_process_starts_at_the_fixtures_time(year, tmp_path):
+    now = datetime(year, 5, 1, tzinfo=UTC)
+    for fold in Folded(cents.app, now=now), Scenario(cents.app, now=now):
+        fold.check_replay()
+        simulate(cents.app, start=fold, histories=2, directory=tmp_path)
+
+
 def test_an_invariant_that_the_fixture_itself_breaks_is_reported(app):
     fold = Folded(app)
     fold.at(Parcel, send_a_parcel(fold)).withdraw()

@@ -1,0 +1,87 @@
+"""Gets the state back after Ctrl-C or a strict violation has cut an entry short, for `Folded`.
+
+A replica would restart from its disk. A test has only its log, and may have changed its actors
+without one. So a lone command that was rolled back is undone in place, and only the other entries
+need a replay.
+"""
+
+from collections.abc import Sequence
+from contextlib import redirect_stdout
+from io import StringIO
+from typing import TYPE_CHECKING, Self
+
+from attrs import astuple, frozen
+
+from ..app import App
+from ..machine_state.sessions import Session
+from ..protocol.slot_layout import COMMAND, EntryKind
+from ..snapshot.reader import LoadBuild
+from ..system_messages.system_requests import SYSTEM
+from .machine import Machine
+
+if TYPE_CHECKING:
+    from ..testing import LoggedEntry
+
+
+@frozen
+class EntryStart:
+    """What an entry changes before its first handler runs."""
+
+    index: int
+    time_ns: int
+    session: Session | None
+    """That of its command, if it has one command for the app and nothing else."""
+
+    @classmethod
+    def of(cls, machine: Machine, kind: EntryKind, body: bytes) -> Self:
+        """Call it before the entry is applied."""
+        state, session = machine.state, None
+        if kind == EntryKind.COMMANDS and len(body) >= COMMAND.size:
+            length, _, message_id, session_id, *_ = COMMAND.unpack_from(body)
+            if message_id != SYSTEM and len(body) - length < COMMAND.size:
+                session = state.sessions.find(session_id)
+        return cls(state.index, state.time_ns, session)
+
+    def resume(self, machine: Machine, error: BaseException) -> Machine | None:
+        """Undo the entry in the machine's state, if its command was rolled back for this error."""
+        if self.session is None or machine.failures.interruption is not error:
+            return None
+        state = machine.state
+        state.index, state.time_ns = self.index, self.time_ns
+        # The command has released its session's last reply, and the sessions must keep their order.
+        sessions = [self.session if each.id == self.session.id else each for each in state.sessions]
+        for session in sessions:
+            state.sessions.close(session.id)
+        for session in sessions:
+            state.sessions.restore(*astuple(session))
+        return machine
+
+
+@frozen
+class Checkpoint:
+    """A snapshot from which to replay, since the log does not explain the state before it."""
+
+    entries_count: int
+    chunks: list[bytes]
+
+
+def replayed(
+    broken: Machine,
+    app: App,
+    load: LoadBuild | None,
+    log: Sequence["LoggedEntry"],
+    checkpoint: Checkpoint | None,
+) -> Machine | None:
+    """A machine that has applied the log again; None if an entry had other outputs this time."""
+    limits, seed = broken.limits, broken.seed
+    if checkpoint is None:
+        machine = Machine(app, limits, seed, load=load)
+    else:
+        machine = Machine.restore(app, limits, seed, checkpoint.chunks, load=load)
+        log = log[checkpoint.entries_count :]
+    with redirect_stdout(StringIO()):  # Handlers may print.
+        for entry in log:
+            index = machine.state.index + 1
+            if machine.apply_entry(index, entry.time_ns, entry.kind, entry.body) != entry.egress:
+                return None
+    return machine
