@@ -265,6 +265,10 @@ class Context:
     _checks_outgoing: bool = attrs.field(
         default=_by_rule("outgoing_values_checked", True, False), init=False, repr=False
     )
+    # Of the events, timers and replies that C cannot write.
+    _message_shapes: dict[type, _native.Shape | None] = attrs.field(
+        factory=dict[type, Any], init=False, repr=False
+    )
 
     @property
     def position(self) -> tuple[int, int]:
@@ -426,11 +430,13 @@ class Context:
                     f"not name it, write `class {actor.name}(Actor[...], emits=[{name}])`"
                 )
             raise ContextMisuse(f"{actor.name} emits {name}: declare it, @actor(emits=({name},))")
-        self._check_constraints(event)
+        if checker(type(event)):
+            self._check_constraints(event)
         body = self._encode_readable(event, id)
         if len(body) > self._limits.message_bytes_max // 2:
             self._check_size(event, body)
-        self._check_room()
+        if self._outputs_count() >= self._limits.outputs_per_command_max:
+            self._check_room()
         if to is None and actor.audience is None:
             self._outputs.append((actor.id, self._key, id, body))
         else:
@@ -730,10 +736,16 @@ class Context:
         """The body of an event, a timer or a reply. Raises if its receiver could not decode it."""
         if not self._checks_outgoing:
             return self._encode_body(message)
-        codec = codec_for(type(message))
-        if codec is not None and (body := codec.encode(message)):  # C writes no wrong value.
-            return body
+        shape = self._message_shapes.get(type(message))
+        if (
+            shape is None
+            and (codec := codec_for(type(message)))
+            and (body := codec.encode(message))
+        ):
+            return body  # C writes no wrong value.
         body = self._encode_body(message)
+        if shape is not None and shape.fits(message):
+            return body
         try:
             self._app.decode(id, body)
         except MemoryError:

@@ -7,7 +7,7 @@ garbage collection.
 """
 # pyright: reportPrivateUsage=false
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
@@ -17,7 +17,9 @@ from uuid import UUID, SafeUUID
 from attrs import Factory, define, field, setters
 
 from .. import _native
+from ..app import App
 from ..app_warnings import UNKNOWN
+from ..codec.message_codec import codec_for
 from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, JobSteps, Lifetime, Output, SetTimer, hash_of
@@ -47,6 +49,7 @@ from ..protocol.plain_text import shown
 from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
 from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
+from ..transaction.shapes import message_shape
 from .jobs.starting import JobStarter
 from .recording.creation_log import CreationLog
 from .warnings import strict_mode
@@ -105,6 +108,9 @@ class TransactionContext(Context):
         self._second_references = SecondReferences(is_thorough=self._strict)
         if any("__record_types__" in vars(cls) for cls in self._app.messages.values()):
             self._encode_body = _encode_and_warn
+        if self._checks_outgoing:
+            classes = (cls for cls in _outgoing_classes(self._app) if not codec_for(cls))
+            self._message_shapes = {cls: message_shape(cls) for cls in classes}
         actors, results = self._app.actor_types, self._app.results
         self._indexes = self._indexes or {
             id: indexes.build(actor, self._state, self._rules) for id, actor in actors.items()
@@ -520,6 +526,15 @@ class ContextOf:
     def __getattr__(self, name: str) -> Any:
         value = _native.call_as(self._instance, getattr, self._context, name)
         return partial(_native.call_as, self._instance, value) if callable(value) else value
+
+
+def _outgoing_classes(app: App) -> Iterator[type]:
+    """The classes that `_encode_readable` gets."""
+    for actor in app.actor_types.values():
+        yield from actor.emits
+    yield from (route.message for route in app.timers.values())
+    for route in (*app.commands.values(), *app.queries.values()):
+        yield from (cls for cls, id in route.replies.items() if id and not is_boxed(cls))
 
 
 def _encode_and_warn(message: object) -> bytes:

@@ -33,6 +33,53 @@ int fits_exactly(const struct shape *declared, PyObject *value)
     return 1;
 }
 
+/* Anything deeper is left to a decoder. */
+enum { FITTING_DEPTH_MAX = 16 };
+
+static int place_fits(const struct shape *declared, PyObject *value, size_t depth)
+{
+    if (is_settled(declared, value))
+        return 1;
+    if (declared->constraint || declared->kind != PLACE || depth == FITTING_DEPTH_MAX)
+        return 0;
+    const struct shape *shape = shape_for(declared, value);
+    return shape ? shape->kind == LEAF || fits_throughout(shape, value, depth + 1) : is_settled_moment(declared, value);
+}
+
+static int items_fit(const struct shape *shape, PyObject *container, size_t depth)
+{
+    Py_ssize_t count = PyObject_Size(container);
+    int fits = count >= shape->length_min && count <= shape->length_max;
+    if (shape->kind == DICT) {
+        PyObject *key, *value;
+        for (Py_ssize_t at = 0; fits && PyDict_Next(container, &at, &key, &value);)
+            fits = place_fits(shape->parts[0].shape, key, depth) && place_fits(shape->parts[1].shape, value, depth);
+        return fits;
+    }
+    PyObject *new_iterator = fits ? PyObject_GetIter(container) : NULL, *new_item;
+    for (Py_ssize_t at = 0; fits && new_iterator && (new_item = PyIter_Next(new_iterator)); at++) {
+        fits = place_fits(shape->parts[shape->kind == TUPLE ? at : 0].shape, new_item, depth);
+        Py_DECREF(new_item);
+    }
+    Py_XDECREF(new_iterator);
+    return fits && !PyErr_Occurred();
+}
+
+int fits_throughout(const struct shape *shape, PyObject *value, size_t depth)
+{
+    if (shape->function || shape->constraint || shape->kind == TABLE)
+        return 0;
+    if (shape->kind != OBJECT)
+        return items_fit(shape, value, depth);
+    int fits = 1;
+    for (Py_ssize_t at = 0; fits && at < shape->count; at++) {
+        PyObject *new_field = Py_XNewRef(get_field(value, &shape->parts[at]));
+        fits = new_field && place_fits(shape->parts[at].shape, new_field, depth);
+        Py_XDECREF(new_field);
+    }
+    return fits;
+}
+
 PyObject *convert_value(const struct shape *declared, PyObject *value)
 {
     if (is_settled_moment(declared, value))

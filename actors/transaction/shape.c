@@ -186,6 +186,13 @@ static PyObject *shape_check(PyObject *object, PyObject *arguments)
     return is_valid ? PyLong_FromSize_t(check.height) : NULL;
 }
 
+static PyObject *shape_fits(PyObject *object, PyObject *instance)
+{
+    struct shape *self = (struct shape *)object;
+    int fits = self->kind == OBJECT && Py_TYPE(instance) == self->type && fits_throughout(self, instance, 0);
+    return PyErr_Occurred() ? NULL : PyBool_FromLong(fits);
+}
+
 PyObject *shape_adopt(PyObject *object, PyObject *instance)
 {
     struct shape *self = (struct shape *)object;
@@ -268,6 +275,7 @@ static PyMethodDef methods[] = {
     {"set_flags", shape_set_flags, METH_O, "What is known of everything inside."},
     {"constrain", shape_constrain, METH_O, "(function of a value and of whether a whole actor is checked): it may raise."},
     {"check", shape_check, METH_VARARGS, "(value[, list for the path]): its height; raises if no snapshot can hold it."},
+    {"fits", shape_fits, METH_O, "Whether this object can surely be decoded; False if only decoding it can tell."},
     {"adopt", shape_adopt, METH_O, "Adopt the fields of an actor."},
     {"adopt_all", shape_adopt_all, METH_O, "(actors by key): check and adopt each; the keys of the wrong ones."},
     {"track", shape_track, METH_VARARGS, "(actors by key, whether): track their containers as they are, or stop."},

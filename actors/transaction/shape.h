@@ -147,6 +147,9 @@ static inline int set_field(PyObject *object, const struct part *field, PyObject
 int check_value(struct check *check, const struct shape *declared, PyObject *value, size_t depth);
 /* Whether `check_value` would accept the value without calling Python. It may say no to any value. */
 int fits_exactly(const struct shape *declared, PyObject *value);
+/* Whether everything in this object or container has exactly its declared type, so that it can surely be decoded. It runs
+ * no code of the app, and returns 0 wherever only that or a conversion could tell. */
+int fits_throughout(const struct shape *shape, PyObject *value, size_t depth);
 /* What concerns a container as a whole, such as its length. */
 int check_container(const struct check *check, const struct shape *shape, PyObject *container);
 /* The fields of an object, and its validators. */

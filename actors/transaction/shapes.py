@@ -8,7 +8,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Iterable
 from decimal import Decimal
 from enum import IntEnum
-from functools import cache
+from functools import cache, lru_cache
 from inspect import getattr_static
 from sys import intern, maxsize
 from types import MemberDescriptorType
@@ -23,7 +23,7 @@ from .._native import Shape
 from ..app_warnings import warn
 from ..codec.containers import DequeType, MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import class_of_values, scalar_class
-from ..codec.message_codec import KINDS, MOMENT
+from ..codec.message_codec import CLASSES_MAX, KINDS, MOMENT
 from ..codec.records import field_names, is_frozen
 from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
@@ -288,6 +288,15 @@ def _define(
     if defined is not None and cls is not None:
         tracked.complete(defined, cls)
     return shape
+
+
+@lru_cache(CLASSES_MAX)
+def message_shape(cls: type) -> Shape | None:
+    """For `Shape.fits`, which saves decoding most messages of this class to check them."""
+    try:
+        return Shapes([cls]).classes[cls]
+    except Exception:  # noqa: BLE001 (such as a type that only a message may hold)
+        return None
 
 
 @cache

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum, IntEnum
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 from uuid import UUID
 
 import attrs
@@ -31,6 +31,7 @@ from leftfold import (
 )
 from leftfold.actors.codec.integers import decoder, encode
 from leftfold.actors.codec.message_codec import codec_for
+from leftfold.actors.transaction.shapes import message_shape
 from leftfold.testing import CommandFailed
 
 
@@ -56,10 +57,23 @@ class Span:
             raise ArithmeticError("it ends before it begins")
 
 
-def reversed_span():
-    span = Span(1)
-    span.days = -1
-    return span
+@attrs.frozen
+class Age:
+    days: int = attrs.field(validator=attrs.validators.ge(0))
+
+
+class Pair(NamedTuple):
+    name: str
+
+
+class Entry(TypedDict):
+    name: str
+
+
+def negative(cls):
+    value = cls(1)
+    object.__setattr__(value, "days", -1)
+    return value
 
 
 NOON = datetime(2026, 1, 2, 12, tzinfo=UTC)
@@ -87,7 +101,12 @@ CASES = {
     "dict": (dict[str, int], [{"a": 1}], [{"a": None}, {1: 1}, [1]]),
     "record": (Point, [Point(1)], [None, 1, Point(None), Span(1)]),
     "records": (list[Point], [[Point(1)]], [[Point("a")], [None]]),
-    "hook": (Span, [Span(1)], [reversed_span()]),
+    "hook": (Span, [Span(1)], [negative(Span)]),
+    "validator": (Age, [Age(1)], [negative(Age)]),
+    "named tuple": (Pair, [Pair("a")], [Pair(None)]),
+    "typed dict": (Entry, [{"name": "a"}], [{}, {"name": None}]),
+    "literals by key": (dict[str, Literal["a"]], [{"a": "a"}], [{"a": "b"}]),
+    "length": (Annotated[list[int], msgspec.Meta(max_length=1)], [[1]], [[1, 2]]),
     "constraint": (Annotated[int, msgspec.Meta(ge=0)], [0], [-1]),
 }
 MINUTE = timedelta(minutes=1)
@@ -209,7 +228,7 @@ def test_each_wrong_value_fails_each_kind_of_message(name):
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_whatever_c_writes_can_be_decoded(name):
+def test_whatever_c_accepts_can_be_decoded(name):
     cls = message(id=900)(type("Sent", (), {"__annotations__": {"value": CASES[name][0]}}))
     codec, decode = codec_for(cls), decoder(cls)
     for _, right, wrong in CASES.values():
@@ -217,6 +236,8 @@ def test_whatever_c_writes_can_be_decoded(name):
             if codec and (body := codec.encode(cls(value))):
                 assert body == encode(cls(value))
                 decode(body)
+            if message_shape(cls).fits(cls(value)):
+                decode(encode(cls(value)))
 
 
 def test_the_failure_names_the_message_and_the_field():
