@@ -308,7 +308,8 @@ class App:
         """The wire id and the body of a message."""
         id = self.id_of(type(message))
         if id is None:
-            raise TypeError(f"{type(message).__qualname__} is not a message of App {self.name!r}")
+            problem = f"{type(message).__qualname__} is not a message of App {self.name!r}"
+            raise self._unknown(type(message), problem)
         return id, encode_body(message)
 
     def decode(self, id: int, body: bytes | memoryview, version: int | None = None) -> Any:
@@ -399,15 +400,27 @@ class App:
         """The route for this message class. Raises TypeError if no actor handles it."""
         route = self._routes.get(message)
         if route is None:
-            raise TypeError(f"no actor of App {self.name!r} takes {message.__qualname__}")
+            problem = f"no actor of App {self.name!r} takes {message.__qualname__}"
+            raise self._unknown(message, problem)
         return route
 
     def actor_type(self, cls: type) -> ActorType:
         """The actor type of an actor class."""
         actor = self._types.get(cls)
         if actor is None:
-            raise TypeError(f"{cls.__qualname__} is not an actor of App {self.name!r}")
+            raise self._unknown(cls, f"{cls.__qualname__} is not an actor of App {self.name!r}")
         return actor
+
+    def _unknown(self, cls: type, problem: str) -> TypeError:
+        """The text may be replicated, so what it lacks goes into a note."""
+        error = TypeError(problem)
+        if any(known.__qualname__ == cls.__qualname__ for known in (*self._types, *self._routes)):
+            name = cls.__qualname__.rpartition("<locals>.")[2].partition(".")[0]
+            error.add_note(
+                f"The App has another definition of {name}. If you have defined it again, as in a "
+                "notebook, create the App and the Folded again; otherwise import it under one name."
+            )
+        return error
 
     def is_query(self, message: type) -> bool:
         """Whether messages of this class are queries, which are not logged."""

@@ -125,7 +125,8 @@ def event(
         class Sold:
             cents: int
 
-    `web`: browsers may subscribe to it. The other options are those of `@message`.
+    `web`: browsers may subscribe to it. If the class that emits it has `allow=` or an @audience
+    method, it still reaches only those callers. The other options are those of `@message`.
     """
 
     def decorate(cls: Any) -> Any:

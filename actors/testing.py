@@ -40,6 +40,7 @@ from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .fields.text_keys import Key
 from .limit_warnings import NEAR_LIMIT
 from .limits import SECOND_NS, Limits
+from .machine.failures import traceback_of_the_app
 from .machine.interruptions import Checkpoint, EntryStart, replayed
 from .machine.jobs.waits import Waits
 from .machine.machine import Machine, Outputs
@@ -258,11 +259,13 @@ class Folded:
 
         Raises Rejected if the handler does, and CommandFailed on any other failure.
         """
+        __tracebackhide__ = True
         key, command = key_and_message(key, command)
         self._ensure_session(caller)
         return self._send(self.slot(key, command, caller), caller)
 
     def _send(self, slot: bytes, caller: str) -> Any:
+        __tracebackhide__ = True
         if slot[4] == SlotType.QUERY:
             answer = self._watched(self.machine.query, slot, self.machine.state.index)
             return self._reply(answer, HEADER.unpack_from(slot)[2])
@@ -626,6 +629,7 @@ class Folded:
         return (self.apps[0], self.app_of) if len(self.offered) > 1 else (self.app, None)
 
     def _reply(self, slot: bytes, message_id: int = 0) -> Any:
+        __tracebackhide__ = True
         length, _, tag, _, _, index, ordinal, status, version = REPLY.unpack_from(slot)
         body = slot[REPLY.size : length]
         if status == Status.OK:
@@ -642,6 +646,7 @@ class Folded:
         error.index, error.ordinal = index, ordinal
         if status == Status.FAILED:
             error.__cause__ = self.machine.last_error
+            error.__traceback__ = traceback_of_the_app(error.__cause__)  # For `pytest --pdb`.
         return error
 
     def _event(self, slot: bytes) -> Event:

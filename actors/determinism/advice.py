@@ -16,6 +16,8 @@ class Hazard(NamedTuple):
 
 
 CLOCK = Hazard("the clock", "use context.time_ns")
+CALENDAR_REMEDY = "use context.now"
+"""For the clock of `datetime`, wherever the text is not replicated."""
 RANDOMNESS = Hazard("randomness", "use context.rng or context.uuid()")
 THREADS = Hazard("a thread", "for later work use context.set_timer")
 OUTSIDE = Hazard("I/O", "start an effect, or send the data in the command")

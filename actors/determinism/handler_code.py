@@ -25,7 +25,7 @@ from ..errors import DefinitionError
 from ..lazy_imports import import_libraries, names_in
 from ..protocol.file_paths import file_name
 from ..protocol.rules import Definitions
-from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, THREADS
+from .advice import CALENDAR_REMEDY, CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, THREADS
 
 STATE = "keep it in a field of an actor"
 
@@ -237,7 +237,7 @@ def refused(value: object) -> tuple[str, str] | None:
     """The name and the remedy, if handlers may not use this object."""
     if isinstance(value, BuiltinMethodType) and _is_calendar(value.__self__):
         is_clock = value.__name__ in ("now", "utcnow", "today")
-        return (f"datetime.{value.__name__}", CLOCK.remedy) if is_clock else None
+        return (f"datetime.{value.__name__}", CALENDAR_REMEDY) if is_clock else None
     if isinstance(value, Unloaded):
         remedy = REFUSED.get(value.module, {}).get(value.name)
         return (f"{value.module}.{value.name}", remedy) if remedy else None

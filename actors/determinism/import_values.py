@@ -12,7 +12,7 @@ from collections.abc import Container, Iterator
 from typing import Any
 
 from ..app_warnings import Place
-from .advice import CLOCK, RANDOMNESS
+from .advice import CALENDAR_REMEDY, CLOCK, RANDOMNESS
 from .handler_code import refused
 
 SUSPECT = re.compile(r"\b(now|utcnow|today|time|uuid[14]|u?random|secrets)\b")
@@ -74,10 +74,8 @@ def _sources(
     if isinstance(node, ast.Name) and node.id in tainted:
         yield node.lineno, tainted[node.id]
     elif isinstance(node, ast.Call) and (source := refused(_resolved(node.func, names))):
-        if source[1].startswith((CLOCK.remedy, RANDOMNESS.remedy)):
-            call, remedy = source
-            # A refusal's wording is replicated, but a warning may give better advice.
-            yield node.lineno, (call, "use context.now" if call.startswith("date") else remedy)
+        if source[1].startswith((CALENDAR_REMEDY, CLOCK.remedy, RANDOMNESS.remedy)):
+            yield node.lineno, source
     elif not isinstance(node, ast.Lambda):
         for child in ast.iter_child_nodes(node):
             yield from _sources(child, names, tainted)

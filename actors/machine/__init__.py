@@ -10,6 +10,7 @@ lifetime_calls.c  creates and deletes actors
 lifetimes.py      what follows from creating and deleting an actor
 due_timers.py     fires the timers of a TIME entry
 failures.py       the messages and stacks of recent failures, which are not state
+explanations.py   names the real cause of some of them
 interruptions.py  undoes an entry of a test that was cut short
 adoption.py       converts actors from older cluster versions for transactions
 command_loop.c    the loop over an entry's commands    outputs.c       the outputs of an entry

@@ -66,6 +66,7 @@ from ..schema.routes import ActorType, Route, decode_key, encode_body
 from ..system_messages.system_requests import SYSTEM
 from ..table import Table
 from . import lifetimes
+from .explanations import explanation_of
 from .failures import Failure, Failures, frames_of_the_app, stack_of
 from .recording.change_log import ChangeLog
 from .recording.witness import Witness
@@ -532,8 +533,8 @@ class Executor(ABC):
             return self._rejection(error)
         if self._strict:
             self.last_error = error
-        name = (self._queries.get(id) or self.commands[id]).route.method.name
-        text = f"{Code.RAISED} {name}: {describe_error(error)}"
+        route = (self._queries.get(id) or self.commands[id]).route
+        text = f"{Code.RAISED} {route.method.name}: {explanation_of(error, self._app, route)}"
         if self._rules.transactions and (stack := stack_of(error)):
             file, line, _ = (frames_of_the_app(stack) or stack)[-1]
             text += f" (at {file_name(file)}:{line})"

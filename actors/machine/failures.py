@@ -11,7 +11,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Iterable
 from contextlib import suppress
 from traceback import walk_tb
-from types import CellType
+from types import CellType, TracebackType
 from typing import Any, cast
 
 from attrs import frozen
@@ -42,6 +42,20 @@ def stack_of(error: BaseException) -> tuple[tuple[str, int, str], ...]:
 def frames_of_the_app(stack: Iterable[tuple[str, int, str]]) -> list[tuple[str, int, str]]:
     """Without those of leftfold's actor library, such as a lookup that refuses its arguments."""
     return [frame for frame in stack if not frame[0].startswith(OWN_FOLDER)]
+
+
+def traceback_of_the_app(error: BaseException | None) -> TracebackType | None:
+    """The error's traceback without leftfold's frames, so that a debugger opens in the handler."""
+    steps: list[TracebackType] = []
+    step = None if error is None else error.__traceback__
+    while step is not None:
+        if not step.tb_frame.f_code.co_filename.startswith(OWN_FOLDER):
+            steps.append(step)
+        step = step.tb_next
+    inner = None
+    for step in reversed(steps):
+        inner = TracebackType(inner, step.tb_frame, step.tb_lasti, step.tb_lineno)
+    return inner
 
 
 def actors_reached(error: BaseException) -> list[str]:
@@ -112,9 +126,11 @@ class Failures:
         key: bytes,
         error: BaseException,
         is_parked: bool,
+        explanation: str = "",
     ) -> Failure:
-        """Record a failure. The exception is not kept, since its frames refer to the state."""
-        name, _, message = describe_error(error).partition(": ")
+        """Record a failure. The exception is not kept, since its frames refer to the state.
+        `explanation` takes the place of its description, and must name the same class."""
+        name, _, message = (explanation or describe_error(error)).partition(": ")
         if code is Code.DROPPED:
             message = encoded_text(reason_of(error), self._text_bytes_max).decode()
         failure = Failure(

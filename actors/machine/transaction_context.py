@@ -18,7 +18,7 @@ from attrs import Factory, define, field, setters
 
 from .. import _native
 from ..app import App
-from ..app_warnings import UNKNOWN
+from ..app_warnings import UNKNOWN, warn
 from ..codec.message_codec import codec_for
 from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
@@ -332,6 +332,14 @@ class TransactionContext(Context):
 
     def _exists_already(self, actor: ActorType, key: bytes) -> None:
         raise Rejected(f"{_named(actor, key)} already exists")
+
+    def _throwaway_call(self, instance: object, method: object) -> None:
+        name = type(instance).__name__
+        warn(
+            "W110",
+            f"{method!r} is called on an object that is not in the state, so its changes are lost",
+            f"Get the actor with {name}.at(key), and not by calling its class",
+        )
 
     def _missing(self, cls: type, key: Key) -> MissingActor:
         _native.actor_exists(cls, key)  # A live query must see its creation.

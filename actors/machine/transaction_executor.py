@@ -52,6 +52,7 @@ from ..transaction import shapes
 from ..transaction.conversion import creation
 from ..transaction.hook_runs import HookRuns
 from .execution import CODES, FATAL, SKIPPED_TEXT, Answer, Executor
+from .explanations import explanation_of
 from .failures import Failure, actors_reached, frames_of_the_app, stack_of
 from .simple_effects import describe_effects
 from .targets import Target
@@ -441,9 +442,10 @@ class TransactionExecutor(Executor):
             self.refused_lines.append((position, error.line))
         if self._strict:
             self.last_error = error
-        name = (target if delivering is None else self._routes[delivering]).route.method.name
+        route = (target if delivering is None else self._routes[delivering]).route
         code = CODES.get(type(error), Code.RAISED)
-        return self._failures.add(position, code, name, target.actor, key, error, is_parked)
+        where = position, code, route.method.name, target.actor, key
+        return self._failures.add(*where, error, is_parked, explanation_of(error, self._app, route))
 
     # The steps of jobs (jobs/visits.py)
 

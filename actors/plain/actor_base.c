@@ -64,9 +64,23 @@ static struct actors *checked_actors(struct transaction *transaction, PyObject *
     return actors;
 }
 
+/* In a hook or an upcaster, the text of the error is replicated. So the remedy goes into a note. */
+static PyObject *note_remedy(void)
+{
+    PyObject *new_type, *new_error, *new_traceback;
+    PyErr_Fetch(&new_type, &new_error, &new_traceback);
+    PyErr_NormalizeException(&new_type, &new_error, &new_traceback);
+    Py_XDECREF(PyObject_CallMethod(new_error, "add_note", "s",
+                                   "Outside of a handler, write fold.at(Class, key) for a Folded, or client.at(Class, key)."));
+    PyErr_Restore(new_type, new_error, new_traceback);
+    return NULL;
+}
+
 static PyObject *actor_at(PyObject *class, PyObject *key)
 {
     struct transaction *transaction = active_transaction();
+    if (!transaction)
+        return note_remedy();
     struct actors *actors = checked_actors(transaction, class);
     if (!actors)
         return NULL;

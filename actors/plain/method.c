@@ -37,6 +37,16 @@ static int check_in_state(struct transaction *transaction, struct actors *actors
     return 0;
 }
 
+/* For a warning. It has a stack of its own, so it changes no result. */
+static int report_throwaway(struct transaction *transaction, PyObject *instance, PyObject *method)
+{
+    PyObject *new_report = PyObject_GetAttrString(transaction->context, "_throwaway_call");
+    PyObject *new_none = new_report ? call_unintercepted(new_report, PyTuple_Pack(2, instance, method), NULL) : NULL;
+    Py_XDECREF(new_none);
+    Py_XDECREF(new_report);
+    return new_none != NULL;
+}
+
 static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_t flagged_count, PyObject *names)
 {
     struct method *self = (struct method *)object;
@@ -45,6 +55,9 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
         return PyObject_Vectorcall(self->message, arguments, count, names);
     struct transaction *transaction = active_log ? active_transaction() : NULL;
     struct actors *actors = transaction ? actors_of(transaction, arguments[0]) : NULL;
+    if (!actors && transaction && !self->is_query && !((struct keyed_actor *)arguments[0])->key &&
+        !report_throwaway(transaction, arguments[0], object))
+        return NULL;
     if (!actors) /* a standalone object, in a unit test for example */
         return PyObject_Vectorcall(self->function, arguments, count, names);
     if (!self->is_query && !check_in_state(transaction, actors, arguments[0]))

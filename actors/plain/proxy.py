@@ -1,6 +1,8 @@
 """What `at` of a blocking client or of `Folded` returns: an object whose method calls are requests."""
 
 from collections.abc import Callable
+from difflib import get_close_matches
+from types import FunctionType
 from typing import Any, Protocol, TypeVar, cast
 
 from .. import _native
@@ -34,12 +36,11 @@ class Proxy:
         if name == "key":
             return key
         if not isinstance(method, _native.Method):
-            raise AttributeError(  # noqa: TRY004 (what `hasattr` expects)
-                f"{cls.__qualname__} has no @command or @query named {name}; to read a field, add a @query"
-            )
+            raise AttributeError(_no_method(cls, name))  # noqa: TRY004 (what `hasattr` expects)
         build, send = method.message, query if vars(method.message)["__is_query__"] else ask
 
         def call(*arguments: object, **named: object) -> Any:
+            __tracebackhide__ = True
             return send(key, build(*arguments, **named))
 
         vars(self)[name] = call
@@ -53,6 +54,19 @@ class Proxy:
     def __repr__(self) -> str:
         cls, key, _, _ = self.__target
         return f"<{cls.__qualname__} {key!r}>"
+
+
+def _no_method(cls: type, name: str) -> str:
+    if isinstance(getattr(cls, name, None), FunctionType):
+        return (
+            f"{cls.__qualname__}.{name} is an ordinary method: for clients to call it, mark it with "
+            "@command, or with @query if it only reads"
+        )
+    problem = f"{cls.__qualname__} has no @command or @query named {name}"
+    methods = [each for each in dir(cls) if isinstance(getattr(cls, each, None), _native.Method)]
+    if not hasattr(cls, name) and (similar := get_close_matches(name, methods, 1)):
+        return f"{problem}: did you mean {similar[0]}?"
+    return f"{problem}; to read a field, add a @query"
 
 
 def proxy(cls: ActorType[Any, A], key: object, ask: Send, query: Send) -> A:

@@ -11,7 +11,7 @@ from enum import IntEnum
 from functools import cache, lru_cache
 from inspect import getattr_static
 from sys import intern, maxsize
-from types import MemberDescriptorType
+from types import MemberDescriptorType, UnionType
 from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints
 
 import attrs
@@ -117,6 +117,10 @@ class Shapes:
                         f"({error.__context__ or error}); change the default or the bounds"
                     ) from error
                 kind = type(value).__name__
+                if type(value) not in self.classes and _is_of_declared_class(actor, name, value):
+                    raise DefinitionError(
+                        f"{actor.__qualname__}.{name}: the default {_problem_of_default(error)}"
+                    ) from error
                 if type(value) in self.classes:  # The mistake may be inside of it.
                     kind += f" ({error})"
                 remedy = "give it a default of its declared type, or declare `| None`"
@@ -341,6 +345,19 @@ def _has_declared_type(cls: type, field: str, value: object) -> bool:
     except TypeError:
         return False
     return True
+
+
+def _is_of_declared_class(cls: type, field: str, value: object) -> bool:
+    """Whether only what it holds can be wrong with the value."""
+    hint = get_type_hints(cls)[field]
+    choices = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
+    return any((get_origin(choice) or choice) is type(value) for choice in choices)
+
+
+def _problem_of_default(error: Exception) -> str:
+    """A default cannot use the context, which the error of a command recommends."""
+    problem = str(error).replace("use context.now, or add tzinfo", "add tzinfo=UTC, or use None")
+    return f"holds a wrong value: {problem}"
 
 
 def _limits(info: inspect.Type) -> dict[str, Any]:

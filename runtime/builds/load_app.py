@@ -95,6 +95,7 @@ def load_app(
             _settings.append((app, used))
             use_settings(used)
         return app
+    _check_not_shadowed(module_name, module, directory)
     apps = [known for known, value in vars(module).items() if isinstance(value, App)]
     remedy = (
         f"write {module_name}:{(difflib.get_close_matches(attribute, apps, 1) or apps)[0]}"
@@ -103,6 +104,18 @@ def load_app(
     )
     what = "is not an App" if hasattr(module, attribute) else "does not exist"
     raise OperatorError(f"{attribute!r} in module {module_name} {what}: {remedy}.")
+
+
+def _check_not_shadowed(name: str, module: object, directory: Path) -> None:
+    """Refuse the app's file if Python has taken another module of its name, such as `queue`."""
+    top = name.partition(".")[0]
+    found = getattr(sys.modules.get(top, module), "__file__", None)
+    for own in directory / f"{top}.py", directory / top / "__init__.py":
+        if own.exists() and (found is None or Path(found).resolve() != own.resolve()):
+            owner = "Python's own module" if top in sys.stdlib_module_names else "the module"
+            raise OperatorError(
+                f"{own} has the name of {owner} {top}, which was imported instead: rename it."
+            )
 
 
 def _correction(name: str) -> str:
@@ -116,7 +129,9 @@ def load_function(name: str, option: str, directory: Path = Path(".")) -> Any:
     module, _, attribute = name.partition(":")
     function = None
     if module and attribute:
-        function = getattr(load_module(module, directory), attribute, None)
+        loaded = load_module(module, directory)
+        if (function := getattr(loaded, attribute, None)) is None:
+            _check_not_shadowed(module, loaded, directory)
     if not callable(function):
         raise OperatorError(f"{option} {name} is not a function: write module:function.")
     return function
@@ -137,6 +152,8 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
     except ModuleNotFoundError as error:
         if error.name is None or not (name == error.name or name.startswith(f"{error.name}.")):
             raise OperatorError(_missing_import(name, error, where)) from None
+        if loaded := sys.modules.get(name.partition(".")[0]):
+            _check_not_shadowed(name, loaded, directory)
         raise OperatorError(
             f"There is no module {error.name} in {where} or among the installed packages: go to "
             "the directory that holds it, or correct its name."
@@ -175,7 +192,8 @@ def _missing_import(name: str, error: ModuleNotFoundError, directory: str) -> st
 
 def _where(error: Exception) -> str:
     """The error with the innermost line of the app."""
-    text = f"{type(error).__name__}: {' '.join(str(error).split())}".rstrip(".")
+    message = ". ".join([str(error), *getattr(error, "__notes__", ())])
+    text = f"{type(error).__name__}: {' '.join(message.split())}".rstrip(".")
     return text if isinstance(error, SyntaxError) else text + _line_of_the_app(error)
 
 

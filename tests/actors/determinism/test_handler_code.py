@@ -64,7 +64,7 @@ def make(body: str = "...", before: str = "", methods: str = "", after: str = ""
         ("self.n = secrets.token_hex()", "uses secrets.token_hex"),
         ("self.n = int(time.time())", "uses time.time, .*context.time_ns"),
         ("self.n = time_ns()", "uses time.time_ns, .*context.time_ns"),
-        ("self.n = datetime.datetime.now().year", "uses datetime.now, .*context.time_ns"),
+        ("self.n = datetime.datetime.now().year", "uses datetime.now, .*context.now"),
         ("self.n = dt.datetime.utcnow().year", "uses datetime.utcnow"),
         ("self.n = date.today().year", "uses datetime.today"),
         ("self.n = uuid.uuid4().int", r"uses uuid.uuid4, .*context.uuid\(\)"),
