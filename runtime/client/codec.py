@@ -378,6 +378,20 @@ def _decoder(cls: type) -> Callable[[int, bytes], Any]:
     return decoded
 
 
+def _problem_of_event(error: Unreadable) -> str:
+    if not isinstance(error.__cause__, msgspec.ValidationError):
+        return str(error).rstrip(".")
+    return (
+        f"{error}. Or its handler emitted a wrong value, which cluster versions before 11 allow: "
+        "to read such events, declare the field so that the value fits"
+    )
+
+
+def _how_to_skip(position: "frames.Position") -> str:
+    text = ".".join(map(str, position))
+    return f"To skip event {text}, subscribe again with `after=error.position`"
+
+
 def _event_key(kind: type | TextKey, encoded: bytes) -> Key:
     try:
         return decode_key(kind, encoded)
@@ -498,8 +512,9 @@ class EventFilter:
             key = _event_key(self.key_kind, frame.key)
             message = None if decode is None else decode(frame.version, frame.body)
         except Unreadable as error:
-            error.position = position
-            raise
+            unreadable = Unreadable(f"{_problem_of_event(error)}. {_how_to_skip(frame.position)}")
+            unreadable.position = position
+            raise unreadable from error.__cause__
         return Event(
             position,
             frame.time_ns,

@@ -91,6 +91,10 @@ class _ClassMissing(Exception):
     """Neither the App nor the cluster has what it takes to write an event."""
 
 
+class _WrongValue(Exception):
+    """An event does not fit its class. Before cluster version 11, a handler could emit one."""
+
+
 @define(eq=False)
 class EventRecords:
     """Makes records of the application's events.
@@ -120,6 +124,13 @@ class EventRecords:
                 "has removed that class or version, first export its events with the code that "
                 f"emitted them, or leave this one out with --after {position}."
             ) from None
+        except _WrongValue as error:
+            position = position_text(event.position)
+            raise OperatorError(
+                f"Event {position} cannot be given to --format, because {error}. To export all such "
+                "events, declare the field in the exporter's code so that the value fits. Or leave "
+                f"this one out with --after {position}."
+            ) from error
         except Exception as error:
             position = position_text(event.position)
             raise OperatorError(
@@ -178,7 +189,10 @@ class EventRecords:
             value = self._fields_json(id, version, body)
         else:
             name = app.messages[id].__name__
-            message = app.decode(id, body, version)
+            try:
+                message = app.decode(id, body, version)
+            except msgspec.ValidationError as error:
+                raise _WrongValue(f"{name} holds a wrong value: {error}") from error
             located = position_in(self.ids.cluster_id, position)
             formatted = self.format(
                 Event(located, time_ns, actor_type, key, message, id, body, version)

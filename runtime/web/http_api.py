@@ -24,6 +24,7 @@ from attrs import define, field
 from ...actors.codec.json_values import encode_json
 from ...actors.limit_warnings import REQUEST_REMEDY
 from ...actors.post import EncodedCommand
+from ...actors.protocol.failure import describe_error
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import Route
 from ...actors.system_messages.web_requests import KEY_REUSED, Outcome, RunOnce
@@ -395,7 +396,15 @@ class HttpApi:
         for event in frames.Decoder().receive(run):
             assert isinstance(event, frames.EventFrame)
             key = exposure.app.decode_key(event.actor_type, event.key)
-            message = exposure.json_of(event.message_id, event.version, event.body)
+            try:
+                message = exposure.json_of(event.message_id, event.version, event.body)
+            except Unreadable as error:
+                self._server.warn(
+                    f"An event {error} of entry {event.position[0]} does not fit its class, so "
+                    f"server-sent events have a gap there: {describe_error(error.__cause__ or error)}"
+                )
+                chunks.append(self._id(event.position) + GAP)
+                continue
             data = b'{"key":%s,"event":%s}' % (encode_json(key), message)
             chunks.append(self._id(event.position) + b"data: %s\n\n" % data)
         return b"".join(chunks)
