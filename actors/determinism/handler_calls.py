@@ -33,7 +33,7 @@ from typing import Any
 
 from .. import _native
 from .._native import CHECKED_CALLS, PORTABLE_FLOATS
-from ..app_warnings import Place, warn
+from ..app_warnings import Place, running_line, warn
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import RefusedCall
 from ..protocol.file_paths import is_installed
@@ -141,7 +141,7 @@ def _add_hooks() -> None:
     _native.intercept_power(partial(_portable, math.pow))
     _native.intercept(sum, _native.ANY_SUM, _version_of_sum)
     checks = {name: partial(_audited, source) for names, source in EVENTS for name in names.split()}
-    hook = partial(_native.if_checked, checks)
+    hook = partial(_native.if_checked, checks | {"pdb.Pdb": _refuse_pdb})
     sys.addaudithook(hook)
     environment = vars(os)["_Environ"]
     for name in ("__getitem__", "__iter__"):
@@ -196,6 +196,15 @@ def _audited(source: Hazard, event: str, details: tuple[Any, ...]) -> None:
         return  # ZoneInfo opens it from C, so no frame shows it.
     is_writing = event == "open" and details[2] & (os.O_WRONLY | os.O_RDWR)
     _check(OUTSIDE if is_writing else source, event)
+
+
+def _refuse_pdb(_event: str, _details: tuple[Any, ...]) -> None:
+    """`pdb.set_trace()` cannot be skipped as `breakpoint()` is, but it can fail alike everywhere."""
+    if BREAKPOINTS.debugger is None and RUNNING_ENTRY.rules.breakpoints_skipped:
+        refusal = RefusedCall("a replica has no terminal for pdb: write breakpoint() instead")
+        refusal.line = f"pdb at {running_line()}"
+        _native.fail_handler(refusal)
+        raise refusal
 
 
 def _check(source: Hazard, call: str) -> None:

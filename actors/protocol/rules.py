@@ -252,8 +252,8 @@ class Rules:
     """A wrong value in an event, a timer or a reply of a message class fails the handler that produces
     it. Before, it took effect, and the receiver could not decode it."""
     breakpoints_skipped = Rule(11)
-    """`breakpoint()` does nothing in a handler, unless somebody is debugging it
-    (determinism/breakpoints.py). Before, it started pdb, whose failure depended on the process."""
+    """`breakpoint()` does nothing in a handler, and pdb is refused, unless somebody is debugging it
+    (determinism/breakpoints.py). Before, both started pdb, whose failure depended on the process."""
 
 
 def __getattr__(name: str) -> int:

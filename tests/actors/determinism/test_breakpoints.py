@@ -1,5 +1,6 @@
 """`breakpoint()` in a handler stops a Folded, and changes no outcome anywhere else."""
 
+import pdb  # noqa: T100
 import sys
 
 import pytest
@@ -19,6 +20,10 @@ class Account(Actor[str]):
         breakpoint(header="here")  # noqa: T100
         self.cents += cents
         return self.cents
+
+    @command
+    def debug(self) -> None:
+        pdb.Pdb(readrc=False)
 
     @query
     def balance(self) -> int:
@@ -57,6 +62,17 @@ def test_only_a_folded_stops_and_does_so_in_the_handler(stops, strict):
     fold.check_replay()
 
     assert stops == [("deposit", {"header": "here"}), ("balance", {})]
+
+
+def test_a_replica_refuses_pdb_itself():
+    fold = Folded(app)
+    replica = replica_of(fold)
+    fold.at(Account, "ann").debug()
+    entry = fold.log[-1]
+
+    assert b"A110" in replica.apply_entry(3, entry.time_ns, entry.kind, entry.body)
+    assert "write breakpoint()" in replica.failures.recent[3, 0].message
+    assert __file__ in replica.refused_line(3, 0)
 
 
 def test_an_older_log_replays_as_it_ran(stops):
