@@ -20,6 +20,7 @@ import msgspec
 from aiohttp import web
 
 from ...actors.app import App
+from ...actors.protocol.failure import describe_error
 from ...actors.protocol.rejection import without_details
 from ...actors.protocol.slot_layout import HEADER, REPLY, SlotType, Status
 from ...actors.schema.routes import encode_body
@@ -203,7 +204,8 @@ class WebServer:
             self._unreadable.add(str(error))
             self.warn(
                 f"Message {error} cannot be decoded here, so pages do not get it. If the app was "
-                "upgraded, restart the web server with its new code."
+                "upgraded, restart the web server with its new code. Otherwise it holds a wrong "
+                f"value: {describe_error(error.__cause__ or error)}"
             )
         return True
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from leftfold import Actor, App, Folded, Unreadable, command, event
-from leftfold.actors.protocol.slot_layout import SlotType, events_of
+from leftfold.actors.protocol.slot_layout import HEADER, SlotType, events_of
 from leftfold.actors.testing import slots_of
 from leftfold.runtime.client.codec import EventFilter
 from leftfold.runtime.errors import OperatorError
@@ -39,8 +39,12 @@ def run() -> bytes:
     return b"".join(slot for slot in slots if slot[4] == SlotType.EVENT)
 
 
+def as_frames(run: bytes) -> bytes:
+    return b"".join(slot[: HEADER.unpack_from(slot)[0]] for slot in slots_of(run))
+
+
 def test_a_subscriber_is_told_how(run):
-    events = EventFilter.of(Till, None, Paid).events(frames.Decoder().receive(run))
+    events = EventFilter.of(Till, None, Paid).events(frames.Decoder().receive(as_frames(run)))
 
     with pytest.raises(Unreadable, match=r"wrong value.*`after=error\.position`") as raised:
         next(events)
@@ -52,7 +56,7 @@ def test_server_sent_events_have_a_gap(run):
     api = object.__new__(HttpApi)
     api._server = SimpleNamespace(exposure=Exposure(app), cluster="0" * 32, warn=warnings.append)
 
-    gap, later = api._texts(run).split(GAP)
+    gap, later = api._texts(as_frames(run)).split(GAP)
 
     assert gap == b"id: 00000000:3.0.1\n" and b'"customer":"ann"' in later
     assert "Paid of entry 3" in warnings[0] and "$.customer" in warnings[0]

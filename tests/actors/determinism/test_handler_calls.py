@@ -110,7 +110,7 @@ def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 REFUSED = {
-    "the clock.*context.time_ns": (
+    "the clock.*context.(time_ns|now)": (
         *("time.time()", "now()", "time.monotonic_ns()", "time.gmtime()", "time.localtime(None)"),
         *("time.strftime('%Y')", "datetime.datetime.now(tz=datetime.UTC)", "datetime.date.today()"),
     ),
