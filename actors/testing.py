@@ -33,7 +33,7 @@ from .app_warnings import AppWarning, Listener, ReleaseWarning, warn
 from .clock.instants import datetime_of, instant_ns
 from .codec.subclasses import may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
-from .determinism.breakpoints import BREAKPOINTS
+from .determinism.breakpoints import BREAKPOINTS, always_stop
 from .effect import Cancelled, Effect, GaveUp
 from .errors import ActorsError, StrictViolation
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
@@ -556,7 +556,7 @@ class Folded:
             listener.known |= self._near_limits
             if self._is_strict:
                 HiddenState.of(app).forget_changes()
-            outer, BREAKPOINTS.debugger = BREAKPOINTS.debugger, lambda _: True
+            outer, BREAKPOINTS.debugger = BREAKPOINTS.debugger, always_stop
             try:
                 outputs = run(*arguments)
             finally:

@@ -20,6 +20,11 @@ Debugger = Callable[[FrameType], bool]
 """Is given the frame that has called `breakpoint()`. Returns whether Python's own hook is to run."""
 
 
+def always_stop(_: FrameType) -> bool:
+    """The `Debugger` of a test."""
+    return True
+
+
 @define
 class Breakpoints:
     """One thread runs all handlers of a process, so there is one instance."""
