@@ -254,6 +254,9 @@ class Rules:
     breakpoints_skipped = Rule(11)
     """`breakpoint()` does nothing in a handler, and pdb is refused, unless somebody is debugging it
     (determinism/breakpoints.py). Before, both started pdb, whose failure depended on the process."""
+    histories_identified = Rule(11)
+    """An entry that names a build also proposes an id for the log's history, and the state keeps the
+    first (build_record.py). Before, only the cluster id told logs apart."""
 
 
 def __getattr__(name: str) -> int:

@@ -16,7 +16,7 @@ from typing import Any
 from attrs import define, evolve, field
 
 from ...actors.protocol.build_parts import part_bytes_for
-from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.build_record import HISTORY_ID_BYTES, BuildRecord
 from ...raft import Config, Damage, HardState, Log, Membership, Observer, Raft, Stored
 from ...raft.doubt import LogEnd
 from ...shm import Consumer, Counters, Producer
@@ -200,8 +200,7 @@ class Startup:
         member_addresses = MemberAddresses(
             raft, peers, config.peer_address, report, election_timeout
         )
-        part_bytes = part_bytes_for(config.limits.entry_bytes_max)
-        upgrades = Upgrades(raft, offered, peers.offers, report, part_bytes=part_bytes)
+        upgrades = self._upgrades(raft, offered, peers)
         admin_replies = AdminReplies(send)
         known = dict.fromkeys(recovered.skips, recovered.last) | dict.fromkeys(config.skip, 0)
         skips = Skips(
@@ -335,6 +334,16 @@ class Startup:
         if self.identity.founders or self.identity.joining or not self.config.peer_address:
             return self.identity.founders
         return {self.identity.replica_id: self.config.peer_address}
+
+    def _upgrades(self, raft: Raft, offered: BuildRecord, peers: PeerMessages) -> Upgrades:
+        return Upgrades(
+            raft,
+            offered,
+            peers.offers,
+            self.report,
+            part_bytes=part_bytes_for(self.config.limits.entry_bytes_max),
+            history_id=self.random_bytes(HISTORY_ID_BYTES),
+        )
 
     def _raft(self, recovered: slots.Recovered, tick_ns: int) -> Raft:
         config, identity = self.config, self.identity

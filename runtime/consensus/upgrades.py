@@ -43,6 +43,8 @@ class Upgrades:
     report: Callable[[dict[str, Any]], None]
     part_bytes: int = field(default=PART_BYTES_MAX, kw_only=True)
     """How much of the sources fits into one entry."""
+    history_id: bytes = field(default=b"", kw_only=True)
+    """This replica's random proposal, which counts only if the log has no id yet."""
     active: ActiveBuild = field(factory=ActiveBuild, init=False)
     """The active build, as last reported by logic."""
     proposed: int = field(default=0, init=False)
@@ -56,7 +58,8 @@ class Upgrades:
     def record(self, rules: int) -> bytes:
         """The record of the offered build, with these rules."""
         sources = self.offered.sources if self._can_keep_sources(rules) else b""
-        return evolve(self.offered, rules=rules, sources=sources).encode()
+        history_id = self.history_id if Rules(rules).histories_identified else b""
+        return evolve(self.offered, rules=rules, sources=sources, history_id=history_id).encode()
 
     def _can_keep_sources(self, rules: int) -> bool:
         return len(self.offered.sources) <= self.part_bytes or Rules(rules).builds_in_parts

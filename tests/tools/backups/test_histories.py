@@ -1,15 +1,22 @@
 """A cluster that starts empty under the old id never displaces the backups of the real one."""
 
+import json
+import os
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import pytest
+from counters import first
+from processes.replica import DEADLINE_S, replica
+
+from leftfold import BlockingClient
 from leftfold.actors.protocol.build_record import (
     BuildRecord,
     HistoryId,
     dropping_values,
     split_history_id,
 )
-from leftfold.runtime.replica.identity import open_identity
+from leftfold.runtime.replica.identity import load_identity, open_identity
 from leftfold.tools.backups import schedule
 from leftfold.tools.backups.histories import Lineage
 from leftfold.tools.backups.series import (
@@ -21,6 +28,7 @@ from leftfold.tools.backups.series import (
     split_own,
 )
 from leftfold.tools.backups.stores import Folder
+from leftfold.tools.cli import call
 from leftfold.tools.replicas.backup_record import backup_lines, backup_status
 from leftfold.tools.replicas.health import Health
 
@@ -82,3 +90,36 @@ def test_a_schedule_warns_at_once_and_lets_no_other_history_expire(tmp_path, mon
     assert len(warnings) == 1 and "2 backups of another history" in warnings[0]
     text = "\n".join(backup_lines(backup_status(data, now_s)))
     assert "none yet" in text and "ANOTHER HISTORY" in text
+
+
+@pytest.mark.campaign
+def test_both_histories_are_kept_and_a_restore_asks_which(tmp_path, capsys):
+    def serve_and_back_up(name, commands):
+        with (
+            replica(tmp_path / name, "counters:first") as running,
+            BlockingClient("127.0.0.1", running.port, deadline_s=DEADLINE_S) as client,
+        ):
+            for _ in range(commands):
+                client.ask("a", first.messages[1](1))
+        assert call(["backup", str(tmp_path / name), series, "--keep", "1"]) == 0
+        return capsys.readouterr().err
+
+    series, restored = str(tmp_path / "series"), str(tmp_path / "restored")
+    assert not serve_and_back_up("real", 2)
+    open_identity(tmp_path / "empty", "counters:first", load_identity(tmp_path / "real"))
+    assert "1 backup of another history" in serve_and_back_up("empty", 20)
+    real, empty = backups_among(os.listdir(series))
+
+    assert call(["restore", series, restored]) == 1
+    question = capsys.readouterr().err
+    assert all(text in question for text in ("--history", real.history.value, empty.history.value))
+    assert call(["restore", series, "--json"]) == 0
+    listed = [row["history"] for row in json.loads(capsys.readouterr().out)["backups"]]
+    assert listed == [real.history.value, empty.history.value]
+
+    choice = ["restore", series, restored, "--history", real.history.value[:8], "--json"]
+    assert call([*choice, "--later", str(tmp_path / "empty")]) == 1
+    assert "another history" in capsys.readouterr().err
+    assert call(choice) == 0
+    result = json.loads(capsys.readouterr().out)
+    assert result["index"] == real.last and not result["forgotten"]["known"]
