@@ -1,12 +1,14 @@
 """Clients that have learned the members still give up a dead connection, and a cluster that is gone."""
 
 import asyncio
+import time
 
 import pytest
 from harnesses.scripted_replicas import ScriptedCluster
 
 from leftfold.actors.ledger import app
-from leftfold.actors.system_messages.system_requests import ReadIds
+from leftfold.actors.system_messages.system_requests import ReadIds, ReadOverview
+from leftfold.runtime.client.codec import DEADLINE_S
 from leftfold.runtime.client.reconnecting.liveness import PING_S, SILENCE_S, Liveness
 from leftfold.runtime.client.service_client import ServiceClient
 from leftfold.runtime.errors import OperatorError
@@ -24,6 +26,26 @@ def test_a_worker_stops_with_the_reason_when_another_cluster_has_taken_the_addre
 
     with ScriptedCluster(app, 2) as cluster:
         asyncio.run(run(cluster))
+
+
+def test_a_worker_that_was_paused_during_a_request_does_not_blame_the_cluster(monkeypatch):
+    async def run(cluster):
+        async with ServiceClient(cluster.text, lambda *line: reported.append(line)) as worker:
+            await worker._connect()
+            cluster.leader.handles_requests = False
+            asked = len(cluster.leader.asked)
+            query = asyncio.create_task(worker.query(ReadOverview()))
+            while len(cluster.leader.asked) == asked and not query.done():
+                await asyncio.sleep(0.001)
+            cluster.do(lambda: setattr(cluster.leader, "handles_requests", True))
+            monkeypatch.setattr(time, "monotonic", lambda: monotonic() + 2 * DEADLINE_S)
+            await query
+
+    reported, monotonic = [], time.monotonic
+    with ScriptedCluster(app, 1) as cluster:
+        asyncio.run(run(cluster))
+
+    assert reported == []
 
 
 def gives_up(liveness, began_s, deadline_s):
