@@ -23,7 +23,7 @@ from attrs import define, evolve, field
 
 from ...actors.machine_state.forgetting import Forgetting
 from ...shm import Counters
-from ..protocol.kept_slots import KEPT_INDEXES_MAX, AppRelease
+from ..protocol.kept_slots import KEPT_INDEXES_MAX, AppRelease, KeepingObstacle
 from ..replica.clock import Clock
 from ..replica.config import NS_PER_S
 from . import kept_files
@@ -100,6 +100,9 @@ class KeptStates:
     ) -> None:
         """Have the thread delete what must go. `missing_bytes` says how much room the journal lacks,
         given the bytes that only the kept files use."""
+        obstacle = KeepingObstacle.DISK_SHORT if missing_bytes(0) else KeepingObstacle.NONE
+        obstacle = obstacle if self.period_ns else KeepingObstacle.TURNED_OFF
+        self.counters.words["keeping_obstacle"][0] = obstacle
         while self._reports:
             self.report(self._reports.popleft())
         if self._may_have_files and not self._is_reviewing:

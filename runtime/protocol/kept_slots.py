@@ -1,5 +1,7 @@
 """How logic asks the journal to keep the state from before a release (journal/kept_states.py)."""
 
+from enum import IntEnum
+
 import msgspec
 from attrs import frozen
 
@@ -7,6 +9,15 @@ from .slots import HEADER_BYTES, KEEP_STATE, pack_text
 
 KEPT_INDEXES_MAX = 64
 """A replica tells other machines of this many kept states, the newest ones."""
+
+
+class KeepingObstacle(IntEnum):
+    """Why the journal would not keep the state from before the next release. It publishes this in its
+    counters, for `leftfold upgrade --check`."""
+
+    NONE = 0
+    TURNED_OFF = 1
+    DISK_SHORT = 2
 
 
 @frozen

@@ -11,11 +11,18 @@ from typing import Any
 
 from ...runtime.errors import OperatorError
 from ...runtime.journal.kept_files import KeptState, file_sizes, list_kept
+from ...runtime.protocol.kept_slots import KeepingObstacle
 from ...runtime.protocol.slots import CONTROL_MEMBERS
 from ...runtime.replica.config import MIB, NS_PER_S
 from .admin_client import address_of
 from .find_leader import ask, statuses
 from .oldest_copies import date_text
+from .status_file import read_counters
+
+OBSTACLES: dict[int, str] = {
+    KeepingObstacle.TURNED_OFF: "it runs with --keep-before-release never",
+    KeepingObstacle.DISK_SHORT: "its disk, or --disk-max-gib, leaves too little room",
+}
 
 
 def kept_states(replica: Path) -> list[KeptState]:
@@ -49,6 +56,13 @@ def kept_lines(status: list[dict[str, Any]]) -> Iterator[str]:
             f"{date_text(kept['released_s'])}), {kept['bytes'] / MIB:.1f} MiB, "
             f"until {date_text(kept['until_s'])}"
         )
+
+
+def obstacle_to_keeping(replica: Path) -> str:
+    """Why the replica, as it runs or last ran, would keep no state; empty if it knows no reason."""
+    journal = read_counters(replica).get("journal")
+    words = journal.words.get("keeping_obstacle") if journal else None
+    return OBSTACLES.get(words[0], "") if words else ""
 
 
 def kept_by_peers(replica: Path) -> dict[int, list[int] | None]:

@@ -40,6 +40,7 @@ from ....runtime.builds.app_build import build_of
 from ....runtime.builds.load_app import load_app
 from ....runtime.errors import OperatorError
 from ....runtime.protocol.slots import slots_of
+from ...replicas.kept_record import obstacle_to_keeping
 from ...terminal.progress_bar import Advance, progress, waiting
 from ..builds import Builds, named_builds
 from ..decoding import Line
@@ -225,6 +226,8 @@ def check_upgrade(
     result = _check_activation(side, app, last, builds)
     if result.verdict == "accepted" and result.needs_trial:
         result.trial = run_trial(side, sample, builds)
+    if result.changes_values:
+        result.not_kept = obstacle_to_keeping(history.directory)
     return result
 
 

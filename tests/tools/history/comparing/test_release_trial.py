@@ -5,6 +5,7 @@ import re
 
 import pytest
 from processes.command import NO_BYTECODE, leftfold
+from processes.replica import replica
 from samples.releases import IMPORTS, release  # noqa: F401 (a fixture)
 from samples.upgraded_shop import NAME, record_of, write_sources
 from samples.written_log import WrittenLog
@@ -145,3 +146,19 @@ def test_an_endless_chain_of_jobs_and_the_timers_are_named_as_not_tried(check):
     output = check(backfill(visit, "context.for_each(Wallet.fill(), then=finish())"), code=0)
     assert "visits of Wallet.fill: its jobs keep starting further ones." in output
     assert "Not tried: the timers and effects that the release starts (100)." in output
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({}, ""),
+        ({"keep_before_release_s": 0}, "it runs with --keep-before-release never"),
+    ],
+)
+def test_it_warns_if_no_state_would_be_kept(tmp_path, options, reason):
+    data, old = tmp_path / "data", written(tmp_path / "old", "")
+    with replica(data, NAME, app_directory=str(old), **options):
+        new = written(tmp_path / "new", "\n@migration\ndef tidy() -> None: ...\n")
+        done = leftfold("upgrade", "--check", NAME, "--dir", data, cwd=new, variables=NO_BYTECODE)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert ("would keep no state" in done.stdout) == bool(reason) and reason in done.stdout
