@@ -146,8 +146,9 @@ def backup(
         )
     if target.endswith(f".tar{SUFFIX}") and not recipients:
         raise OperatorError(f"{target} names an encrypted backup: give --encrypt-to.")
-    history = open_history(directory)
-    first = index_at(history, parse_moment(from_)) if from_ is not None else None
+    moment = None if from_ is None else parse_moment(from_)
+    history = open_history(directory, moment)
+    first = None if moment is None else index_at(history, moment)
     if recipients:
         manifest = _write_encrypted(history, target, first, recipients)
     else:
