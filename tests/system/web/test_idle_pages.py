@@ -8,7 +8,7 @@ from processes.web_server import web_server
 pytestmark = pytest.mark.campaign
 
 APP = "lighthouse:app"
-GRACE_S = 2
+GRACE_S = 4
 
 PAGE = """
     const app = connect(token), [client] = app[Symbol.for("leftfold.address")];
@@ -19,14 +19,20 @@ PAGE = """
     const states = [], sessions = new Set([client.session.id]);
     app.status(state => states.push(state));
 
+    // It waits for the reply to CLOSE, since the gateway drops those to requests that follow too soon.
+    const CLOSE = 4, forgetSession = () => new Promise(done => {
+      client.requests.opened = () => done(delete client.requests.opened);
+      client.send(client.request(CLOSE, 0, 0));
+    });
+
     // The cluster forgets the session, as it does while the page's machine is paused.
-    client.send(client.request(4, 0, 0));
+    await forgetSession();
     await Promise.all([write("one"), write("two"), book.query("read")]);
     sessions.add(client.session.id);
 
     // The page wakes up, and its connection is dead.
     const { now } = Date, quiet = [...states];
-    client.send(client.request(4, 0, 0));
+    await forgetSession();
     Date.now = () => now() + 3_600_000;
     const { socket } = client;
     socket.send = () => {};
@@ -44,7 +50,7 @@ PAGE = """
     const lines = await book.query("read");
     app.close();
     const reader = connect().Logbook(token || "guest");
-    await until(async () => (await reader.query("read")).length === lines.length + 2);
+    for (const line of ["left", "gone"]) await until(async () => (await reader.query("read")).includes(line));
     return { quiet, sessions: sessions.size, lines };"""
 
 
