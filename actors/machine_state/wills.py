@@ -109,6 +109,14 @@ class Wills:
         self._set_commands(self.by_owner[owner], others, command, is_admitted)
         self.postpone(owner, deadline_ns)
 
+    def replace(self, owner: bytes, old: EncodedCommand, new: EncodedCommand) -> None:
+        """Give a will another encoding, in its place among the others."""
+        if will_owner := self.by_owner.get(owner):
+            self._count(will_owner, -1)
+            for commands in will_owner.commands, will_owner.admitted or []:
+                commands[:] = (new if each == old else each for each in commands)
+            self._count(will_owner, 1)
+
     def cancel(self, owner: bytes, command: EncodedCommand) -> None:
         """Remove the will with this message and key, if there is one."""
         if others := self._others(owner, command):

@@ -13,9 +13,10 @@ that old bytes lack. A changed pattern counts as narrower.
 
 from collections.abc import Iterable, Iterator
 from math import inf
+from operator import ne
 from typing import Any
 
-from attrs import Factory, define, frozen
+from attrs import Factory, define, evolve, frozen
 
 from ..codec.field_types import BY_NAME
 from ..codec.unions import TAG
@@ -42,6 +43,8 @@ class Fault:
     lost_field: str = ""
     # Likewise, the full name of an enum's member.
     lost_member: str = ""
+    # Whether a conversion by name could cure it: it is about an enum or a NamedTuple.
+    is_about_names: bool = False
 
 
 @define(eq=False)
@@ -53,6 +56,8 @@ class FieldComparison:
     guesses_renames: bool = True
     # Pairs of classes that were compared, or are being compared. A class may contain itself.
     seen: set[tuple[str, str]] = Factory(set[tuple[str, str]])
+    # Whether a number in an enum, and an item of a NamedTuple, must also keep its name.
+    compares_names: bool = False
 
     # Fields
 
@@ -170,7 +175,8 @@ class FieldComparison:
                     was, now = self.old["classes"][inner], self.new["classes"][others]
                     yield from self.fields(was, now, inner, f"{where}: ")
             case "enum", "enum":
-                yield from self._enum(inner, others, where)
+                faults = self._enum(inner, others, where)
+                yield from (evolve(fault, is_about_names=True) for fault in faults)
             case "literal", "literal":
                 if not all(_is_among(value, others) for value in inner):
                     yield changed
@@ -193,7 +199,9 @@ class FieldComparison:
                     name in names and names.index(name) != at
                     for at, name in enumerate(limits.get("names", ()))
                 ):
-                    yield changed  # Its items are stored by position.
+                    yield evolve(changed, is_about_names=True)  # Its items are stored by position.
+                elif self.compares_names and any(map(ne, limits.get("names", ()), names)):
+                    yield evolve(changed, is_about_names=True)
                 for old_part, new_part in zip(inner, others, strict=False):
                     yield from self.types(old_part, new_part, where)
             case "tuple", "sequence":
@@ -235,6 +243,8 @@ class FieldComparison:
                     f"stored {value!r} would be read as another member",
                     remedy="keep it, or",
                 )
+            elif self.compares_names and member not in after and type(value) is not str:
+                yield Fault(f"{where}: {old}.{member} ({value!r}) has another name")
 
 
 def names_of(field: Schema) -> list[str]:

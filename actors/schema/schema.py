@@ -128,6 +128,8 @@ class Description:
 
     classes: dict[str, Any] = Factory(dict[str, Any])
     enums: dict[str, Any] = Factory(dict[str, Any])
+    named_tuples: list[type] = Factory(list[type])
+    """A schema cannot gain their classes or former names, since it is part of a build's name."""
     # The names assigned so far, by class.
     _names: dict[object, str] = Factory(dict[object, str])
 
@@ -188,6 +190,7 @@ class Description:
             case msgspec.inspect.VarTupleType():
                 return {"sequence": self.type(info.item_type), **limits}
             case NamedTupleType():
+                self.named_tuples.append(info.cls)
                 return {
                     "tuple": [self.type(item) for item in info.item_types],
                     "names": [field.name for field in info.fields],

@@ -44,7 +44,10 @@ from .converting.former_state import FormerState, serving_former_state
 from .converting.preparation import Preparation, Prepared, is_worthwhile
 from .converting.timer_successors import TimerSuccessors
 from .judge_protocol import Judge, MigrationRun
-from .judges import judge_for, try_upcasters
+from .judges import attach_audit, compares_values, judge_for, try_upcasters
+from .judging.audit import Audit
+from .judging.build_pair import BuildPair
+from .judging.message_rewrites import MessageRewrites
 from .judging.refusals import fitting
 from .judging.strict_judge import StrictJudge
 from .report import ReleaseReport, counted
@@ -181,6 +184,8 @@ class Activation:
     old_indexes: Indexes | None
     judge: Judge | None = None
     """The judge of lost values; None if nothing is converted, or under older rules."""
+    rewrites: MessageRewrites | None = None
+    """None if there is no judge, or under older rules."""
     takeover: Takeover | None = None
     """The converted state; None if the App stays the same."""
     migrations: list[str] = Factory(list[str])
@@ -215,6 +220,8 @@ class Activation:
             return
 
         # 4. Make the changes that could not have been undone.
+        if self.rewrites is not None:
+            self.rewrites.apply(machine.state)
         if self.judge is not None:
             self.judge.finish(machine.state)
             machine.dropped_values = self.judge.dropped
@@ -233,7 +240,8 @@ class Activation:
             if id in old.messages and old.versions.get(id, 0) != version:
                 report.converted.append(new.messages[id].__name__)
         losses = report.drops, machine.dropped_values, machine.given_up
-        report.changes_values = any((report.converted, machine.migrated, *losses))
+        changes = report.converted, report.loads_differently, machine.migrated
+        report.changes_values = any((*changes, *losses))
 
     def _clear_reports(self) -> None:
         machine = self.machine
@@ -256,7 +264,8 @@ class Activation:
 
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
         try_upcasters(self.old_app, numbered, request.rules)
-        judge = self.judge = _judge(machine, numbered, request, self.old_state)
+        judge, audit = _judge(machine, numbered, request, self.old_state)
+        self.judge = judge
         prepared = self._finish_preparation(app)
         state = self.old_state
         if judge is not None:
@@ -265,6 +274,7 @@ class Activation:
             finally:
                 judge.report_drops(machine.release)
             judge.set_timers_aside()
+            self._plan_rewrites(judge)
             state = judge.state_to_convert()
         self.takeover = build_change.take_over(
             self.old_app,
@@ -277,12 +287,24 @@ class Activation:
             prepared.actors,
             compares_types=judge is None or judge.compares_types,
         )
+        if audit is not None:
+            audit.report_changes(self.takeover.state, prepared.watches, machine.release)
         machine.app = app
         machine.state = self.takeover.state
         if judge is not None:
             self.migrations = judge.pending
         elif self.old_record is not None:  # The first build has no data to migrate.
             self.migrations = app.migrations_after(self.old_state.ids)
+
+    def _plan_rewrites(self, judge: Judge) -> None:
+        rules = self.request.rules
+        if compares_values(self.old_state, rules):
+            goes_back = _goes_back(self.request.record, self.old_state)
+            builds = BuildPair(
+                judge.old, judge.new, rules, is_rollback=goes_back, compares_values=True
+            )
+            self.rewrites = MessageRewrites(builds)
+            self.rewrites.plan(self.old_state)
 
     def _finish_preparation(self, app: App) -> Prepared:
         """End this replica's preparation. Its result is empty unless it was for this build."""
@@ -352,7 +374,8 @@ class Activation:
     def _reason_for(self, refused: ActorsError) -> str:
         """A strict judge leaves some values to the decoder, which knows no remedy."""
         if isinstance(refused, ActorDoesNotFit) and isinstance(self.judge, StrictJudge):
-            return f"{refused}; {fitting(refused, is_rollback=bool(self.request.withdrawn))}"
+            goes_back = bool(self.request.withdrawn)
+            return f"{refused}; {fitting(refused.actor, refused.version, is_rollback=goes_back)}"
         return str(refused)
 
     def _refuse(self, reason: str) -> None:
@@ -399,7 +422,9 @@ def _run_migrations(
     former = None
     review = None
     if judge is not None:
-        former = FormerState(judge, successors, machine.app.is_strict_under(executor.rules))
+        is_strict = machine.app.is_strict_under(executor.rules)
+        by_name = is_strict and executor.rules.values_compared
+        former = FormerState(judge, successors, is_strict, by_name)
         review = partial(_review, judge, machine.state, former, successors)
     with serving_former_state(former):
         failure = executor.migrate(routes, review, on_timer_set)
@@ -407,6 +432,8 @@ def _run_migrations(
         failure += "; if this cluster has skipped a release, activate that one first"
     if not failure and machine.app.strict_releases:  # The frozen rules refuse most of these.
         machine.release.warnings += _ended_schedules(machine, successors)
+    if not failure and former is not None:
+        machine.release.warnings += former.warnings
     if keeps_causes and not failure:
         successors.pass_on_causes()
     machine.migration_error = executor.last_error
@@ -439,15 +466,16 @@ def _ended_schedules(machine: Upgradable, successors: TimerSuccessors) -> list[s
     ]
 
 
-def _judge(machine: Upgradable, new: App, request: Request, state: State) -> Judge | None:
-    """Create the judge of whether this build may take over. Older rules have none."""
+def _judge(
+    machine: Upgradable, new: App, request: Request, state: State
+) -> tuple[Judge | None, Audit | None]:
+    """Create the judge of whether this build may take over, and its audit. Older rules have none."""
     record = request.record
     newer_rules = Rules(max(machine.active_rules.version, record.rules))
     if machine.build is None or not newer_rules.values_kept:
-        return None
-    previous = BuildRecord.read(state.previous_build)
-    goes_back = previous is not None and (record == previous or record.is_called(previous.name))
-    return judge_for(
+        return None, None
+    goes_back = _goes_back(record, state)
+    judge = judge_for(
         machine.app,
         new,
         state,
@@ -456,6 +484,12 @@ def _judge(machine: Upgradable, new: App, request: Request, state: State) -> Jud
         may_drop=request.may_drop,
         dropped_classes=request.dropped_classes,
     )
+    return judge, attach_audit(judge, request.rules, is_rollback=goes_back)
+
+
+def _goes_back(record: BuildRecord, state: State) -> bool:
+    previous = BuildRecord.read(state.previous_build)
+    return previous is not None and (record == previous or record.is_called(previous.name))
 
 
 def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Preparation | None:
@@ -475,9 +509,17 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
         classes = tuple(actor.name for actor in machine.app.actor_types.values() if may_drop)
         request = Request(record, build, "", may_drop, classes)
         # Timers are judged at the switch, since that may take a look at each of them.
-        judge = _judge(machine, new, request, evolve(state, timers=Timers()))
+        judge, audit = _judge(machine, new, request, evolve(state, timers=Timers()))
         return Preparation(
-            machine.app, new, state, build, machine.limits, machine.indexes, judge, machine.load
+            machine.app,
+            new,
+            state,
+            build,
+            machine.limits,
+            machine.indexes,
+            judge,
+            machine.load,
+            audit.watches if audit else {},
         )
     except ActorsError:  # The entry is refused before it converts anything.
         return None

@@ -22,6 +22,7 @@ from .converting.build_change import rules_of
 from .judge_protocol import Judge
 from .judging.audit import Audit
 from .judging.build_pair import BuildPair
+from .judging.class_traits import classes_with_code
 from .judging.stored_classes import changed_classes
 from .judging.strict_judge import StrictJudge
 
@@ -40,20 +41,37 @@ def judge_for(
 ) -> Judge:
     """The judge of whether `new` may take over under `rules`. Both Apps have the ids of the log."""
     if new.is_strict_under(rules):
-        builds = BuildPair(old, new, rules, is_rollback=is_rollback)
+        is_compared = compares_values(state, rules)
+        builds = BuildPair(old, new, rules, is_rollback=is_rollback, compares_values=is_compared)
         return StrictJudge(builds, state, may_drop, dropped_classes)
     checks_values = rules.stored_values_checked or rules_of(state.build).stored_values_checked
     frozen = Handover if checks_values else Version8Handover
-    judge = frozen(old, new, state, is_rollback, may_drop, dropped_classes, rules)
-    if rules.strict_releases:
-        builds = BuildPair(old, new, rules, is_rollback=is_rollback)
-        judge.audit = GuardedAudit(Audit(builds, state))
-    return judge
+    return frozen(old, new, state, is_rollback, may_drop, dropped_classes, rules)
+
+
+def compares_values(state: State, rules: Rules) -> bool:
+    """Whether that rule holds when a build with these rules takes over. A rollback has it too if
+    only the outgoing build does."""
+    return rules.values_compared or rules_of(state.build).values_compared
+
+
+def attach_audit(judge: Judge, rules: Rules, *, is_rollback: bool) -> Audit | None:
+    """Have an audit find what this judge does not look for. None before cluster version 10, or if
+    there is nothing left for it."""
+    is_strict = isinstance(judge, StrictJudge)
+    if not rules.strict_releases or (is_strict and compares_values(judge.state, rules)):
+        return None
+    builds = BuildPair(judge.old, judge.new, rules, is_rollback=is_rollback, compares_values=True)
+    audit = Audit(builds, judge.state)
+    if isinstance(judge, Handover):
+        judge.audit = GuardedAudit(audit)
+    return audit
 
 
 def cache_changed_classes(old: App, new: App) -> None:
     """Find the classes that differ, so that no client waits while the judge of `new` does."""
     changed_classes(old, new)
+    classes_with_code(new)
     if not new.is_strict_under(NEWEST_RULES):
         frozen_classes.changed_classes(old, new)
 

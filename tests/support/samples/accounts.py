@@ -4,7 +4,7 @@ import pytest
 
 from leftfold import Folded
 from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
-from leftfold.actors.protocol.build_record import dropping_values
+from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import UpgradeRefused
@@ -49,6 +49,11 @@ def refusal(fold, module):
     with pytest.raises(UpgradeRefused) as refused:
         fold.upgrade(module.app)
     return str(refused.value)
+
+
+def upgrade_under_version_10(fold, module):
+    fold.offered.append(module.app)
+    fold._activate(BuildRecord(str(len(fold.offered) - 1), 10).encode(), "upgrade")
 
 
 def try_again(fold, *, drop_values=False):

@@ -8,8 +8,9 @@ kept_types.py        which classes need not be encoded
 preparation.py       converts the actors in slices before the switch
 findings.py          what that needs of a judge's checks
 stored_messages.py   finds the messages in each part of the state
-removed_fields.py    takes the fields that are gone out of effects and wills
+removed_fields.py    takes lost fields out of effects and wills, up to cluster version 10
 former_state.py      what a migration sees of the previous build
+namesakes.py         how it sees enums and NamedTuples
 rewritten_fields.py  which of those fields an upcaster has changed
 lost_fields.py       which fields a class loses, at any depth
 timer_successors.py  which timers a migration has set in place of those that it took

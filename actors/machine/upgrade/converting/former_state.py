@@ -4,14 +4,17 @@ The state of the previous build is only read, and each value is copied. A field 
 not convert may be shared by both states, and a migration may have changed it in place. So a strict
 build must not ask for one, and any other gets it from the new state: what a migration sees never
 depends on how a replica has converted its state.
+
+From cluster version 11 on, a strict build gets enums and NamedTuples by name, and is refused where
+that is impossible. Any other gets them by number and position, with a warning if that differs.
 """
 
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Generator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import timedelta
 from enum import Enum
-from functools import cached_property
+from functools import cache, cached_property, partial
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -19,20 +22,24 @@ import msgspec.inspect
 from attrs import Factory, define, evolve
 
 from .... import _native
+from ....app import App
 from ....clock.instants import datetime_of
+from ....codec.containers import is_named_tuple
+from ....codec.integers import encode
 from ....codec.records import field_names, is_record
 from ....codec.set_order import in_order, sort_key
 from ....errors import BuildRefused, ContextMisuse
 from ....fields.hooks import state_decoder
 from ....machine_state.timers import Timer
 from ....migration import FormerTimer, Migrating
-from ....schema.field_compatibility import FieldComparison, Schema
+from ....schema.field_compatibility import Fault, FieldComparison, Schema
 from ....schema.routes import ActorType, encode_body
 from ....schema.schema import Description
 from ....snapshot.writer import named
 from ....table import Table
 from ..judge_protocol import Judge, PendingTimer
 from .lost_fields import losing_fields
+from .namesakes import holder_of, namesake, new_field_names, would_misplace, would_misread
 from .timer_successors import TimerSuccessors
 
 MAPPINGS: tuple[Any, ...] = (Counter, OrderedDict, Table, dict)
@@ -88,6 +95,8 @@ class FormerState:
     _judge: Judge
     _successors: TimerSuccessors
     _is_strict: bool
+    _by_name: bool
+    warnings: list[str] = Factory(list[str])
     seen: defaultdict[int, set[bytes]] = Factory(lambda: defaultdict(set))
     """The keys of the actors that `former` was called for, by actor type."""
     lacked_a_field: bool = False
@@ -195,18 +204,11 @@ class FormerState:
         copy = self._copy
         heir = self._classes.get(cls.__name__)
         if Enum in cls.__mro__:
-            members = cast(Any, heir) if heir and issubclass(heir, Enum) else None
-            return lambda member: _member_of(members, member.value)
+            return cache(partial(self._member, heir if heir and issubclass(heir, Enum) else None))
         if is_record(cls):
-            if heir is not None and self._holds_all(heir, cls):
-                decode = state_decoder(heir)
-                return lambda record: decode(encode_body(record))
-            is_hashable = cast(object, cls.__hash__) is not None
-            namespace = type(cls.__name__, (FormerKey,), {}) if is_hashable else SimpleNamespace
-            return lambda record: namespace(**self._fields(record))
+            return self._record_copier(cls, heir)
         if hasattr(cls, "_fields"):
-            make = cast(Any, heir) if hasattr(heir, "_fields") else cls
-            return lambda items: make(*map(copy, items))
+            return self._tuple_copier(cls, heir if hasattr(heir, "_fields") else None)
         for mapping in MAPPINGS:
             if mapping in cls.__mro__:
                 return lambda items: mapping({copy(key): copy(item) for key, item in items.items()})
@@ -218,27 +220,116 @@ class FormerState:
                 return lambda items: kind(map(copy, in_order([*items])))
         return lambda scalar: scalar
 
-    def _holds_all(self, heir: type, cls: type) -> bool:
-        """Whether the new class can hold all that the old one did, at any depth."""
-        if not is_record(heir):
-            return False
+    def _member(self, heir: type | None, member: Enum) -> object:
+        """The member of the new enum. If that has none for it, its value."""
+        value = member.value
+        shown = f"{type(member).__name__}.{member.name}"
+        if heir is None:
+            for other in self._new_classes:  # It may have been renamed, and would take the value.
+                if issubclass(other, Enum) and would_misread(member, other):
+                    self._object_to(
+                        f"a migration reads {shown} as its value, {value!r}, which is another "
+                        f"member of {other.__name__}: keep the class {type(member).__name__} in "
+                        "the migration's module, and convert its members by name"
+                    )
+            return value
+        right, holder = namesake(member, heir), holder_of(value, heir)
+        if right is not None and self._by_name:
+            return right
+        if holder is not None and holder is not right:
+            self._object_to(
+                f"a migration reads {shown}, whose value {value!r} now stands for {holder.name}: "
+                "keep each member's name and value (a renamed one needs an alias, OLD = NEW)"
+            )
+        return value if holder is None else holder
+
+    def _tuple_copier(self, cls: Any, heir: Any) -> Callable[[Any], object]:
+        copy = self._copy
+        if heir is None:
+            for other in self._new_classes:  # It may have been renamed, and would take the items.
+                if is_named_tuple(other) and would_misplace(cls, other):
+                    self._object_to(
+                        f"a migration reads a {cls.__name__}, whose fields have other places in "
+                        f"{other.__name__}: keep the name of the class in this release"
+                    )
+            return lambda items: cls(*map(copy, items))
+        names: list[Any] = new_field_names(cls, heir)
+        if not self._by_name:
+            if names != [*heir._fields[: len(names)]]:
+                self._object_to(f"a migration reads a {cls.__name__}, whose fields have changed")
+            return lambda items: heir(*map(copy, items))
+        if None in names or not {*heir._fields} <= {*names, *heir._field_defaults}:
+            namespace = type(cls.__name__, (FormerKey,), {})
+            return lambda items: namespace(**dict(zip(cls._fields, map(copy, items), strict=True)))
+        return lambda items: heir(**dict(zip(names, map(copy, items), strict=True)))
+
+    def _record_copier(self, cls: type, heir: type | None) -> Callable[[Any], object]:
+        is_hashable = cast(object, cls.__hash__) is not None
+        namespace = type(cls.__name__, (FormerKey,), {}) if is_hashable else SimpleNamespace
+
+        def as_namespace(record: object) -> object:
+            return namespace(**self._fields(record))
+
+        if heir is None or not is_record(heir):
+            return as_namespace
         old, was = _schema_of(cls)
         new, now = _schema_of(heir)
-        faults = FieldComparison(old, new).fields(was, now, "")
-        return not any(fault.breaks for fault in faults) and not losing_fields(old, new, was, now)
+        if losing_fields(old, new, was, now):
+            return as_namespace
+        decode = state_decoder(heir)
+
+        def by_name(record: object) -> object:
+            fields = self._fields(record)
+            try:
+                return decode(encode(fields))
+            except (TypeError, msgspec.ValidationError):  # A member or an item has no namesake.
+                return namespace(**fields)
+
+        def faults(*, compares_names: bool) -> list[Fault]:
+            comparison = FieldComparison(old, new, compares_names=compares_names)
+            return [fault for fault in comparison.fields(was, now, "") if fault.breaks]
+
+        found = faults(compares_names=self._by_name)
+        if found:
+            is_curable = self._by_name and all(fault.is_about_names for fault in found)
+            return by_name if is_curable else as_namespace
+        if not self._by_name and faults(compares_names=True):
+            self._object_to(f"a migration reads a {cls.__name__}, in which names have changed")
+        return lambda record: decode(encode_body(record))
+
+    def _object_to(self, reason: str) -> None:
+        """A value would travel by number or by position, and get another name."""
+        if self._by_name:
+            self._refuse(reason)
+        finding, _, _ = reason.partition(": ")
+        warning = f"{finding[0].upper()}{finding[1:]}, so a value may have changed its meaning."
+        if warning not in self.warnings:
+            self.warnings.append(warning)
+
+    @cached_property
+    def _new_classes(self) -> list[type]:
+        """The classes in the new build's state and messages that the previous build lacked."""
+        known = {cls.__name__ for cls in _stored_classes(self._judge.old)}
+        return [cls for cls in _stored_classes(self._judge.new) if cls.__name__ not in known]
 
     @cached_property
     def _classes(self) -> dict[str, type]:
         """The new build's classes by name: those of its state and its messages, and then those in
         the modules of its migrations."""
         new = self._judge.new
-        description = Description()
-        roots = [*(actor.cls for actor in new.actor_types.values()), *new.messages.values()]
-        for info in msgspec.inspect.multi_type_info(roots):
-            description.body(info)
         modules = (route.method.function.__globals__ for route in new.migrations.values())
-        found = [*description.described, *(value for each in modules for value in each.values())]
+        named = [value for each in modules for value in each.values()]
+        found = [*_stored_classes(new, with_tuples=self._by_name), *named]
         return {cls.__name__: cls for cls in reversed(found) if isinstance(cls, type)}
+
+
+def _stored_classes(app: App, *, with_tuples: bool = True) -> list[type]:
+    """The records and the enums inside an App's actors and messages, and then the NamedTuples."""
+    description = Description()
+    roots = [*(actor.cls for actor in app.actor_types.values()), *app.messages.values()]
+    for info in msgspec.inspect.multi_type_info(roots):
+        description.body(info)
+    return description.described + (description.named_tuples if with_tuples else [])
 
 
 def _schema_of(cls: type) -> tuple[Schema, Schema]:
@@ -246,9 +337,3 @@ def _schema_of(cls: type) -> tuple[Schema, Schema]:
     description = Description()
     body = description.body(msgspec.inspect.type_info(cls)) | {"name": cls.__name__}
     return {"classes": description.classes, "enums": description.enums}, body
-
-
-def _member_of(members: Any, value: object) -> object:
-    with suppress(ValueError):
-        return value if members is None else members(value)
-    return value

@@ -1,24 +1,26 @@
-"""Finds the messages in each part of the state, and gives them up if a judge says so.
+"""Finds the messages in each part of the state, and rewrites them or gives them up.
 
 It knows only how the state is laid out. Which parts matter to a release, and what a harm to them
 means, is in the inventory of each judge.
 """
 
 from collections.abc import Collection, Iterable, Iterator
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from attrs import evolve
 
-from ....machine_state.jobs import StoredJob
-from ....machine_state.pending_effects import EFFECT, decode_effect
+from ....machine_state.jobs import StoredCall, StoredJob
+from ....machine_state.pending_effects import EFFECT, Outcome, PendingEffect, decode_effect
 from ....machine_state.receipts import Receipt
 from ....machine_state.retained_events import position_of
 from ....machine_state.state import State
 from ....machine_state.timers import Dropped, Timer
 from ....post import EncodedCommand
+from ....protocol.rules import NEWEST, Rules
 from ....protocol.slot_layout import EVENT
 
+Holder = TypeVar("Holder", PendingEffect, Outcome, StoredCall, EncodedCommand)
 UNREADABLE_VERSION = 1 << 16
 """The version of a stored message that was given up. No class reads it, so no retry can run it."""
 FORGOTTEN_REPLY = b"the reply was stored by another build of the app, and this one would misread it"
@@ -38,6 +40,10 @@ class Item(NamedTuple):
 
     thing: Any
     messages: list[Message]
+
+
+def _holding(holder: Holder, message: Message | None) -> Holder:
+    return holder if message is None else evolve(holder, version=message.version, body=message.body)
 
 
 # Timers and effects
@@ -70,6 +76,23 @@ def _messages_of_effect(timer: Timer) -> list[Message]:
     return [Message(part.message_id, part.version, part.body) for part in parts]
 
 
+def rewrite_timer(state: State, timer: Timer, messages: list[Message | None]) -> None:
+    """Replace the messages of a timer or an effect, unless it is gone."""
+    if pending := state.timers.by_id.get(timer.id):
+        state.timers.restore(_timer_with(pending, messages))
+
+
+def _timer_with(timer: Timer, messages: list[Message | None]) -> Timer:
+    message, *result = messages
+    if timer.message_id != EFFECT:
+        assert message is not None
+        return timer.rewritten(timer.id, message.body, Rules(NEWEST))
+    effect = _holding(decode_effect(timer.body), message)
+    if effect.outcome and result:
+        effect = evolve(effect, outcome=_holding(effect.outcome, result[0]))
+    return evolve(timer, body=msgspec.msgpack.encode(effect))
+
+
 def dropped_timers(state: State, _: Collection[int]) -> Iterator[Item]:
     """Yield the timers that were dropped, and can be retried."""
     for item in state.timers.dropped_timers.values():
@@ -80,6 +103,17 @@ def dropped_results(state: State, _: Collection[int]) -> Iterator[Item]:
     """Yield the results and returned posts that were dropped, and can be retried."""
     for item in state.timers.dropped.values():
         yield Item(item, _messages_of_effect(item.timer))
+
+
+def rewrite_dropped(state: State, item: Dropped, messages: list[Message | None]) -> None:
+    """Replace the messages of a dropped timer or result."""
+    id = item.timer.id
+    is_timer = item.timer.message_id != EFFECT
+    dropped = state.timers.dropped_timers if is_timer else state.timers.dropped
+    if id in dropped:
+        dropped[id] = evolve(dropped[id], timer=_timer_with(item.timer, messages))
+        if is_timer and messages[0] is not None:
+            dropped[id] = evolve(dropped[id], version=messages[0].version)
 
 
 def give_up_dropped(state: State, item: Dropped) -> None:
@@ -119,6 +153,13 @@ def incomplete_jobs(state: State, _: Collection[int]) -> Iterator[Item]:
     return _job_items(job for job in state.jobs.ended.values() if job.kept_keys and not job.is_debt)
 
 
+def rewrite_job(state: State, id: int, messages: list[Message | None]) -> None:
+    """Replace the commands and the final call of a job."""
+    if job := state.jobs.find(id):
+        job.command, *job.others = map(_holding, job.commands, messages)
+        job.then = job.then and _holding(job.then, messages[-1])
+
+
 def give_up_job(state: State, id: int) -> None:
     """Make the command of an ended job unreadable."""
     if job := state.jobs.find(id):
@@ -135,6 +176,14 @@ def wills(state: State, messages: Collection[int]) -> Iterator[Item]:
             if command.message_id in messages:
                 message = Message(command.message_id, command.version, command.body)
                 yield Item((owner.owner, command), [message])
+
+
+def rewrite_will(
+    state: State, will: tuple[bytes, EncodedCommand], messages: list[Message | None]
+) -> None:
+    """Replace a leaving command."""
+    owner, command = will
+    state.wills.replace(owner, command, _holding(command, messages[0]))
 
 
 def give_up_will(state: State, will: tuple[bytes, EncodedCommand]) -> None:

@@ -12,14 +12,20 @@ stored_classes.py   the schemas and the defaults of a build's classes
 inventory.py        every part of the state that holds an app's values
 declarations.py     the fields that a build names, and the problems that a field can have
 type_changes.py     what could go wrong with a class, judged by two schemas
+new_homes.py        where an upcaster may have moved an enum or a NamedTuple
 class_change.py     what does go wrong with one stored object
 nested_losses.py    what the records inside an upcaster's result lose
 nested_records.py   finds those records
-actor_check.py      applies class_change.py to actors
+load_check.py       what loading changes in one object
+value_changes.py    compares the object with what its decoder was given
+class_traits.py     what can make a class load differently, though its schema is the same
+actor_check.py      applies class_change.py and load_check.py to actors
 findings.py         what it has found in them
-key_check.py        applies it to their keys
+unique_values.py    the unique indexes that they would break
+key_check.py        applies class_change.py to their keys
 event_keys.py       applies it to the keys of retained events
 message_check.py    applies it to the rest of the inventory
+message_rewrites.py takes lost fields out of pending messages
 former_events.py    applies it to the events that only an earlier build describes
-audit.py            counts what a release drops, also under the frozen rules
+audit.py            counts what a release drops or changes, also under the frozen rules
 """

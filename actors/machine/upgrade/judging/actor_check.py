@@ -1,10 +1,13 @@
 """Applies class_change.py to the actors of one type, and keeps count of what it finds.
 
-If the version changes, or a rename is undone, the check converts the actors too. Each upcaster then
-runs once for an actor, and what is judged is the very result that is kept.
+If the version changes, a rename is undone, or loading could change a value, the check converts the
+actors too. Each upcaster and hook then runs once for an actor, and what is judged is the very result
+that is kept.
 """
 
-from attrs import Factory, define
+from contextlib import suppress
+
+from attrs import Factory, define, evolve
 
 from ....app import App
 from ....codec.former_names import renamer_for
@@ -17,9 +20,12 @@ from ....versions import Fields
 from ... import adoption
 from ..converting.findings import Instances
 from ..converting.rewritten_fields import RewrittenFields
-from .class_change import ClassChange
+from .class_change import DECODER_HARMS, ClassChange
+from .declarations import Problem
 from .findings import Findings
+from .inventory import Harm
 from .key_check import KeyCheck
+from .load_check import Examples, LoadCheck
 
 
 @define(eq=False)
@@ -33,16 +39,36 @@ class ActorCheck:
     keys: KeyCheck | None
     rewritten: RewrittenFields | None
     """None unless a migration follows."""
+    loading: LoadCheck | None
+    """None before cluster version 11, where an actor that cannot be read also ends the check."""
     findings: Findings = Factory(Findings)
+    examples: Examples = Factory(Examples)
+    """Those of the actor that was last found to have each problem."""
 
     @property
     def converts(self) -> bool:
         """Whether `examine` returns actors of the new class."""
-        return self.old.version != self.new.version or bool(self.change.renames)
+        return self.old.version != self.new.version or bool(self.change.renames) or self._compares
+
+    @property
+    def _compares(self) -> bool:
+        return self.loading is not None and self.loading.is_needed
+
+    @property
+    def unreadable(self) -> Problem:
+        """The problem of the actors for which an upcaster or the decoder raises."""
+        return Problem(self.new.name, "", "cannot be read", Harm.UNREADABLE)
+
+    def example_of(self, problem: Problem, key: bytes, instance: object) -> str:
+        """What a problem does to one of its actors; empty if the problem itself says that. Call it
+        within `converting`."""
+        again = evolve(self, findings=Findings(), examples={})
+        again.examine(Instances({key: instance}))
+        return again.examples.get(problem, "")
 
     def examine(self, batch: Instances) -> Instances:
         """Record the problems of these actors, and return those that the new build can take.
-        Raises SnapshotRefused if an upcaster or the decoder fails. Call it within `converting`."""
+        It may raise SnapshotRefused. Call it within `converting`."""
         self.findings.forget(batch)
         try:
             return self._examine(batch)
@@ -64,9 +90,11 @@ class ActorCheck:
             except MemoryError:
                 raise
             except Exception as error:  # The app's classes may raise anything.
-                raise SnapshotRefused(
-                    f"its class {self.new.name} cannot read the stored {named(self.old, key)}: {error}"
-                ) from error
+                reason = f"its class {self.new.name} cannot read the stored {named(self.old, key)}: {error}"
+                if self.loading is None:
+                    raise SnapshotRefused(reason) from error
+                self._note_unreadable(key, instance, reason)
+                continue
             if result is not None:
                 passed[key] = result
         if self.converts and RUNNING_ENTRY.rules.hooks_keep_writes:
@@ -75,6 +103,13 @@ class ActorCheck:
             self.findings.add_hash(key, passed[key])
         return passed
 
+    def _note_unreadable(self, key: bytes, instance: object, reason: str) -> None:
+        with suppress(TypeError, ValueError, OverflowError):  # That may be what has failed.
+            problems = self.change.problems(decode_any(encode(instance)))
+            self.findings.add(key, (each for each in problems if each.harm not in DECODER_HARMS))
+        self.findings.add(key, [self.unreadable])
+        self.examples[self.unreadable] = reason
+
     def _upcast(self, key: bytes, instance: object, unchanged: list[bytes]) -> object:
         body = encode(instance)
         stored = decode_any(body)
@@ -82,9 +117,11 @@ class ActorCheck:
         upcast = self.new.versions.lift(
             self.old.version, decode_any(body), removed=self.change.droppable, between=between
         )
-        converted = self.new.decode(encode(upcast))
+        returned = encode(upcast)
+        converted = self.new.decode(returned)
         results = [*between, upcast]
-        self.findings.add(key, self.change.problems_after(stored, results))
+        problems = self.change.problems_after(stored, results)
+        self.findings.add(key, self._with_changes(problems, returned, converted, stored))
         if self.rewritten is not None:
             self.findings.rewritten.add(key, self.rewritten.of(stored, results))
         if upcast == stored:
@@ -95,17 +132,29 @@ class ActorCheck:
         names = self.old.versions.fields.intersection(self.change.risky_fields)
         fields = {name: getattr(instance, name) for name in names}
         problems = self.change.problems(decode_any(encode(fields)))
-        self.findings.add(key, problems)
         if self.new.version < self.old.version:
             self.findings.add_hash(key, instance)
-        if not all(problem.is_loss for problem in problems):
-            return None
-        if not self.converts:
-            return instance
+        is_harmed = not all(problem.is_loss for problem in problems)
+        is_readable = not any(problem.harm in DECODER_HARMS for problem in problems)
+        if not self.converts or (is_harmed and not (self._compares and is_readable)):
+            self.findings.add(key, problems)
+            return None if is_harmed else instance
         body = encode(instance)
         if renamer := renamer_for(self.old.cls):
             body = encode(renamer.renamed(decode_any(body), self._names_for_new_build))
-        return self.new.decode(body)
+        converted = self.new.decode(body)
+        self.findings.add(key, self._with_changes(problems, body, converted))
+        return converted
+
+    def _with_changes(
+        self, problems: set[Problem], body: bytes, loaded: object, stored: Fields | None = None
+    ) -> set[Problem]:
+        """These problems, and those of the values that loading has changed."""
+        if self.loading is None or not self.loading.is_needed:
+            return problems
+        changes = self.loading.changes(body, loaded, stored)
+        self.examples |= changes
+        return self.loading.combined(problems, changes) if problems or changes else problems
 
     def _names_for_new_build(self, cls: type, names: tuple[str, ...]) -> list[str]:
         return sorted(self.change.renames.get((cls.__name__, names[0]), names[:1]))

@@ -15,6 +15,8 @@ LEFT_OUT = "is left out by an upcaster"
 UNKNOWN = "is not a field, but an upcaster writes it"
 REQUIRED = "is not stored and has no default"
 UNLISTED = "which its `Was` no longer lists"
+CHANGES = "would change when it is loaded"
+BY_POSITION = "since a NamedTuple is stored by position"
 LOSSES = (Harm.DROPPED, Harm.REPLACED)
 
 

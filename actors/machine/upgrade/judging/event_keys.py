@@ -22,7 +22,8 @@ from ....schema.routes import ActorType
 from .declarations import Problem
 from .inventory import Harm, Part
 from .key_check import KEY, KeyCheck, key_change, key_schema
-from .message_check import REMEMBERED_MAX, Harmed
+from .message_check import Harmed
+from .message_rewrites import REMEMBERED_MAX
 
 KeyTest = Callable[[bytes], set[Problem]]
 

@@ -23,7 +23,8 @@ from ..converting.stored_messages import Message
 from .class_change import ClassChange
 from .declarations import Declarations, Problem
 from .inventory import EVENTS, Harm, Part
-from .message_check import REMEMBERED_MAX, Harmed
+from .message_check import Harmed
+from .message_rewrites import REMEMBERED_MAX
 from .stored_classes import StoredClass, StoredClasses
 
 

@@ -14,7 +14,7 @@ from attrs import frozen
 from ....machine_state.state import State
 from ....schema.field_compatibility import Schema
 from ..converting import stored_messages
-from ..converting.stored_messages import Item
+from ..converting.stored_messages import Item, Message
 
 ACTORS = ("actors",)
 """The fields that a judge's checks of the actors cover."""
@@ -43,6 +43,8 @@ class Harm(IntEnum):
     """It is a member that its enum has lost, and whose value a later build could use again."""
     MISREAD = auto()
     """It would be decoded without an error, and mean something else."""
+    CHANGED = auto()
+    """A hook or a decoder would replace it, or merge it with another."""
 
 
 class Stake(Enum):
@@ -75,6 +77,10 @@ class Part:
     """Empty if an operator can only wait."""
     give_up: Callable[[State, Any], None] | None = None
     """Makes sure that nothing decodes this thing again."""
+    rewrite: Callable[[State, Any, list[Message | None]], None] | None = None
+    """Replaces the messages of a thing, except where the list has None."""
+    is_empty: Callable[[State], bool] = lambda _: False
+    """True only if it has no items. Then its classes, which may be thousands, need no comparison."""
 
     @property
     def harms_of_rollback(self) -> frozenset[Harm]:
@@ -139,7 +145,8 @@ def _effect_and_result_classes(schema: Schema) -> set[int]:
 # The parts
 
 SILENT_HARMS = frozenset((Harm.REPLACED, Harm.RETIRED, Harm.MISREAD))
-"""Nothing runs an event or a reply, and their bytes stay. So only a wrong reading matters."""
+"""Nothing runs an event or a reply, and their bytes stay. So a wrong reading matters most
+(message_check.py adds the rest)."""
 ADD_AN_UPCASTER = "give the event a new version and an @upcast"
 
 TIMERS = Part(
@@ -150,6 +157,8 @@ TIMERS = Part(
     stake=Stake.OWED,  # The judge gives them up itself, since a migration may take them over.
     remedy="keep it until all such timers have fired, declare a rename with `was=` or `Was`, or "
     "call `take_timers` in a @migration",
+    rewrite=stored_messages.rewrite_timer,
+    is_empty=lambda state: not state.timers.by_id,
 )
 EFFECTS = Part(
     noun="pending effect",
@@ -158,6 +167,8 @@ EFFECTS = Part(
     items=stored_messages.pending_effects,
     stake=Stake.UNDER_WAY,
     remedy="keep it until `leftfold effects` lists none, or add a version and an @upcast",
+    rewrite=stored_messages.rewrite_timer,
+    is_empty=lambda state: not state.timers.effects.by_key,
 )
 EVENTS = Part(
     noun="retained event",
@@ -192,6 +203,8 @@ PARTS = (
         stake=Stake.UNDER_WAY,
         remedy="keep it until you have finished or discarded all such jobs with `leftfold jobs`",
         rollback_remedy="wait for all such jobs, or stop them with `leftfold jobs --cancel`",
+        rewrite=stored_messages.rewrite_job,
+        is_empty=lambda state: not state.jobs.running,
     ),
     Part(
         noun="unfinished job",
@@ -201,6 +214,8 @@ PARTS = (
         stake=Stake.OWED,
         remedy="keep it until you have finished or discarded all such jobs with `leftfold jobs`",
         give_up=stored_messages.give_up_job,
+        rewrite=stored_messages.rewrite_job,
+        is_empty=lambda state: not state.jobs.debts,
     ),
     Part(
         noun="ended job",
@@ -209,6 +224,8 @@ PARTS = (
         items=stored_messages.incomplete_jobs,
         stake=Stake.SPARE,
         give_up=stored_messages.give_up_job,
+        rewrite=stored_messages.rewrite_job,
+        is_empty=lambda state: not state.jobs.ended,
     ),
     Part(
         noun="dropped timer",
@@ -217,6 +234,8 @@ PARTS = (
         items=stored_messages.dropped_timers,
         stake=Stake.SPARE,
         give_up=stored_messages.give_up_dropped,
+        rewrite=stored_messages.rewrite_dropped,
+        is_empty=lambda state: not state.timers.dropped_timers,
     ),
     Part(
         noun="dropped result",
@@ -225,6 +244,8 @@ PARTS = (
         items=stored_messages.dropped_results,
         stake=Stake.SPARE,
         give_up=stored_messages.give_up_dropped,
+        rewrite=stored_messages.rewrite_dropped,
+        is_empty=lambda state: not state.timers.dropped,
     ),
     Part(
         noun="leaving command",
@@ -234,6 +255,8 @@ PARTS = (
         stake=Stake.OWED,
         remedy="keep the method until its users have left, and add one with a new name",
         give_up=stored_messages.give_up_will,
+        rewrite=stored_messages.rewrite_will,
+        is_empty=lambda state: not state.wills.by_owner,
     ),
     Part(
         noun="stored answer",

@@ -26,10 +26,13 @@ KEY_REMEDY = (
 
 def key_schema(actor: ActorType) -> Schema:
     """The declared type of a class's keys, and the enums in that type."""
+    return _described(actor, Description())
+
+
+def _described(actor: ActorType, description: Description) -> Schema:
     text_key = text_key_of(actor.cls)
     if text_key is None:
         return {"type": actor.key.__name__, "enums": {}}
-    description = Description()
     declared = description.type(msgspec.inspect.type_info(text_key.hint))
     return {"type": declared, "enums": description.enums}
 
@@ -52,13 +55,16 @@ class KeyCheck:
     change: ClassChange
 
     @staticmethod
-    def between(old: ActorType, new: ActorType) -> "KeyCheck | None":
+    def between(old: ActorType, new: ActorType, *, by_name: bool = False) -> "KeyCheck | None":
         """The check for these classes; None if no key needs to be looked at."""
         if old.key is not new.key:
             return None  # The judge refuses the build.
         if not (old.has_text_keys or new.has_text_keys):
             return None
-        change = key_change(old.name, key_schema(old), key_schema(new))
+        before, after = Description(), Description()
+        was = _as_class(old.name, _described(old, before), before)
+        now = _as_class(old.name, _described(new, after), after)
+        change = ClassChange(was, now, Declarations(), by_name=by_name)
         return KeyCheck(old, new, change) if change.risks else None
 
     def problems_of(self, stored: bytes) -> set[Problem]:
@@ -84,7 +90,7 @@ def key_change(name: str, old: Schema, new: Schema) -> ClassChange:
     return ClassChange(_as_class(name, old), _as_class(name, new), Declarations())
 
 
-def _as_class(name: str, key: Schema) -> StoredClass:
+def _as_class(name: str, key: Schema, description: Description | None = None) -> StoredClass:
     field = {"name": KEY, "type": key["type"], "default": False}
     schema = {"classes": {name: {"fields": [field]}}, "enums": key["enums"]}
-    return StoredClass(StoredClasses(schema), "classes", name)
+    return StoredClass(StoredClasses(schema, description=description), "classes", name)

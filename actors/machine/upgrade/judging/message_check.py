@@ -1,9 +1,12 @@
 """Applies class_change.py to the messages in a part of the state (inventory.py).
 
-A part is searched only if one of its classes has changed in a way that could harm it.
+A part is searched only if one of its classes has changed in a way that could harm it, or if loading
+could change the values of its messages.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import cache, cached_property
 from typing import Any
 
 from attrs import Factory, define
@@ -16,21 +19,24 @@ from ....versions import Fields
 from ..converting.stored_messages import UNREADABLE_VERSION, Message
 from .build_pair import BuildPair
 from .class_change import ClassChange
+from .class_traits import runs_code
 from .declarations import GONE, Problem, removal_of
 from .inventory import EVENTS, HELD_EVENTS, Harm, Part
+from .load_check import Examples, LoadCheck
+from .message_rewrites import REMEMBERED_MAX, MessageRewrites
 
 Harmed = tuple[Any, set[Problem]]
 """A thing in a part of the state, and what the new build would do to it."""
-REMEMBERED_MAX = 10_000
-"""Many timers and events have the same message, so this many verdicts are kept."""
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class MessageCheck:
     """The check of all stored messages."""
 
     builds: BuildPair
     state: State
+    examples: Examples = Factory(Examples)
+    """For each change of a value, the first one that was found."""
     _harmed: dict[Part, list[Harmed]] = Factory(dict[Part, list[Harmed]])
     _changes: dict[int, ClassChange | None] = Factory(dict[int, ClassChange | None])
     _first_errors: dict[int, str] = Factory(dict[int, str])
@@ -48,6 +54,11 @@ class MessageCheck:
             return part.harms | {Harm.DROPPED}
         return part.harms
 
+    def _counts_misfits(self, part: Part) -> bool:
+        """Whether this part has events, and the new class of each must be able to read it."""
+        builds = self.builds
+        return part in (EVENTS, HELD_EVENTS) and builds.compares_values and not builds.is_rollback
+
     def harmed(self, part: Part) -> list[Harmed]:
         """The things in a part that have problems, named or not, as they were at the first call."""
         if part not in self._harmed:
@@ -56,17 +67,27 @@ class MessageCheck:
         return self._harmed[part]
 
     def _search(self, part: Part, harms: frozenset[Harm]) -> Iterator[Harmed]:
-        changed = self.builds.changed["message"]
-        if not changed:
+        builds = self.builds
+        changed = builds.changed["message"]
+        compares = builds.compares_values and Harm.CHANGED in harms
+        if part.is_empty(self.state) or not (changed or compares):
             return
-        held = changed & part.classes(self.builds.old_classes.schema)
-        suspects = {id for id in held if self._may_harm(id, harms)}
+        held = part.classes(builds.old_classes.schema)
+        suspects = {id for id in held & changed if self._may_harm(id, harms)}
+        if compares:
+            suspects.update(filter(self._may_change, held))
+        elif self._counts_misfits(part):
+            suspects.update(filter(self._may_misfit, held & changed))
+            harms |= {Harm.UNREADABLE}
         if not suspects:
             return
         for thing, messages in part.items(self.state, suspects):
             if any(message.version == UNREADABLE_VERSION for message in messages):
                 continue
-            found = (self._verdict_on(message) for message in messages if message.id in suspects)
+            messages = [message for message in messages if message.id in suspects]
+            if builds.compares_values and part.rewrite is not None:
+                messages = map(self._rewrites.as_meant, messages)
+            found = map(self._verdict_on, messages)
             if problems := {problem for each in found for problem in each if problem.harm in harms}:
                 yield thing, problems
 
@@ -79,6 +100,42 @@ class MessageCheck:
         if (was["version"], was["oldest"]) != (now["version"], now["oldest"]):
             possible |= {Harm.UNREADABLE, Harm.DROPPED}
         return bool(possible & harms)
+
+    def _may_change(self, id: int) -> bool:
+        """Whether loading could change a value in a message of this class."""
+        builds = self.builds
+        if id not in builds.new.messages:
+            return False
+        is_suspect = id in builds.changed["message"] or builds.may_load_differently("message", id)
+        return is_suspect and self._change_of(id) is not None and self._loading(id).is_needed
+
+    def _may_misfit(self, id: int) -> bool:
+        """Whether an event's changed class could fail on it. A build may lack the class altogether."""
+        change = self._change_of(id)
+        if change is None:
+            return False
+        # Such events may still have a field of the name that a new field takes.
+        has_former_class = any(each.message_id == id for each in self.state.former_events)
+        may_fail = self._may_harm(id, frozenset([Harm.UNREADABLE]))
+        return may_fail or has_former_class or runs_code(change.root.new.excerpt())
+
+    @cached_property
+    def _loading(self) -> Callable[[int], LoadCheck]:
+        @cache
+        def check_for(id: int) -> LoadCheck:
+            change = self._change_of(id)
+            assert change is not None
+            return LoadCheck(change, self.builds.is_rollback)
+
+        return check_for
+
+    @cached_property
+    def _rewrites(self) -> MessageRewrites:
+        return MessageRewrites(self.builds)
+
+    def is_misplaced(self, problem: Problem) -> bool:
+        """Whether a problem is among the `misplaced` risks of a class."""
+        return any(problem in each.misplaced for each in self._changes.values() if each)
 
     def _change_of(self, id: int) -> ClassChange | None:
         """None if the message is gone, or no longer goes to the same kind of method and actor."""
@@ -101,16 +158,19 @@ class MessageCheck:
         change = self._change_of(message.id)
         if change is None:
             return {self._absence_of(message.id)}
+        if self._is_loaded_as_stored(message):
+            return set()
         stored = None
         try:
             stored = self._as_read_now(message)
             results = self._upcast(message, change)
             builds.new.decode(message.id, encode(results[-1]))
+            changes = self._changes_in(message, stored, results[-1])
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (an upcaster or a validator may raise anything)
-            if stored is None:  # What even the active build cannot read is no fault of the new one.
-                return set()
+            if stored is None or (builds.compares_values and not self._is_readable_now(message)):
+                return set()  # What even the active build cannot read is no fault of the new one.
             problems = change.problems(stored)
             if change.declared.is_upcast or all(problem.is_loss for problem in problems):
                 reason = self._first_errors.setdefault(message.id, str(error))
@@ -118,8 +178,44 @@ class MessageCheck:
                 problems.add(Problem(name, "", f"cannot be read ({reason})", Harm.UNREADABLE))
             return problems
         if change.declared.is_upcast:
-            return change.problems_after(stored, results)
-        return {each for each in change.problems(stored) if each.harm is not Harm.UNREADABLE}
+            problems = change.problems_after(stored, results)
+        else:
+            problems = {
+                each for each in change.problems(stored) if each.harm is not Harm.UNREADABLE
+            }
+        if not builds.compares_values:
+            return problems
+        self.examples = changes | self.examples
+        return self._loading(message.id).combined(problems, changes)
+
+    def _is_loaded_as_stored(self, message: Message) -> bool:
+        """A shortcut for the many messages whose class has a hook, and is otherwise unchanged."""
+        is_current = self._version_of(message) == self.builds.old.versions.get(message.id, 0)
+        if message.id in self.builds.changed["message"] or not is_current:
+            return False
+        with suppress(Exception):  # The full check reports it.
+            return encode(self._loading(message.id).load(message.body)) == message.body
+        return False
+
+    def _is_readable_now(self, message: Message) -> bool:
+        try:
+            self.builds.old.decode(message.id, message.body, message.version)
+        except MemoryError:
+            raise
+        except Exception:  # noqa: BLE001 (an upcaster or a validator may raise anything)
+            return False
+        return True
+
+    def _changes_in(self, message: Message, stored: Fields, result: Fields) -> Examples:
+        """A hook runs whenever a message is read, so what counts is what the active build's makes of it."""
+        loading = self._loading(message.id)
+        if not (self.builds.compares_values and loading.is_needed):
+            return {}
+        body = encode(result)
+        loaded = loading.load(body)
+        if loading.change.declared.is_upcast:
+            return loading.changes(body, loaded, stored)
+        return loading.changes(encode(loading.load_as_before(encode(stored))), loaded)
 
     def _absence_of(self, id: int) -> Problem:
         builds = self.builds

@@ -5,16 +5,17 @@ from heapq import nsmallest
 
 from attrs import frozen
 
-from ....errors import ActorDoesNotFit, BuildRefused
+from ....errors import BuildRefused
 from ....protocol.error_texts import DROPS
 from ....schema.routes import ActorType
 from ..converting.findings import Instances
 from ..report import counted
-from .declarations import GONE, LEFT_OUT, REQUIRED, UNKNOWN, UNLISTED, Problem
+from .declarations import BY_POSITION, GONE, LEFT_OUT, REQUIRED, UNKNOWN, UNLISTED, Problem
 from .inventory import Harm
 
 KEYS_SHOWN_MAX = 5
 ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade --back --drop-values`"
+ROLLBACK_CONSENT = "to accept that, run `leftfold upgrade --back --drop-values`"
 
 
 @frozen
@@ -25,21 +26,30 @@ class Obstacle:
     remedy: str
     can_be_dropped: bool = True
     """Whether an operator's consent lifts it."""
+    is_change: bool = False
+    """Whether the values would be replaced by others, and not dropped or misread."""
 
 
 def refusal_for(
-    obstacles: list[Obstacle], cautions: list[str], *, is_rollback: bool
+    obstacles: list[Obstacle], faults: Collection[str], cautions: list[str], *, is_rollback: bool
 ) -> BuildRefused:
-    """The error for these obstacles. It asks for consent only if that would lift them all, and
-    then adds the `cautions`."""
+    """The error for these faults and obstacles. It asks for consent only if that would lift them
+    all, and then adds the `cautions`."""
     firm = [each for each in obstacles if not each.can_be_dropped]
-    shown = firm or obstacles
+    shown = firm + [each for each in obstacles if each.can_be_dropped]
     verdict = "it cannot read some stored values correctly" if firm else DROPS
+    if firm and all(each.is_change for each in firm):
+        verdict = "it would change stored values"
+    if faults:  # Tools take DROPS to mean that consent is all that is missing.
+        verdict = f"{'; '.join(faults)}. Besides, {verdict if firm else 'values would be lost'}"
     problems = "; ".join(each.problem for each in shown)
-    remedy = "; ".join(dict.fromkeys(each.remedy for each in shown))
+    remedies = [each.remedy for each in shown]
     if is_rollback and not firm:
-        problems = "; ".join([problems, *cautions])
-        remedy = ROLLBACK_REMEDY
+        problems = "; ".join([problems, *(() if faults else cautions)])
+        remedies = [ROLLBACK_CONSENT if any(each.is_change for each in shown) else ROLLBACK_REMEDY]
+    elif is_rollback and len(firm) < len(shown):
+        remedies = [*(each.remedy for each in firm), "the others then need --drop-values"]
+    remedy = "; ".join(dict.fromkeys(remedies))
     return BuildRefused(f"{verdict}: {problems}. {remedy[0].upper()}{remedy[1:]}")
 
 
@@ -106,7 +116,14 @@ def upcasting(problem: Problem, class_name: str, version: int) -> str:
         return defaulting(problem)
     if problem.change.endswith(UNLISTED):
         return "put that name back in its `Was`"
+    if problem.harm is Harm.CHANGED:
+        return keeping_values(problem, class_name, version)
     naming = f', reinterprets=["{problem.subject}"]' if problem.harm is Harm.MISREAD else ""
+    if problem.change.endswith(BY_POSITION):
+        return (
+            "keep its fields in their places (a renamed one needs `Was`), or give "
+            f"{class_name} version={version + 1} and an @upcast(from_version={version}{naming})"
+        )
     is_about_enum = problem.harm in (Harm.MISREAD, Harm.RETIRED)
     alias = " (a renamed member of an enum needs an alias, OLD = NEW)" if is_about_enum else ""
     return (
@@ -115,13 +132,29 @@ def upcasting(problem: Problem, class_name: str, version: int) -> str:
     )
 
 
-def fitting(misfit: ActorDoesNotFit, *, is_rollback: bool) -> str:
+def leaving_alone(problem: Problem) -> str:
+    """The remedy that needs no upcaster, for a value that a hook or a decoder would change."""
+    return f"make the hooks and the type of {problem.subject} leave its stored values alone"
+
+
+def keeping_values(problem: Problem, class_name: str, version: int) -> str:
+    """The remedy for a value that a hook or a decoder would change."""
+    keeping = leaving_alone(problem)
+    if problem.is_upcast:
+        return f"{keeping}, or have the upcaster of {class_name} return the changed values"
+    return (
+        f"{keeping}, or give {class_name} version={version + 1} and an "
+        f"@upcast(from_version={version}) that returns the changed values"
+    )
+
+
+def fitting(class_name: str, version: int, *, is_rollback: bool) -> str:
     """The remedy for a stored actor that its new class cannot decode."""
     if is_rollback:
         return "change such actors with commands or `leftfold set`, and try again"
     return (
-        f"keep the field as it was, or give {misfit.actor} version={misfit.version + 1} and an "
-        f"@upcast(from_version={misfit.version})"
+        f"keep the field as it was, or give {class_name} version={version + 1} and an "
+        f"@upcast(from_version={version})"
     )
 
 

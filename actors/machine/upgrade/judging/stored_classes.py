@@ -4,19 +4,21 @@ A schema says only whether a field has a default. Its value comes from the App, 
 a saved schema, no value counts as a default.
 """
 
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from enum import Flag
 from functools import cached_property, lru_cache
-from typing import Any
+from typing import Any, get_type_hints
 
 import msgspec.inspect
 from attrs import Factory, define
 
 from ....app import App
+from ....codec.former_names import Was, former_names_of
 from ....codec.integers import decode_any, encode
 from ....schema.field_compatibility import Schema, alternatives
-from ....schema.schema import Description, split_type
+from ....schema.schema import Description, Type, split_type
 from ..converting.lost_fields import ARRAYS, NO_DEFAULT, default_of
 
 
@@ -26,6 +28,8 @@ class StoredClasses:
 
     schema: Schema
     app: App | None = None
+    description: Description | None = None
+    """Without an App, what has described the classes, if they exist."""
 
     def find(self, table: str, id: int | str) -> "StoredClass | None":
         """The class with this id in the schema's table "actors" or "messages"."""
@@ -48,6 +52,17 @@ class StoredClasses:
         name = enum.partition("~")[0]
         classes = self._description.described
         return any(cls.__name__ == name and issubclass(cls, Flag) for cls in classes)
+
+    def former_names_in(self, fields: list[str]) -> set[tuple[str, str]]:
+        """Each field of the NamedTuple with these fields, paired with each name in its `Was`."""
+        description = self._description if self.app else self.description
+        classes: list[Any] = description.named_tuples if description else []
+        return {
+            (name, former)
+            for cls in classes
+            if [*cls._fields] == fields
+            for name, former in _renames_in(cls)
+        }
 
     @cached_property
     def _nested(self) -> dict[str, type]:
@@ -90,6 +105,29 @@ class StoredClass:
         return self.body.get("name") or self.key.partition("~")[0]
 
     @property
+    def cls(self) -> type:
+        """The class itself, which takes a build with an App."""
+        cls = self.build.class_of(self.table, self.key)
+        assert cls is not None
+        return cls
+
+    @property
+    def kinds(self) -> set[str]:
+        """The kinds of all types in it, at any depth."""
+        return {split_type(each)[0] for each in self._types()}
+
+    @property
+    def hashes_records(self) -> bool:
+        """Whether it has records in a set, or as the keys of a dict."""
+        containers = [*map(split_type, self._types())]
+        hashed = [inner for kind, inner, _ in containers if kind in ("set", "frozenset")]
+        hashed += (inner[0] for kind, inner, _ in containers if kind == "dict")
+        return any(split_type(each)[0] == "class" for each in types_in(self.schema, hashed))
+
+    def _types(self) -> Iterator[Type]:
+        return types_in(self.schema, (field["type"] for field in self.body["fields"]))
+
+    @property
     def is_message(self) -> bool:
         """Whether its objects are written with the oldest names of their fields."""
         return self.table == "messages"
@@ -102,18 +140,11 @@ class StoredClass:
         """A schema with only this class, and the classes and enums inside it."""
         classes: Schema = {}
         enums: Schema = {}
-        waiting = [field["type"] for field in self.body["fields"]]
-        while waiting:
-            kind, inner, _ = split_type(waiting.pop())
+        for kind, inner, _ in map(split_type, self._types()):
             if kind == "enum":
                 enums[inner] = self.schema["enums"][inner]
-            elif kind == "class" and inner not in classes:
+            elif kind == "class":
                 classes[inner] = self.schema["classes"][inner]
-                waiting += (field["type"] for field in classes[inner]["fields"])
-            elif kind in ("dict", "tuple", "union"):
-                waiting += inner
-            elif kind in ARRAYS:
-                waiting.append(inner)
         return {self.table: {self.key: self.body}, "classes": classes, "enums": enums}
 
     def is_default(self, field: str, value: object) -> bool:
@@ -142,6 +173,31 @@ class StoredClass:
             (plain,) = decode_any(encode([default]))  # In a list, a member of a union gets its tag.
             return plain
         return NO_DEFAULT
+
+
+def _renames_in(cls: type) -> Iterator[tuple[str, str]]:
+    """Yield each field with each of its former names. Those of a key's class are not recorded."""
+    names = former_names_of(cls)
+    for name, hint in get_type_hints(cls, include_extras=True).items():
+        notes = (note for note in getattr(hint, "__metadata__", ()) if isinstance(note, Was))
+        written = (former for note in notes for former in note.names)
+        yield from ((name, former) for former in (*names.get(name, ()), *written))
+
+
+def types_in(schema: Schema, types: Iterable[Type]) -> Iterator[Type]:
+    """Yield these types, and all inside them. The fields of each class are followed once."""
+    waiting = [*types]
+    seen: set[str] = set()
+    while waiting:
+        yield (type_ := waiting.pop())
+        kind, inner, _ = split_type(type_)
+        if kind == "class" and inner not in seen:
+            seen.add(inner)
+            waiting += (field["type"] for field in schema["classes"][inner]["fields"])
+        elif kind in ("dict", "tuple", "union"):
+            waiting += inner
+        elif kind in ARRAYS:
+            waiting.append(inner)
 
 
 def changed_classes(old: App, new: App) -> dict[str, frozenset[int]]:

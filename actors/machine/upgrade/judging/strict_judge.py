@@ -3,6 +3,7 @@
 It goes through the actors and the inventory, and looks at values only where a class has changed in a
 way that could harm them. A *fault* always refuses the build. An *obstacle* is a problem of stored
 values that the build has not named, and an operator's consent lifts those that only drop something.
+From cluster version 11 on, a refusal lists all faults and obstacles together.
 """
 
 from collections import Counter
@@ -34,21 +35,25 @@ from .declarations import GONE, REQUIRED, Problem, removal_of
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Findings
 from .former_events import FormerEvents
-from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Part, Stake
+from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Harm, Part, Stake
 from .key_check import KEY, KEY_REMEDY, KeyCheck
+from .load_check import LoadCheck
 from .message_check import Harmed, MessageCheck
 from .migration_rules import MigrationRules
 from .refusals import (
     Obstacle,
     declaring,
     defaulting,
+    fitting,
     holding,
+    leaving_alone,
     refusal_for,
     removing_class,
     some_keys,
     staying_empty,
     upcasting,
 )
+from .unique_values import broken_indexes
 
 
 class StrictJudge:
@@ -90,17 +95,23 @@ class StrictJudge:
     @cached_property
     def checks(self) -> dict[int, ActorCheck]:
         checks: dict[int, ActorCheck] = {}
-        for id in sorted(self.old.actor_types.keys() & self.new.actor_types.keys()):
+        builds = self._builds
+        for id in self._shared_types:
             before = self.old.actor_types[id]
             after = self.new.actor_types[id]
-            keys = KeyCheck.between(before, after)
-            if id in self._builds.changed["actor"] or keys:
-                change = self._builds.actor_change(id)
+            keys = KeyCheck.between(before, after, by_name=builds.compares_values)
+            if id in builds.changed["actor"] or keys or builds.may_load_differently("actor", id):
+                change = builds.actor_change(id)
                 rewritten = RewrittenFields(change.root.new.body) if self.pending else None
-                check = ActorCheck(before, after, self.new, change, keys, rewritten)
+                loading = LoadCheck(change, self._is_rollback) if builds.compares_values else None
+                check = ActorCheck(before, after, self.new, change, keys, rewritten, loading)
                 if change.risks or check.converts or keys:
                     checks[id] = check
         return checks
+
+    @property
+    def _shared_types(self) -> list[int]:
+        return sorted(self.old.actor_types.keys() & self.new.actor_types.keys())
 
     def loses_within(self, actor_type: int, field: str) -> bool:
         return field in self._losing_fields.get(actor_type, ())
@@ -121,9 +132,13 @@ class StrictJudge:
 
     def judge(self, prepared: Mapping[int, Findings]) -> dict[int, Actors]:
         self._drop_operators_classes()
-        self.judge_code()
+        faults = self._faults()
+        if not self._builds.compares_values:
+            _refuse_for(faults)
         converted: dict[int, Actors] = {}
         for id, check in self.checks.items():
+            if self._fault_of_class(id):
+                continue
             if id in prepared:
                 check.findings = prepared[id]
             elif instances := self.state.actors.get(id):
@@ -136,17 +151,34 @@ class StrictJudge:
         obstacles = [*self._actor_obstacles(), *self._message_obstacles()]
         if not self.pending:
             obstacles += self._unconverted_timers(())
-        self.dropped += self._overcome(obstacles)
+        faults += self._faults_of_versions()
+        if self._builds.compares_values and (faults or not self._can_overcome(obstacles)):
+            faults += self._broken_indexes()
+        self.dropped += self._overcome(obstacles, faults)
         if self.dropped:
             self.dropped += self._not_restored
         return converted
 
     def judge_code(self) -> None:
-        classes = filter(None, map(self._fault_of_class, sorted(self.old.actor_types)))
-        _refuse_for([*classes, *self._unawaited_effects(), *self._migrations.faults()])
+        # A fault waits for the other reasons, unless a class cannot be converted at all.
+        if not self._builds.compares_values or any(map(self._fault_of_class, self._shared_types)):
+            _refuse_for(self._faults())
 
     def judge_actors(self) -> None:
-        self._overcome(list(self._actor_obstacles()))
+        faults = self._faults() if self._builds.compares_values else []
+        self._overcome(list(self._actor_obstacles()), [*faults, *self._faults_of_versions()])
+
+    def _faults(self) -> list[str]:
+        classes = filter(None, map(self._fault_of_class, sorted(self.old.actor_types)))
+        return [*classes, *self._unawaited_effects(), *self._migrations.faults()]
+
+    def _broken_indexes(self) -> Iterator[str]:
+        for id in self._shared_types:
+            if not self._fault_of_class(id):
+                actors = self.old.actor_types[id], self.new.actor_types[id]
+                with self.converting():
+                    faults = list(broken_indexes(*actors, self.state, self._builds.rules))
+                yield from faults
 
     def judge_migrations(self, run: MigrationRun) -> None:
         started = [output for output in run.outputs if isinstance(output, StoredJob)]
@@ -168,9 +200,9 @@ class StrictJudge:
         for part, thing in self._to_give_up:
             if part.give_up is not None:
                 part.give_up(state, thing)
-        strip_removed_fields(
-            state, self._builds.old_classes.schema, self._builds.new_classes.schema
-        )
+        if not self._builds.compares_values:  # Otherwise message_rewrites.py has done that.
+            schemas = self._builds.old_classes.schema, self._builds.new_classes.schema
+            strip_removed_fields(state, *schemas)
         if self._missing_types:
             for name in [name for name, _ in state.creations if name[0] in self._missing_types]:
                 state.creations.remove(name)
@@ -192,11 +224,21 @@ class StrictJudge:
             yield from drops_of_actors(self.old.actor_types[id].name, check.findings.holders)
         yield from drops_of_messages(self._messages, with_methods=True)
 
-    def _overcome(self, obstacles: list[Obstacle]) -> list[str]:
-        """Return what the operator's consent drops. Raises if any obstacle remains."""
-        if all(self.may_drop and each.can_be_dropped for each in obstacles):
+    def _overcome(self, obstacles: list[Obstacle], faults: Collection[str] = ()) -> list[str]:
+        """Return what the operator's consent drops. Raises for a fault, or if any obstacle remains."""
+        if self._can_overcome(obstacles):
+            _refuse_for([*faults])
             return [each.problem for each in obstacles]
-        raise refusal_for(obstacles, self._not_restored, is_rollback=self._is_rollback)
+        if self.may_drop:
+            obstacles = [each for each in obstacles if not each.can_be_dropped]
+        raise refusal_for(obstacles, faults, self._not_restored, is_rollback=self._is_rollback)
+
+    def _can_overcome(self, obstacles: list[Obstacle]) -> bool:
+        return all(self.may_drop and each.can_be_dropped for each in obstacles)
+
+    def _is_tolerable(self, problem: Problem) -> bool:
+        """Whether an operator may let the new build use an object that has this problem."""
+        return problem.is_loss or (self._is_rollback and problem.harm is Harm.CHANGED)
 
     @cached_property
     def _not_restored(self) -> list[str]:
@@ -283,16 +325,38 @@ class StrictJudge:
 
     # Actors
 
-    def _actor_obstacles(self) -> Iterator[Obstacle]:
+    def _faults_of_versions(self) -> Iterator[str]:
         for id, check in self.checks.items():
             findings = check.findings
             is_lowered = self.new.actor_types[id].version < self.old.actor_types[id].version
             is_written = findings.fingerprint != self.state.fingerprints.get(id)
             if is_lowered and findings.hashes and is_written:
-                raise BuildRefused(self._version_has_risen(id))
-            for problem in sorted(findings.holders):
-                if not problem.is_named:
-                    yield self._actor_obstacle(id, problem, findings.holders[problem])
+                yield self._version_has_risen(id)
+
+    def _actor_obstacles(self) -> Iterator[Obstacle]:
+        for id, check in self.checks.items():
+            holders = check.findings.holders
+            for problem in sorted(holders):
+                if problem == check.unreadable:
+                    yield self._unreadable_actors(check, holders[problem])
+                elif not problem.is_named:
+                    yield self._actor_obstacle(id, problem, holders[problem])
+
+    def _example_of(self, check: ActorCheck, problem: Problem, holders: Instances) -> str:
+        """It is about the first key, whatever the order in which the actors were examined."""
+        key = min(holders)
+        instances = as_written(check.old, self.state.actors[check.old.id], self.state)
+        with self.converting():
+            return check.example_of(problem, key, instances[key])
+
+    def _unreadable_actors(self, check: ActorCheck, holders: Instances) -> Obstacle:
+        sentence = self._example_of(check, check.unreadable, holders)
+        if len(holders) > 1:
+            sentence += f" (and {counted(len(holders) - 1, 'other actor')})"
+        remedy = fitting(check.new.name, check.old.version, is_rollback=self._is_rollback)
+        if check.change.declared.is_upcast:
+            remedy = f"correct the upcasters of {check.new.name}"
+        return Obstacle(sentence, remedy, can_be_dropped=False)
 
     def _actor_obstacle(self, id: int, problem: Problem, holders: Instances) -> Obstacle:
         actor = self.old.actor_types[id]
@@ -309,7 +373,11 @@ class StrictJudge:
             remedy = declaring(problem)
         else:
             remedy = upcasting(problem, heir.name, actor.version)
-        return Obstacle(f"{sentence} ({some_keys(actor, holders)})", remedy, can_be_dropped=False)
+        sentence += f" ({some_keys(actor, holders)})"
+        is_change = problem.harm is Harm.CHANGED
+        if is_change and (example := self._example_of(self.checks[id], problem, holders)):
+            sentence += f", as {example}"
+        return Obstacle(sentence, remedy, self._is_tolerable(problem), is_change)
 
     def _fingerprints(self) -> Iterator[tuple[int, int]]:
         """Yield the items of `State.fingerprints` for the new build."""
@@ -334,12 +402,19 @@ class StrictJudge:
                 yield from self._event_key_obstacles(part)
                 with self.converting():
                     harmed += self._former_events.misread(part, besides=harmed)
-            self._to_give_up += ((part, thing) for thing, _ in harmed)
+            self._to_give_up += (
+                (part, thing) for thing, problems in harmed if self._gives_up(part, problems)
+            )
             obstacles = self._obstacles_in(part, harmed)
             if part.stake is Stake.SPARE:
                 self.given_up += (each.problem for each in obstacles)
             else:
                 yield from obstacles
+
+    def _gives_up(self, part: Part, problems: set[Problem]) -> bool:
+        """A rollback keeps what is owed, if it only changes values."""
+        only_changes = all(problem.harm is Harm.CHANGED for problem in problems)
+        return part.stake is Stake.SPARE or not (self._is_rollback and only_changes)
 
     def _unsettled(self, part: Part) -> Iterator[Harmed]:
         """Yield the things in a part that have problems which no declaration settles."""
@@ -361,10 +436,15 @@ class StrictJudge:
                 remedy = part.rollback_remedy or f"wait until no such {part.noun} is left"
             elif problem.change == REQUIRED:
                 remedy = defaulting(problem)
+            elif problem.harm is Harm.CHANGED:
+                remedy = f"{leaving_alone(problem)}, or wait until no such {part.noun} is left"
             else:
                 remedy = declaring(problem) if _can_name(problem, part) else part.remedy
-            can_be_dropped = problem.is_loss or part.stake is not Stake.UNDER_WAY
-            yield Obstacle(holding(problem, count, part.noun), remedy, can_be_dropped)
+            can_be_dropped = self._is_tolerable(problem) or part.stake is not Stake.UNDER_WAY
+            sentence = holding(problem, count, part.noun)
+            if example := self._messages.examples.get(problem):
+                sentence += f", as {example}"
+            yield Obstacle(sentence, remedy, can_be_dropped, problem.harm is Harm.CHANGED)
 
     # Timers
 
@@ -392,7 +472,13 @@ class StrictJudge:
 
     def set_timers_aside(self) -> None:
         harmed = self._messages.harmed(TIMERS)
-        self._set_aside([timer for timer, problems in harmed if not all(map(_can_run, problems))])
+        self._set_aside([timer for timer, problems in harmed if not self._can_run(problems)])
+
+    def _can_run(self, problems: set[Problem]) -> bool:
+        """Whether the new build can run a timer despite these problems."""
+        return all(
+            self._is_tolerable(each) or (each.is_named and each.change != GONE) for each in problems
+        )
 
     def _set_aside(self, timers: list[Timer]) -> None:
         for timer in timers:
@@ -435,8 +521,3 @@ def _can_name(problem: Problem, part: Part) -> bool:
         return part is TIMERS
     # A retry refuses an unknown field, and a stored answer would show a default in its place.
     return problem.is_upcast or part.stake is not Stake.SPARE
-
-
-def _can_run(problem: Problem) -> bool:
-    """Whether the new build can run a timer despite this problem."""
-    return problem.is_loss or (problem.is_named and problem.change != GONE)

@@ -3,11 +3,13 @@
 The result is a tree of the old class's fields and types, with a test for each risk. class_change.py
 walks it with a stored object. Values are plain, as msgpack gives them without a type.
 
-Bounds, validators and hooks are left to the new class's decoder, which refuses such a value loudly.
+Bounds, validators and hooks are left to the new class's decoder. It refuses a value loudly, or else
+load_check.py notices if it changes one.
 """
 
 from collections.abc import Callable, Iterator
 from datetime import datetime
+from functools import cached_property
 from types import NoneType
 from typing import Any
 
@@ -24,8 +26,18 @@ from ....schema.field_compatibility import (
     within,
 )
 from ....schema.schema import Type, split_type, text_of
-from .declarations import GONE, REQUIRED, UNLISTED, Consent, Declarations, Place, Problem
+from .declarations import (
+    BY_POSITION,
+    GONE,
+    REQUIRED,
+    UNLISTED,
+    Consent,
+    Declarations,
+    Place,
+    Problem,
+)
 from .inventory import Harm
+from .new_homes import NewHomes
 from .stored_classes import StoredClass
 
 SETS = ("set", "frozenset")
@@ -90,8 +102,18 @@ class Record:
 class TypeChanges:
     """The comparison of one actor or message class in two schemas."""
 
-    def __init__(self, old: StoredClass, new: StoredClass, declared: Declarations) -> None:
+    def __init__(
+        self, old: StoredClass, new: StoredClass, declared: Declarations, *, by_name: bool = False
+    ) -> None:
+        """`by_name`: whether to find the `misplaced` risks, as from cluster version 11 on."""
         self.risks: set[Problem] = set()
+        self.misplaced: set[Problem] = set()
+        """The risks that an item of a NamedTuple, or a value that is moved, gets another name."""
+        self.lossy: set[Problem] = set()
+        """The risks that duplicates are merged, or that an integer is rounded."""
+        self.retypes = False
+        """Whether any value is read as a type that is not simply wider."""
+        self._by_name = by_name
         self.renames: dict[tuple[str, str], set[str]] = {}
         """By old class and field, the new names that only the old build knows to be the same
         field. That is the case when a rename in an actor is rolled back."""
@@ -169,7 +191,21 @@ class TypeChanges:
         if inside and has_new_home and self.declared.is_upcast:
             # An upcaster may move its values to a new field, in which they mean something else.
             field.choices = self._compare_types(was["type"], was["type"], where)
+        if self._by_name and self.declared.is_upcast:
+            field.choices = field.choices or self._choices_for(was["type"])
+            self._compare_moved(field.choices, was["type"], where, {})
         return field
+
+    def _choices_for(self, old: Type) -> list[Choice]:
+        """A choice without tests for each alternative of a type."""
+        schema = self._old.schema
+        is_tagged = _count_classes(schema, old) > 1
+        choices: list[Choice] = []
+        for written in alternatives(schema, old):
+            kind, inner, _ = split_type(written)
+            tag = inner.partition("~")[0] if kind == "class" and is_tagged else None
+            choices.append(Choice(_plain_classes(schema, written), tag))
+        return choices
 
     def _compare_types(self, old: Type, new: Type, where: Place) -> list[Choice]:
         def changed(harm: Harm) -> Problem:
@@ -179,14 +215,10 @@ class TypeChanges:
         pairs = list(FieldComparison(self._old.schema, self._new.schema).pairs(old, new))
         old_classes = _count_classes(self._old.schema, old)
         new_classes = _count_classes(self._new.schema, new)
-        choices: list[Choice] = []
-        for written in alternatives(self._old.schema, old):
-            kind, inner, _ = split_type(written)
-            choice = Choice(_plain_classes(self._old.schema, written))
-            choices.append(choice)
+        choices = self._choices_for(old)
+        for choice, written in zip(choices, alternatives(self._old.schema, old), strict=True):
+            kind, _, _ = split_type(written)
             reader = next((reader for each, reader in pairs if each == written), None)
-            if kind == "class" and old_classes > 1:
-                choice.tag = inner.partition("~")[0]
             lacks_tag = kind == "class" and old_classes == 1 < new_classes
             if reader is not None and not lacks_tag:
                 verdict = self._compare_alternative(choice, written, reader, where)
@@ -199,6 +231,9 @@ class TypeChanges:
             if verdict:
                 harm, test = verdict
                 choice.tests.append((changed(harm), test))
+                self.retypes = True
+                if test in (_has_duplicates, _is_rounded):
+                    self.lossy.add(changed(harm))
         return choices
 
     def _compare_reshaped(self, choice: Choice, old: Type, new: Type, where: Place) -> Verdict:
@@ -209,7 +244,66 @@ class TypeChanges:
             self._compare_alternative(choice, old, old, where)
         elif any(kind == "class" for kind, _ in inside):
             return Harm.MISREAD, bool
+        if self._by_name:
+            self._compare_moved([choice], old, where, {})
         return Harm.UNREADABLE, _always
+
+    def _compare_moved(
+        self, choices: list[Choice], old: Type, where: Place, seen: dict[str, Record]
+    ) -> None:
+        """Add tests for values that an upcaster may move into a record or out of one, where an enum
+        or a NamedTuple would give them other names."""
+
+        def part(inner: Type, known: list[Choice]) -> list[Choice]:
+            inside = known or self._choices_for(inner)
+            self._compare_moved(inside, inner, where, seen)
+            return inside
+
+        for choice, written in zip(choices, alternatives(self._old.schema, old), strict=True):
+            kind, inner, limits = split_type(written)
+            if kind == "enum" and not choice.tests:
+                for home in self._new_homes.enums_for(inner):
+                    tests = list(self._compare_members(inner, home, where))
+                    self.misplaced.update(problem for problem, _ in tests)
+                    choice.tests += tests
+            elif kind == "class" and not choice.record:
+                choice.record = seen.get(inner) or self._moved_record(inner, where, seen)
+            elif kind == "dict":
+                choice.items = part({"tuple": inner}, choice.items)
+            elif kind == "tuple":
+                known = choice.positions or [list[Choice]() for _ in inner]
+                choice.positions = [*map(part, inner, known)]
+                for names in self._new_homes.tuples_for(limits.get("names", [])):
+                    choice.tests += self._compare_names(limits["names"], names, where)
+            elif kind in ARRAYS:
+                choice.items = part(inner, choice.items)
+
+    def _moved_record(self, name: str, where: Place, seen: dict[str, Record]) -> Record:
+        old = self._old.nested(name)
+        record = seen[name] = Record(old, old)
+        for was in old.body["fields"]:
+            loss = Problem(old.name, was["name"], GONE, Harm.DROPPED, is_named=True)
+            field = Field(where, loss, names_of(was), self._choices_for(was["type"]))
+            self._compare_moved(field.choices, was["type"], where, seen)
+            record.fields |= dict.fromkeys(names_of(was), field)
+        return record
+
+    @cached_property
+    def _new_homes(self) -> NewHomes:
+        return NewHomes(self._old, self._new)
+
+    def _compare_names(self, old: list[str], new: list[str], where: Place) -> Iterator[Test]:
+        """An item of a NamedTuple may get another name only with `Was`, in either build."""
+        for was, now in zip(old, new, strict=False):
+            if (
+                was != now
+                and (now, was) not in self._new.build.former_names_in(new)
+                and (was, now) not in self._old.build.former_names_in(old)
+            ):
+                change = f"would read its {was} as {now}, {BY_POSITION}"
+                problem = self._risk(where.problem(change, Harm.MISREAD))
+                self.misplaced.add(problem)
+                yield problem, _always
 
     def _compare_alternative(self, choice: Choice, old: Type, new: Type, where: Place) -> Verdict:
         """Fill in the parts of a choice. Returns which of its own values are harmed, if any are."""
@@ -227,6 +321,9 @@ class TypeChanges:
                 return Harm.MISREAD, _has_duplicates
             if _moves_a_name(limits.get("names", []), new_limits.get("names", [])):
                 return Harm.MISREAD, _always
+            if self._by_name:
+                names = limits.get("names", []), new_limits.get("names", [])
+                choice.tests += self._compare_names(*names, where)
             loses_items = kind == other == "tuple" and len(others) < len(inner)
             if loses_items and "names" in limits and self.declared.is_upcast:
                 return Harm.MISREAD, _always
@@ -256,7 +353,7 @@ class TypeChanges:
         if other == "float":
             if within(old_limits, {"ge": -FLOAT_EXACT_MAX, "le": FLOAT_EXACT_MAX}, kind):
                 return Harm.UNREADABLE, _left_to_the_decoder
-            return Harm.MISREAD, lambda number: abs(number) > FLOAT_EXACT_MAX
+            return Harm.MISREAD, _is_rounded
         is_wider = (kind, other) in (("int", "Decimal"), ("literal", "int"))
         is_wider |= is_text and other == "str"
         if is_wider and not limits:
@@ -342,6 +439,10 @@ def _left_to_the_decoder(_: object) -> bool:
 
 def _has_duplicates(items: list[Any]) -> bool:
     return len({*map(encode, items)}) < len(items)
+
+
+def _is_rounded(number: int) -> bool:
+    return abs(number) > FLOAT_EXACT_MAX
 
 
 def _moves_a_name(old: list[str], new: list[str]) -> bool:

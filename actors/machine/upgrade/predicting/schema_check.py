@@ -175,7 +175,8 @@ def _unnamed_problems(old: Schema, app: App) -> Iterator[tuple[str, int, Problem
         now = new_classes.find(f"{kind}s", id)
         if was is None or now is None or versions.refusal(was.body["version"]):
             continue
-        change = ClassChange(was, now, Declarations.of(app.removed, versions, was.body["version"]))
+        declared = Declarations.of(app.removed, versions, was.body["version"])
+        change = ClassChange(was, now, declared, by_name=True)
         problems = set(change.risks)
         if change.declared.is_upcast:
             for sample, upcast in upcast_samples(old, was.body, versions):

@@ -526,7 +526,9 @@ def test_an_event_may_hold_a_text_in_a_field_that_has_become_a_decimal(release, 
     first = release(noted(NOTE))
     fold = Folded(first.app, strict=False)
     fold.at(first.Account, "a").tell("none")
-    fold.upgrade(release(noted("note: Decimal = Decimal(0)", upcaster("pass"), "(version=1)")).app)
+    second = release(noted("note: Decimal = Decimal(0)", upcaster("pass"), "(version=1)"))
+    with pytest.warns(match="Noted cannot be read"):
+        fold.upgrade(second.app)
     last = release(noted("", upcaster("pass"), "(version=1)"), options=options)
     fold.upgrade(last.app)
     assert fold.app.written is last.app
