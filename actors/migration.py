@@ -165,6 +165,8 @@ def former(actor: object) -> Any:
     value. Asking for a value that an upcaster has changed refuses the build, since it would be the
     unconverted one.
 
+    In a strict app, the members of an enum and the fields of a NamedTuple are found by name.
+
     There is no copy of a field that the upgrade leaves as it is. Asking for one refuses a strict
     build, and gives any other the value that the actor holds now.
     """

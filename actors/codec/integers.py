@@ -87,6 +87,8 @@ def _with_oldest_names(value: object) -> object:
     if not vars(cls).get("__has_former_names__") or "__message_id__" not in vars(cls):
         return value
     renamer = renamer_for(cls)
+    if renamer is None and RUNNING_ENTRY.rules.values_compared:
+        return value  # Only the fields of a NamedTuple were renamed, and those have no name here.
     assert renamer is not None
     body = _native.with_sorted_sets(_encode, value)
     return renamer.renamed(decode_any(body), oldest_name)

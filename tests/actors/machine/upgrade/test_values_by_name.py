@@ -158,6 +158,13 @@ def test_a_field_of_a_named_tuple_is_renamed_only_with_was(strict):
     assert fold.actor(old.Account, "a").x.lon == 10
 
 
+def test_a_message_may_hold_a_named_tuple_with_a_renamed_field(strict):
+    point = POINT.format("east: Annotated[int, Was('lon')]")
+    action = "self.context.set_timer(Account.remind(Point(53, 10)), after=timedelta(1))"
+    fold = started(strict(point + account("", REMIND.format("Point"))), a=action)
+    assert len(fold.machine.state.timers.by_id) == 1
+
+
 def test_a_named_tuple_as_a_key_is_renamed_only_with_was(strict):
     def cells(field):
         cell = "class Cell(Actor[Point]):\n    @command\n    def touch(self) -> None: ...\n"

@@ -8,4 +8,9 @@ sources.py    the module of each release
 model.py      the oracle, which imports nothing from leftfold
 histories.py  takes an installation through the releases, skipping some and rolling some back
 twins.py      the same verdicts as `upgrade --check` and a replica that prepares reach them
+
+Each seed also has a second, smaller app, whose releases could change values without dropping any:
+
+value_types.py      hooks, key types, enums and NamedTuples, and how each may change
+value_histories.py  changes them, alone and beside a move
 """

@@ -21,6 +21,7 @@ from .model import Installation, Switch
 from .releases import ACCOUNT, NOTE, draw_releases
 from .sources import source_of
 from .twins import predicted, rolled_back
+from .value_histories import ValueHistory
 
 STEPS = 40
 VALUES = (0, 7, 3)
@@ -38,6 +39,8 @@ def run_strict_releases(case):
         scenario = Scenario(history.module.app)
         history.run(scenario, STEPS)
         scenario.check_replay(every=5)
+        told.clear()
+        ValueHistory(Random(case.seed), told).run()
 
     return findings_of(run, case.mode, told)
 
