@@ -7,6 +7,7 @@ state_difference.py   how two states of an actor differ
 change_counts.py      what an upgrade does to the stored actors, by class and field
 release_changes.py    what a past release has done to them, from the state that is kept
 field_alignment.py    leaves renamed fields and new defaults out of such comparisons
+member_names.py       shows the members of enums by name in them
 actor_digests.py      which actors two states may differ in
 answer_difference.py  which commands two builds answer differently
 answer_groups.py      sums up those that differ in the same way

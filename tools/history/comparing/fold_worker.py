@@ -72,6 +72,7 @@ from ..log_reader import BUILD_KINDS, History, open_history
 from ..outputs import by_ordinal, describe
 from .actor_digests import Actor, digests_of, type_name
 from .field_alignment import records_of
+from .member_names import with_member_names
 from .worker import never_freed, serve, take_stdin
 
 MARK = struct.Struct("<QII")
@@ -293,15 +294,25 @@ def _packed(value: object) -> bytes:
 
 
 def actors_of(
-    machine: Machine, keys: Mapping[str, Collection[bytes]], by_id: bool = False
+    machine: Machine,
+    keys: Mapping[str, Collection[bytes]],
+    by_id: bool = False,
+    *,
+    names_members: bool = False,
 ) -> Iterator[bytes]:
     """Those of these actors that exist, sorted by type and key. The type is its name, or with `by_id`
     its id."""
-    app, actors = machine.app, machine.state.actors
+    actors = machine.state.actors
     for name, id in sorted((type_name(machine, id, by_id), id) for id in actors):
         for encoded in sorted(key for key in keys.get(name, ()) if key in actors[id]):
-            described = machine.describe(app.actor_types[id].cls, app.decode_key(id, encoded))
+            described = _described(machine, id, encoded, names_members=names_members)
             yield f"{name}\t{encoded.hex()}\t".encode() + _line(described)
+
+
+def _described(machine: Machine, id: int, key: bytes, *, names_members: bool) -> Line:
+    app = machine.app
+    line = machine.describe(app.actor_types[id].cls, app.decode_key(id, key))
+    return line | {"state": with_member_names(app, id, line["state"])} if names_members else line
 
 
 def baseline(
@@ -374,18 +385,17 @@ def unmigrated(
     new = _take_over(old, history, builds.local_app)
     for type_id, encoded in sorted(upcast, key=lambda it: (old.app.actor_types[it[0]].name, it[1])):
         for machine in (old, new):
-            key = machine.app.decode_key(type_id, encoded)
-            yield _line(machine.describe(machine.app.actor_types[type_id].cls, key))
+            yield _line(_described(machine, type_id, encoded, names_members=True))
     yield b"\n"
     yield from listed_actors(new, migrated)
 
 
 def listed_actors(machine: Machine, actors: Iterable[Actor]) -> Iterator[bytes]:
-    """`actors_of` for a list of actors."""
+    """`actors_of` for a list of actors that a release changes."""
     keys: dict[str, list[bytes]] = {}
     for id, key in actors:
         keys.setdefault(machine.app.actor_types[id].name, []).append(key)
-    return actors_of(machine, keys)
+    return actors_of(machine, keys, names_members=True)
 
 
 def _migrate(machine: Machine, history: History, judge: Judge) -> Machine:

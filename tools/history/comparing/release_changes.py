@@ -35,6 +35,7 @@ from ..log_reader import open_history
 from . import worker
 from .change_counts import EXAMPLES_MAX, UNKNOWN, encodings_of
 from .field_alignment import FieldAlignment, record_of, records_of
+from .member_names import with_member_names
 from .state_difference import ABSENT, Difference, field_differences
 
 _decode_fields = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
@@ -155,7 +156,8 @@ class _Tally:
 
     def add_class(self, id: int, before: dict[bytes, bytes], after: dict[bytes, bytes]) -> None:
         for key in (key for key in before if key not in after):
-            self._count(id, key, "", Change.DELETED, _plain(before[key]), ABSENT)
+            deleted = with_member_names(self.old, id, _plain(before[key]))
+            self._count(id, key, "", Change.DELETED, deleted, ABSENT)
         pairs = (
             _field_pairs(self.old.actor_types[id], self.new.actor_types[id])
             if before and after
@@ -164,7 +166,8 @@ class _Tally:
         for key, new in after.items():
             old = before.get(key)
             if old is None:
-                self._count(id, key, "", Change.CREATED, ABSENT, _plain(new))
+                created = with_member_names(self.new, id, _plain(new))
+                self._count(id, key, "", Change.CREATED, ABSENT, created)
             elif old != new and UNKNOWN not in (old, new):
                 old_fields, new_fields = _decode_fields(old), _decode_fields(new)
                 for old_name, new_name in pairs:
@@ -182,20 +185,21 @@ class _Tally:
     def _add_field(
         self, id: int, key: bytes, old_name: str, new_name: str, was: Any, now: Any
     ) -> None:
+        before = with_member_names(self.old, id, {old_name: was})[old_name]
+        after = with_member_names(self.new, id, {new_name: now})[new_name]
         if not new_name:
             if repr(was) != _default(self.old.actor_types[id].cls, old_name):
-                self._count(id, key, old_name, Change.DROPPED, was, now)
+                self._count(id, key, old_name, Change.DROPPED, before, after)
             return
         has_default = repr(now) == _default(self.new.actor_types[id].cls, new_name)
         if not old_name:
             if not has_default:
-                self._count(id, key, new_name, Change.ADDED, was, now)
+                self._count(id, key, new_name, Change.ADDED, before, after)
             return
-        was = self.alignment.aligned(was, now)
-        if repr(was) != repr(now):
-            self._count(
-                id, key, new_name, Change.RESET if has_default else Change.CHANGED, was, now
-            )
+        before = self.alignment.aligned(before, after)
+        if repr(self.alignment.aligned(was, now)) != repr(now) and repr(before) != repr(after):
+            change = Change.RESET if has_default else Change.CHANGED
+            self._count(id, key, new_name, change, before, after)
 
     def _count(self, id: int, key: bytes, field: str, change: Change, was: Any, now: Any) -> None:
         # What is gone has the names under which the kept state shows it.

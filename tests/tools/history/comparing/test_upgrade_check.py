@@ -229,3 +229,17 @@ def test_a_class_without_actors_may_go(tmp_path):
     log.append(EntryKind.TERM_START, [record_of(old)])
     report = check(log, written(tmp_path / "new", SOURCE))
     assert (report["verdict"], report["passes"], report["drops"]) == ("accepted", True, [])
+
+
+def test_a_changed_member_of_an_enum_is_shown_by_name(release, tmp_path):
+    old = release(SOURCE)
+    log = WrittenLog(tmp_path / "data", old.app, NAME)
+    log.append(EntryKind.TERM_START, [record_of(written(tmp_path / "old", SOURCE))])
+    log.commands(log.open_session())
+    log.commands(log.command("a", old.Account.promote()))
+    migration = "@migration\ndef merge() -> None:\n    Account.at('a').tier = Tier.TEAM\n"
+
+    report = check(log, written(tmp_path / "new", WITH_TEAM + migration))
+
+    (difference,) = report["migrated"]["differences"]
+    assert (difference["a"], difference["b"]) == ("Tier.PRO", "Tier.TEAM")
