@@ -17,8 +17,8 @@ from ....machine_state.retained_events import position_of
 from ....machine_state.state import State
 from ....machine_state.timers import Dropped, Timer
 from ....post import EncodedCommand
-from ....protocol.rules import NEWEST, Rules
 from ....protocol.slot_layout import EVENT
+from .build_change import rules_of
 
 Holder = TypeVar("Holder", PendingEffect, Outcome, StoredCall, EncodedCommand)
 UNREADABLE_VERSION = 1 << 16
@@ -79,14 +79,14 @@ def _messages_of_effect(timer: Timer) -> list[Message]:
 def rewrite_timer(state: State, timer: Timer, messages: list[Message | None]) -> None:
     """Replace the messages of a timer or an effect, unless it is gone."""
     if pending := state.timers.by_id.get(timer.id):
-        state.timers.restore(_timer_with(pending, messages))
+        state.timers.restore(_timer_with(state, pending, messages))
 
 
-def _timer_with(timer: Timer, messages: list[Message | None]) -> Timer:
+def _timer_with(state: State, timer: Timer, messages: list[Message | None]) -> Timer:
     message, *result = messages
     if timer.message_id != EFFECT:
         assert message is not None
-        return timer.rewritten(timer.id, message.body, Rules(NEWEST))
+        return timer.rewritten(timer.id, message.body, rules_of(state.build))
     effect = _holding(decode_effect(timer.body), message)
     if effect.outcome and result:
         effect = evolve(effect, outcome=_holding(effect.outcome, result[0]))
@@ -111,7 +111,7 @@ def rewrite_dropped(state: State, item: Dropped, messages: list[Message | None])
     is_timer = item.timer.message_id != EFFECT
     dropped = state.timers.dropped_timers if is_timer else state.timers.dropped
     if id in dropped:
-        dropped[id] = evolve(dropped[id], timer=_timer_with(item.timer, messages))
+        dropped[id] = evolve(dropped[id], timer=_timer_with(state, item.timer, messages))
         if is_timer and messages[0] is not None:
             dropped[id] = evolve(dropped[id], version=messages[0].version)
 

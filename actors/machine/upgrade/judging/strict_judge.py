@@ -166,7 +166,11 @@ class StrictJudge:
 
     def judge_actors(self) -> None:
         faults = self._faults() if self._builds.compares_values else []
-        self._overcome(list(self._actor_obstacles()), [*faults, *self._faults_of_versions()])
+        faults += self._faults_of_versions()
+        problems = (each for check in self.checks.values() for each in check.findings.holders)
+        # Wording an obstacle takes a pass over its actors, and a preparation asks after each slice.
+        if faults or not (self.may_drop and all(map(self._is_tolerable, problems))):
+            self._overcome(list(self._actor_obstacles()), faults)
 
     def _faults(self) -> list[str]:
         classes = filter(None, map(self._fault_of_class, sorted(self.old.actor_types)))
