@@ -63,10 +63,10 @@ def fixed_defaults(cls: Any) -> dict[str, object]:
     defaults: dict[str, object] = {}
     for field in _fields(cls):
         default = field.default
-        factory = getattr(default, "factory", getattr(field, "default_factory", None))
+        factory: Any = getattr(default, "factory", getattr(field, "default_factory", None))
         if isinstance(factory, DefaultValue):
             default = factory.original
-        elif factory in EMPTY_FACTORIES:
+        elif any(factory is each for each in EMPTY_FACTORIES):
             default = factory()
         elif callable(factory) or default is attrs.NOTHING or default is dataclasses.MISSING:
             continue
