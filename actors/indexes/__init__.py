@@ -6,9 +6,12 @@ keys.py          the order of keys, and conditions on them; tuple_keys.c has the
 index.c          keeps an index up to date, in the tree of sorted_entries.c
 tracked_lookups.py  records the ranges that a live query reads
 lookups.py       `all`, `find` and `count`, and their choice of an index
+combined_lookups.py  the same for a base class
+advice.py        the remedy for a lookup that examines too many actors
+plans.py         plans a lookup once for each form
 shortcuts.py     the lookups that are one read of an index
 former_shortcuts.py  those of cluster versions 7 to 9, for a field with a name like `x__gt`
-criteria.py      the conditions and the order of a lookup
+criteria.py      the conditions and the order of a lookup; conditions.c tests the common values
 index_paths.py   the ranges of an index that some conditions select
 domains.py       warns of a lookup by a value that its field cannot hold
 """

@@ -3,9 +3,14 @@
 import operator
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from datetime import date, datetime, timedelta
 from enum import Enum
+from functools import partial
+from types import NoneType
 from typing import Any, NamedTuple
 
+from .. import _native
 from ..errors import ContextMisuse
 from ..fields.text_keys import text_of_key
 from ..protocol.entry_rules import RUNNING_ENTRY
@@ -13,7 +18,12 @@ from ..protocol.plain_text import shown
 from .sortable import is_nan
 
 IN, AMONG = "in", "among"
-ORDERED_AS_THEY_ARE = frozenset({int, str, bytes, bool})
+ORDERED_AS_THEY_ARE = frozenset({int, str, bytes, bool, date, datetime, timedelta})
+COMPARED_IN_C = ORDERED_AS_THEY_ARE | {float, NoneType}
+PLAIN_KEYS = frozenset({int, str, bytes})
+OPERATIONS = {"lt": 0, "lte": 1, "": 2, "gt": 4, "gte": 5, IN: 6}
+"""How conditions.c knows the operators: as Python's C API does, and then `__in`."""
+IN_PYTHON = 7
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "": operator.eq,
     "gt": operator.gt,
@@ -63,6 +73,20 @@ class Condition(NamedTuple):
             raise incomparable(self.field, self.value, error) from None
 
 
+def matcher(conditions: list[Condition]) -> Callable[[object], bool]:
+    """A function that tells whether an actor meets all conditions, which it tests in this order."""
+    tests = list[tuple[str, int, Any, Condition]]()
+    for condition in conditions:
+        field, name, wanted = condition
+        if name != IN:
+            wanted = comparable(wanted)
+        is_plain = name == IN or (
+            type(wanted) in COMPARED_IN_C and (wanted is not None or not name)
+        )
+        tests.append((field, OPERATIONS[name] if is_plain else IN_PYTHON, wanted, condition))
+    return partial(_native.meets_all, Enum, COMPARED_IN_C, tuple(tests))
+
+
 class Cursor(NamedTuple):
     """The last actor of the page before."""
 
@@ -81,7 +105,14 @@ class Order(NamedTuple):
 
     def sorted(self, actors: list[Any], after: Cursor | None = None) -> list[Any]:
         """Those that follow the cursor, in order."""
-        columns = [[getattr(actor, field) for actor in actors] for field in (*self.fields, "key")]
+        columns = [[*map(operator.attrgetter(field), actors)] for field in (*self.fields, "key")]
+        if after is None and self._are_plain(columns):
+            ranks = [*zip(*columns, strict=True)] if self.fields else columns[0]
+            with suppress(TypeError):
+                places = sorted(
+                    range(len(ranks)), key=ranks.__getitem__, reverse=self.descending[0]
+                )
+                return [*map(actors.__getitem__, places)]
         if after is not None:
             for column, value in zip(columns, (*after.values, after.key), strict=True):
                 column.append(value)
@@ -101,6 +132,17 @@ class Order(NamedTuple):
             raise ContextMisuse(f"find: cannot order by {field or 'key'}: {error}") from None
         return [actor for _, actor in ranked]
 
+    def _are_plain(self, columns: list[list[Any]]) -> bool:
+        """Whether the values and the keys are their own ranks, and all have one direction."""
+        *values, keys = columns
+        for column in values:
+            if not ORDERED_AS_THEY_ARE.issuperset(map(type, column)):
+                return False
+        is_uniform = (not self.descending[0]) not in self.descending
+        return (
+            is_uniform and self.rank_key is text_of_key and PLAIN_KEYS.issuperset(map(type, keys))
+        )
+
     def is_after(self, actor: object, cursor: Cursor) -> bool:
         """Whether the actor belongs to a later page."""
         return bool(self.sorted([actor], cursor))
@@ -110,6 +152,15 @@ class Order(NamedTuple):
             if ours != theirs:
                 return ours < theirs if is_descending else ours > theirs
         return False
+
+
+class Search(NamedTuple):
+    """The arguments of `find`."""
+
+    conditions: list[Condition]
+    order: Order
+    limit: int | None
+    after: Cursor | None
 
 
 def _ranks(field: str, values: list[Any]) -> list[Any]:

@@ -32,7 +32,7 @@ from ..schema.routes import ActorType, decode_key
 from ..table import Table
 from ..transaction.shapes import converter, hint_of, slot_owner
 from .keys import order_of, rank_of_parts
-from .sortable import ABSENT, ENCODERS, END, PRESENT, encode_integer, prefix_end
+from .sortable import ABSENT, ENCODERS, END, NUMBERED, PRESENT, encode_integer, prefix_end
 
 T = TypeVar("T")
 DUPLICATES_SHOWN_MAX = 5
@@ -273,6 +273,8 @@ def build(
                 field.name,
                 KINDS.get(field.kind, 0),
                 field.constants,
+                field.kind,
+                NUMBERED.get(field.kind) or ENCODERS[field.kind],
             )
             for field in declared.fields
         )

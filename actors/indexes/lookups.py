@@ -5,9 +5,10 @@ are examined. The choice depends on counts alone, so that all replicas reach the
 Quarantined actors are never found, since replicas may disagree about them.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import chain, islice
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
 
 import attrs
 from attrs import define
@@ -20,6 +21,7 @@ from ..machine_state.state import State
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType
 from ..transaction.shapes import field_names
+from .advice import advice_for
 from .criteria import (
     AMONG,
     IN,
@@ -27,14 +29,17 @@ from .criteria import (
     Condition,
     Cursor,
     Order,
+    Search,
     check_has_order,
     comparable,
     incomparable,
+    matcher,
 )
 from .former_shortcuts import FormerShortcuts
 from .index_paths import Exhausted, Path, Range, path_of
 from .indexes import KEY, DeclaredIndex, kept
 from .keys import STARTS_WITH, KeyOrder, order_of, rank_of_parts
+from .plans import Candidates, Outline, Plan, Term, Unplannable, outline_of
 from .shortcuts import Shortcut, shortcut_for
 
 SCAN_MAX = 100_000
@@ -44,32 +49,21 @@ FEW = 256
 COUNT_MAX = 1 << 62
 """For lookups without a limit, such as those of invariants."""
 FORMS_MAX = 256
-"""The most shortcuts that are remembered for a class. Clients may choose a query's order."""
+"""The most shortcuts, and plans, that are remembered for a class. Clients may choose a query's order."""
 COUNTED = object()
 """Stands for the order in the form of a `count`."""
 KEY_CONDITIONS = {
     f"{KEY}__{suffix}" if suffix else KEY: suffix for suffix in (*OPERATORS, IN, STARTS_WITH)
 }
+KEY_NAMES = frozenset(KEY_CONDITIONS)
 
 OrderBy = str | Sequence[str] | None
 Form = tuple[Any, ...]
 """What a lookup is without its values: its `order_by`, and then the names of its conditions."""
 
 
-class Search(NamedTuple):
-    """The arguments of `find`."""
-
-    conditions: list[Condition]
-    order: Order
-    limit: int | None
-    after: Cursor | None
-
-    def matches(self, actor: object) -> bool:
-        """Whether it meets all conditions."""
-        for test in self.conditions:  # A generator would take longer than the tests.
-            if not test.holds_for(actor):
-                return False
-        return True
+PathThrough = Callable[[str], Path]
+"""Returns a lookup's path through the index of this name."""
 
 
 @define
@@ -90,6 +84,7 @@ class Lookup:
     _misread: frozenset[str] = attrs.field(init=False)
     """The fields whose names a plan takes for conditions, such as `x__gt`."""
     _shortcuts: dict[Form, Shortcut | None] = attrs.field(factory=dict, init=False)
+    _plans: dict[Form, Plan | None] = attrs.field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.is_planned, self.is_paged = self.rules.lookups_planned, self.rules.lookups_paged
@@ -119,19 +114,25 @@ class Lookup:
         self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
     ) -> list[Any]:
         """See `Actor.find`."""
-        if after is None and self.is_planned:
-            keys = self._keys_without_plan(filters, order_by, limit)
+        form = _form_of(order_by, filters)
+        if after is None and self.is_planned and form:
+            keys = self._keys_without_plan(form, filters, limit)
             if keys is not None and len(keys) <= self.scan_max:
                 if len(keys) > self.scan_max // 2:
                     search = Search(self._conditions(filters), self.order(order_by), limit, None)
                     self._note_examined(len(keys), search)
                 return _native.reach_actors(self.actor.cls, keys)
-        conditions = self._conditions(filters)
-        order = self.order(order_by)
+        plan = form and self._plan(form)
+        if plan and (applied := plan.applied_to(filters)):
+            (conditions, candidates), order = applied, plan.order
+        else:
+            conditions, candidates, order = self._conditions(filters), None, self.order(order_by)
         if limit is not None and limit < 0:
             raise ContextMisuse("find: the limit is 0 or more")
         search = Search(conditions, order, limit, self._cursor(order, order_by, after))
         try:
+            if candidates:
+                return self._read(candidates, search)
             return self._planned(search) if self.is_planned else self._unplanned(search)
         except Exhausted:
             raise self._too_many(search) from None
@@ -142,26 +143,31 @@ class Lookup:
             raise AttributeError("count needs cluster version 7: upgrade all replicas")
         if filters and (count := self._count_without_plan(filters)) is not None:
             return count
-        conditions = self._conditions(filters)
-        if not conditions:
+        if not filters:
             return len(self.state.actors[self.actor.id]) - sum(
                 id == self.actor.id and key in self.state.actors[id]
                 for id, key in self.state.quarantined
             )
-        paths = list[Path]()
-        for path in self._paths(conditions):
-            if path.is_exact:
-                return path.count(len(self.state.actors[self.actor.id]))
-            paths.append(path)
+        plan = self._plan((COUNTED, *filters))
+        if plan and (applied := plan.applied_to(filters)):
+            conditions, candidates = applied
+        else:
+            conditions = self._conditions(filters)
+            candidates = self._for_count(conditions, self._path_through(conditions))
+        if candidates.direct:
+            return candidates.direct.count(len(self.state.actors[self.actor.id]))
         search = Search(conditions, self._by_key, None, None)
         try:
-            return len(self._planned(search, paths))
+            if (keys := _listed_keys(conditions)) is not None:
+                return len(self._by_listed_keys(keys, search))
+            return len(self._read(candidates, search))
         except Exhausted:
             raise self._too_many(search) from None
 
     def exact_path(self, filters: dict[str, Any]) -> Path | None:
         """Return the part of an index that holds exactly the matching actors, if there is one."""
-        paths = self._paths(self._conditions(filters))
+        conditions = self._conditions(filters)
+        paths = self._paths(conditions, self._by_key, self._path_through(conditions))
         return next((path for path in paths if path.is_exact), None)
 
     # Arguments
@@ -251,17 +257,12 @@ class Lookup:
     # Shortcuts
 
     def _keys_without_plan(
-        self, filters: dict[str, Any], order_by: OrderBy, limit: int | None
+        self, form: Form, filters: dict[str, Any], limit: int | None
     ) -> list[bytes] | None:
         if limit is None:
             limit = self.scan_max + 1 if self.scan_max < COUNT_MAX else COUNT_MAX
         elif type(limit) is not int or not 0 < limit <= self.scan_max:
             return None
-        if order_by is not None and type(order_by) is not str:
-            if type(order_by) not in (tuple, list) or not set(map(type, order_by)) <= {str}:
-                return None
-            order_by = tuple(order_by)
-        form = (order_by, *filters)
         shortcut = self._shortcuts.get(form) or self._choose_shortcut(form)
         if shortcut is None:
             if self._misread.isdisjoint(filters):
@@ -269,7 +270,7 @@ class Lookup:
             former = FormerShortcuts(
                 self._declared, self.indexes, self.actor.domains, self._conditions
             )
-            return former.keys(filters, order_by, limit)
+            return former.keys(filters, form[0], limit)
         keys = shortcut.entries.keys_of(shortcut.fixed, filters, shortcut.is_backward, limit)
         if keys is None:
             if (span := shortcut.span(filters)) is None:
@@ -312,27 +313,78 @@ class Lookup:
 
     # Plans
 
-    def _planned(self, search: Search, paths: list[Path] | None = None) -> list[Any]:
-        """Read an index that has the order, or else sort the smallest set of candidates. `paths`
-        are those of the search, if the caller has them already."""
-        for test in search.conditions:
-            if test.operator == AMONG and test.value.listed is not None:
-                return self._by_listed_keys(test.value.listed, search)
-        if paths is None and (tailored := self._tailored_path(search)):
-            return self._in_order(tailored, search, self.scan_max)
+    def _plan(self, form: Form) -> Plan | None:
+        if form not in self._plans:
+            if len(self._plans) >= FORMS_MAX:
+                self._plans.clear()
+            plan = None
+            names = form[1:]
+            if self.is_paged and self._misread.isdisjoint(names) and KEY_NAMES.isdisjoint(names):
+                with suppress(Unplannable, ContextMisuse):  # The general code reports a mistake.
+                    plan = self._make_plan(form[0], names)
+            self._plans[form] = plan
+        return self._plans[form]
+
+    def _make_plan(self, order_by: Any, names: Sequence[str]) -> Plan:
+        def path_through(name: str) -> Path:
+            outlines.append(outline_of(self._keys, self._declared[name], self.indexes[name], terms))
+            return outlines[-1].path
+
+        conditions = [self._condition(name, ()) for name in names]
+        terms = [
+            Term(name, field, operator, self.actor.domains.get(field))
+            for name, (field, operator, _) in zip(names, conditions, strict=True)
+        ]
+        outlines = list[Outline]()
+        if order_by is COUNTED:
+            order, chosen = self._by_key, self._for_count(conditions, path_through)
+        else:
+            order = self.order(order_by)
+            chosen = self._for_find(conditions, order, path_through)
+        return Plan.of(terms, order, chosen, outlines)
+
+    def _planned(self, search: Search) -> list[Any]:
+        """Plan one lookup, and read it."""
+        conditions, order, _, _ = search
+        if (keys := _listed_keys(conditions)) is not None:
+            return self._by_listed_keys(keys, search)
+        return self._read(self._for_find(conditions, order, self._path_through(conditions)), search)
+
+    def _for_find(
+        self, conditions: list[Condition], order: Order, path_through: PathThrough
+    ) -> Candidates:
+        if tailored := self._tailored_path(conditions, order, path_through):
+            return Candidates(tailored)
+        return self._among(self._paths(conditions, order, path_through), order)
+
+    def _for_count(self, conditions: list[Condition], path_through: PathThrough) -> Candidates:
+        paths = list[Path]()
+        for path in self._paths(conditions, self._by_key, path_through):
+            if path.is_exact:
+                return Candidates(path)
+            paths.append(path)
+        return self._among(paths, self._by_key)
+
+    def _among(self, paths: Iterable[Path], order: Order) -> Candidates:
         ordered = list[Path]()
         narrowed = list[Path]()
-        for path in paths or self._paths(search.conditions, search.order):
-            if path.is_exact and self._is_total(path, search):
-                return self._in_order(path, search, self.scan_max)
-            if path.sorted_fields(search.order):
+        for path in paths:
+            if path.is_exact and self._is_total(path, order):
+                return Candidates(path)
+            if path.sorted_fields(order):
                 ordered.append(path)
             if path.is_narrowed:
                 narrowed.append(path)
         # An index with only a part of the order, or with further fields, must read all ties.
-        ordered.sort(key=lambda path: not self._is_total(path, search))
-        if exact := next((path for path in ordered if path.is_exact), None):
-            return self._in_order(exact, search, self.scan_max)
+        ordered.sort(key=lambda path: not self._is_total(path, order))
+        exact = next((path for path in ordered if path.is_exact), None)
+        return Candidates(exact) if exact else Candidates(None, ordered, narrowed)
+
+    def _read(self, candidates: Candidates, search: Search) -> list[Any]:
+        """Read an index that has the order, or else sort the smallest set of candidates."""
+        direct, ordered, narrowed = candidates
+        if direct:
+            return self._in_order(direct, search, self.scan_max)
         size, smallest = self._smallest(narrowed)
         ordered_size, in_order = self._smallest(ordered)
         if in_order and (smallest is None or size > self.scan_max or ordered_size <= size):
@@ -347,17 +399,19 @@ class Lookup:
             raise Exhausted
         return self._by_sorting(smallest, search)
 
-    def _tailored_path(self, search: Search) -> Path | None:
+    def _tailored_path(
+        self, conditions: list[Condition], order: Order, path_through: PathThrough
+    ) -> Path | None:
         """The path that the plan would choose, if an index has just the fields of the search. Looking
         there first saves making a path through each beginning of a compound index."""
-        fields = {*[test.field for test in search.conditions], *search.order.fields}
+        fields = {*[test.field for test in conditions], *order.fields}
         for name, declared in reversed(self._declared.items()):
             if len(declared.names) == len(fields) > 1 and fields.issuperset(declared.names):
                 try:
-                    path = self._path(name, search.conditions)
+                    path = path_through(name)
                 except (TypeError, ValueError, ContextMisuse):
                     return None  # The plan decides which wrong value it reports.
-                if path.is_exact and self._is_total(path, search):
+                if path.is_exact and self._is_total(path, order):
                     return path
         return None
 
@@ -384,18 +438,23 @@ class Lookup:
     def _path(self, name: str, conditions: list[Condition]) -> Path:
         return path_of(self._keys, self._declared[name], self.indexes[name], conditions)
 
-    def _paths(self, conditions: list[Condition], order: Order | None = None) -> Iterator[Path]:
+    def _path_through(self, conditions: list[Condition]) -> PathThrough:
+        return lambda name: self._path(name, conditions)
+
+    def _paths(
+        self, conditions: list[Condition], order: Order, path_through: PathThrough
+    ) -> Iterator[Path]:
         """Through the indexes that may help, the last declared first."""
         named = {test.field for test in conditions}
-        named.add(order.fields[0] if order and order.fields else KEY)
+        named.add(order.fields[0] if order.fields else KEY)
         for name, declared in reversed(self._declared.items()):
             if (declared.names or [KEY])[0] in named:
-                yield self._path(name, conditions)
+                yield path_through(name)
 
-    def _is_total(self, path: Path, search: Search) -> bool:
-        return path.has_whole(search.order, may_mix=self.is_paged)
+    def _is_total(self, path: Path, order: Order) -> bool:
+        return path.has_whole(order, may_mix=self.is_paged)
 
-    def _smallest(self, paths: list[Path]) -> tuple[int, Path | None]:
+    def _smallest(self, paths: Sequence[Path]) -> tuple[int, Path | None]:
         """A size above the limit stands for any larger one."""
         size, smallest = min(self.scan_max, COUNT_MAX) + 1, None
         for path in paths:
@@ -421,13 +480,15 @@ class Lookup:
 
     def _in_order(self, path: Path, search: Search, examined_max: int) -> list[Any]:
         """The first actors of each range, merged."""
-        _, order, limit, after = search
-        is_total, budget, found = self._is_total(path, search), [examined_max], list[Any]()
+        conditions, order, limit, after = search
+        is_total, budget, found = self._is_total(path, order), [examined_max], list[Any]()
         is_filtered = not (path.is_exact and self.is_planned)
         for within in path.ranges:
             if is_total:
                 actors = path.walk(within, budget, order.descending, after, limit)
-                found += islice(filter(search.matches, actors) if is_filtered else actors, limit)
+                found += islice(
+                    filter(matcher(conditions), actors) if is_filtered else actors, limit
+                )
             else:
                 found += _with_ties(path, within, search, budget, is_filtered)
         self._note_examined(examined_max - budget[0], search)
@@ -438,46 +499,36 @@ class Lookup:
     def _note_examined(self, count: int, search: Search) -> None:
         if count > self.scan_max // 2:
             what = f"actors of {self.actor.name} in a lookup"
-            near_limit(what, count, self.scan_max, self._remedy(search))
+            near_limit(what, count, self.scan_max, self._advice(search))
 
     def _too_many(self, search: Search) -> LimitExceeded:
         problem = f"this lookup would scan more than {self.scan_max:,} actors of {self.actor.name}"
         if self.is_paged:
-            return LimitExceeded(f"{problem}: {self._remedy(search)}")
+            return LimitExceeded(f"{problem}: {self._advice(search)}")
         return LimitExceeded(
             f"this lookup would scan more than {self.scan_max:,} actors of {self.actor.name}: declare an "
             "index() on the field that it filters or sorts by, and page with `limit` and `after`"
             + (", or declare a compound Index of those fields" if self.is_planned else "")
         )
 
-    def _remedy(self, search: Search) -> str:
-        """Names the index with which a page of this search costs only what it holds."""
-        tests = [test for test in search.conditions if test.field != KEY]
-        equal = [test.field for test in tests if test.choices is not None]
-        ranged = [test.field for test in tests if test.field not in equal][:1]
-        sorted_by = search.order.fields or ranged
-        names = (*dict.fromkeys(name for name in equal if name not in sorted_by), *sorted_by)
-        steps = list[str]()
-        if not any(
-            one.names == names and (one.is_ordered or not sorted_by)
-            for one in self._declared.values()
-        ):
-            listed = ", ".join(f'"{name}"' for name in names or [KEY])
-            steps.append(f"declare Index({listed}) in the class's `indexes`")
-        if ranged and not search.order.fields:
-            steps.append(f'order by "{ranged[0]}"')
-        if search.limit is None:
-            steps.append("page with `find(limit=..., after=...)` or use context.for_each")
-        elif search.limit > (most := self.scan_max // 2):
-            steps.append(
-                f"lower `limit` to {most:,} or less and continue with `after`, or use context.for_each"
-            )
-        if not steps and self.rules.errors_reworded:
-            return (
-                "narrow the search, since an index helps with a range only if that is on the field "
-                "in `order_by`"
-            )
-        return ", and ".join(steps) or "narrow it, since an index serves a range only on its order"
+    def _advice(self, search: Search) -> str:
+        return advice_for(search, self._declared.values(), self.scan_max, self.rules)
+
+
+def _form_of(order_by: Any, filters: dict[str, Any]) -> Form | None:
+    """None if the order is not given as text."""
+    if order_by is None or type(order_by) is str:
+        return (order_by, *filters)
+    is_text = type(order_by) in (tuple, list) and set(map(type, order_by)) <= {str}
+    return (tuple(order_by), *filters) if is_text else None
+
+
+def _listed_keys(conditions: list[Condition]) -> list[bytes] | None:
+    """The keys of the first condition that names each of its keys."""
+    for test in conditions:
+        if test.operator == AMONG and test.value.listed is not None:
+            return test.value.listed
+    return None
 
 
 def _choices(name: str, value: Any) -> Iterable[Any]:
@@ -493,7 +544,8 @@ def _tuple_rank(key: Any) -> Any:
 
 def _first(actors: Iterable[Any], search: Search) -> list[Any]:
     # First the conditions, which may exclude values that have no order.
-    return search.order.sorted([*filter(search.matches, actors)], search.after)[: search.limit]
+    conditions, order, limit, after = search
+    return order.sorted([*filter(matcher(conditions), actors)], after)[:limit]
 
 
 def _is_sequence(value: Any, length: int) -> bool:
@@ -513,7 +565,7 @@ def _with_ties(
     descending = (is_backward,) * (len(path.declared.names) + 1)
     actors = path.walk(within, budget, descending, None, limit)
     if is_filtered:
-        actors = filter(search.matches, actors)
+        actors = filter(matcher(search.conditions), actors)
     if after is not None:
         actors = (actor for actor in actors if order.is_after(actor, after))
     taken = [*islice(actors, limit)]
@@ -524,35 +576,3 @@ def _with_ties(
             break
         taken.append(actor)
     return taken
-
-
-@define
-class CombinedLookup:
-    """The lookups of a base class that the App does not list: those of its subclasses, merged."""
-
-    parts: list[Lookup]
-
-    def all(self) -> list[Any]:
-        """Class by class, in the App's order."""
-        return [actor for part in self.parts for actor in part.all()]
-
-    def find(
-        self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
-    ) -> list[Any]:
-        """See `Actor.find`."""
-        filters = _repeatable(filters)
-        found = [one for part in self.parts for one in part.find(filters, order_by, limit, after)]
-        return self.parts[0].order(order_by).sorted(found)[:limit]
-
-    def count(self, filters: dict[str, Any]) -> int:
-        """See `Actor.count`."""
-        filters = _repeatable(filters)
-        return sum(part.count(filters) for part in self.parts)
-
-
-def _repeatable(filters: dict[str, Any]) -> dict[str, Any]:
-    """`__in` may be given a generator."""
-    return {
-        name: [*cast(Iterator[Any], value)] if isinstance(value, Iterator) else value
-        for name, value in filters.items()
-    }

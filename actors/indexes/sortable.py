@@ -61,28 +61,38 @@ def _decimal(number: Decimal) -> bytes:
     return b"\1" + size.translate(INVERTED) if number.is_signed() else b"\3" + size
 
 
-def _datetime(moment: datetime) -> bytes:
+def _datetime(moment: datetime) -> int:
     if moment.tzinfo is None:
         raise ValueError("a datetime needs a time zone")
-    return encode_integer((moment - EPOCH) // MICROSECOND)
+    return (moment - EPOCH) // MICROSECOND
 
 
-def _time(moment: time) -> bytes:
+def _time(moment: time) -> int:
     if moment.tzinfo is not None:
         raise ValueError("a time cannot have a time zone")
     return _datetime(datetime.combine(EPOCH, moment, UTC))
 
 
+NUMBERED: dict[type, Callable[[Any], int]] = {
+    date: date.toordinal,
+    datetime: _datetime,
+    time: _time,
+    timedelta: lambda span: span // MICROSECOND,
+}
+"""The types that are encoded as an integer which sorts as they do."""
+
+
+def _by_number(number_of: Callable[[Any], int]) -> Callable[[Any], bytes]:
+    return lambda value: encode_integer(number_of(value))
+
+
 ENCODERS: dict[type, Callable[[Any], bytes]] = {
+    **{kind: _by_number(number_of) for kind, number_of in NUMBERED.items()},
     bool: encode_integer,
     int: encode_integer,
     float: _float,
     str: lambda text: _bytes(text.encode()),
     bytes: _bytes,
     Decimal: _decimal,
-    date: lambda day: encode_integer(day.toordinal()),
-    datetime: _datetime,
-    time: _time,
-    timedelta: lambda span: encode_integer(span // MICROSECOND),
     UUID: lambda id: PRESENT + id.bytes,
 }

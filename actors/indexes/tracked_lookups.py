@@ -5,16 +5,17 @@ recorded ranges, or one of the actors that it has reached changes. A lookup that
 recorded as a read of the whole class. Recording changes no result.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
 from attrs import define, field
 
 from .. import _native
 from ..errors import LimitExceeded
+from .criteria import Search
 from .index_paths import Path
 from .keys import Span
-from .lookups import Lookup, Search
+from .lookups import Lookup
 
 ReadRange = tuple[int, str, bytes, bytes]
 """An actor type, the name of an index, and its entries from the first bound to before the second."""
@@ -99,7 +100,7 @@ class TrackedLookup(Lookup):
         self.reads.actors.update((self.actor.id, key) for key in keys)
         return super()._by_listed_keys(keys, search)
 
-    def _smallest(self, paths: list[Path]) -> tuple[int, Path | None]:
+    def _smallest(self, paths: Sequence[Path]) -> tuple[int, Path | None]:
         # These counts only choose the plan, and every plan has the same result.
         noted = len(self.reads.ranges)
         smallest = super()._smallest(paths)

@@ -29,7 +29,8 @@ from ..fields.constraints import StateCheck
 from ..fields.required_fields import NOT_SET, UNSET
 from ..fields.text_keys import Key
 from ..indexes import indexes
-from ..indexes.lookups import SCAN_MAX, CombinedLookup, Lookup
+from ..indexes.combined_lookups import CombinedLookup
+from ..indexes.lookups import SCAN_MAX, Lookup
 from ..indexes.tracked_lookups import Reads, TrackedLookup
 from ..limit_warnings import (
     ACTORS_REMEDY,

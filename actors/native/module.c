@@ -91,7 +91,8 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &shape_spec, &shape_type) && add_type(module, &transaction_spec, &transaction_type) &&
         add_type(module, &actor_base_spec, &actor_base_type) && add_type(module, &method_spec, &method_type) &&
         add_type(module, &index_spec, &index_type) && add_actor_functions(module) && add_method_functions(module) &&
-        add_index_functions(module) && add_build_change(module) && add_in_place(module) &&
+        add_index_functions(module) && add_condition_functions(module) &&
+        add_build_change(module) && add_in_place(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_pop_orders(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
         add_finalizers(module) && add_slot_columns(module) && add_field_changes(module) &&

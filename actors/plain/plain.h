@@ -11,6 +11,7 @@ extern PyType_Spec actor_base_spec, method_spec, index_spec;
 int add_actor_functions(PyObject *module);
 int add_method_functions(PyObject *module);
 int add_index_functions(PyObject *module);
+int add_condition_functions(PyObject *module);
 /* The actor was just created, or is about to be deleted. */
 int index_actor(struct transaction *transaction, PyObject *instance, int adds);
 
