@@ -7,7 +7,7 @@ hold actors that do not meet the conditions, unless it `is_exact`.
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from functools import partial
-from itertools import groupby
+from itertools import chain, groupby
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -103,7 +103,7 @@ class Path:
         page = partial(self._page, base, (within.start, within.end), descending)
         if batch == 0:
             return iter(page(after, 0))  # A wrong cursor fails even so.
-        return _walk(page, names[first:], after, batch or FIRST_BATCH, budget)
+        return chain.from_iterable(_pages(page, names[first:], after, batch or FIRST_BATCH, budget))
 
     def from_values(
         self, within: Range, first: int, values: Sequence[Any], is_backward: bool
@@ -170,20 +170,29 @@ class Path:
         return low, high
 
 
-def _walk(
+def smallest_of(paths: Sequence[Path], enough: int) -> tuple[int, Path | None]:
+    """The first of the paths with the fewest actors, and their number, up to `enough`."""
+    size, smallest = enough, None
+    for path in paths:
+        if (count := path.count(size)) < size or smallest is None:
+            size, smallest = count, path
+    return size, smallest
+
+
+def _pages(
     page: Callable[[Cursor | None, int], list[Any]],
     names: tuple[str, ...],
     after: Cursor | None,
     batch: int,
     budget: list[int],
-) -> Iterator[Any]:
+) -> Iterator[list[Any]]:
     while True:
         wanted = min(batch, budget[0]) or 1
         actors = page(after, wanted)
         if actors and not budget[0]:
             raise Exhausted
         budget[0] -= len(actors)
-        yield from actors
+        yield actors
         if len(actors) < wanted:
             return
         after = Cursor([getattr(actors[-1], name) for name in names], actors[-1].key)

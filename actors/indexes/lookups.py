@@ -36,7 +36,7 @@ from .criteria import (
     matcher,
 )
 from .former_shortcuts import FormerShortcuts
-from .index_paths import Exhausted, Path, Range, path_of
+from .index_paths import Exhausted, Path, Range, path_of, smallest_of
 from .indexes import KEY, DeclaredIndex, kept
 from .keys import STARTS_WITH, KeyOrder, order_of, rank_of_parts
 from .plans import Candidates, Outline, Plan, Term, Unplannable, outline_of
@@ -386,7 +386,9 @@ class Lookup:
         if direct:
             return self._in_order(direct, search, self.scan_max)
         size, smallest = self._smallest(narrowed)
-        ordered_size, in_order = self._smallest(ordered)
+        ordered_size, in_order = (
+            (size, smallest) if ordered is narrowed else self._smallest(ordered)
+        )
         if in_order and (smallest is None or size > self.scan_max or ordered_size <= size):
             return self._in_order(in_order, search, self.scan_max)
         if in_order and size > FEW and search.limit is not None:
@@ -456,11 +458,13 @@ class Lookup:
 
     def _smallest(self, paths: Sequence[Path]) -> tuple[int, Path | None]:
         """A size above the limit stands for any larger one."""
-        size, smallest = min(self.scan_max, COUNT_MAX) + 1, None
-        for path in paths:
-            if (count := path.count(size)) < size or smallest is None:
-                size, smallest = count, path
-        return size, smallest
+        beyond = min(self.scan_max, COUNT_MAX) + 1
+        if len(paths) > 1 and beyond > FEW:
+            # Counting a large range takes long, and is needless if another path is small.
+            size, smallest = smallest_of(paths, FEW)
+            if size < FEW:
+                return size, smallest
+        return smallest_of(paths, beyond)
 
     # Reading
 

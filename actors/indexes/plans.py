@@ -172,8 +172,7 @@ class Plan:
             return None
         if self.is_direct:
             return conditions, Candidates(paths[0])
-        ordered, narrowed = (
-            map(paths.__getitem__, self.ordered),
-            map(paths.__getitem__, self.narrowed),
-        )
-        return conditions, Candidates(None, [*ordered], [*narrowed])
+        ordered = narrowed = [*map(paths.__getitem__, self.narrowed)]
+        if self.ordered != self.narrowed:
+            ordered = [*map(paths.__getitem__, self.ordered)]
+        return conditions, Candidates(None, ordered, narrowed)
