@@ -79,13 +79,13 @@ def upcast(
         class Wallet(Actor[str], version=1):
             cents: int = 0
 
-            @upcast(from_version=0, drops=["euros"])
+            @upcast(from_version=0, types={"euros": Decimal}, drops=["euros"])
             @staticmethod
             def from_euros(fields: Fields) -> Fields:
-                return {"cents": 100 * fields["euros"]}
+                return {"cents": int(100 * fields["euros"])}
 
     The fields are plain values, so a Decimal, a date or a UUID is a string, and an object is a dict.
-    Those that `types` names arrive as that type, as with `types={"euros": Decimal}`.
+    If you compute with such a field, give its type in `types`.
 
     Data that is several versions old passes through each upcaster in turn. `after` names a migration
     of an earlier release that this one relies on: a cluster that has not run it refuses the build.
