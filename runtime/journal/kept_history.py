@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 from ...actors.machine_state.forgetting import Forgetting
 from .history_files import HistoryFiles, link_into_history, read_history_files
@@ -127,10 +127,12 @@ class KeptHistory:
         starts, segments = self._files.starts, self._files.segments
         start = starts[at]
         freed_bytes = self._unlink(start.snapshot, start.snapshot_bytes) if start.snapshot else 0
-        del starts[at]
-        while segments and (not starts or segments[0].id < starts[0].segment_id):
+        starts[at] = evolve(start, snapshot=None, snapshot_bytes=0)
+        others = starts[:at] + starts[at + 1 :]
+        while segments and (not others or segments[0].id < others[0].segment_id):
             freed_bytes += self._unlink(segments[0].path, segments[0].size_bytes)
             del segments[0]
+        del starts[at]  # Last, since it dates any segments that could not be deleted.
         return freed_bytes
 
     def _unlink(self, path: Path, size_bytes: int) -> int:

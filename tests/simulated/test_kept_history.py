@@ -1,8 +1,10 @@
 """The log is kept by size and age, whatever the number of releases, restarts and crashes."""
 
+import errno
 import os
 import shutil
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 from simulated_cluster import SECOND, Cluster
@@ -213,6 +215,29 @@ def test_it_outlives_releases_but_not_the_period_of_forgetting(is_set_later):
             assert not forgetting["overdue"]
             assert not copies() or forgetting["oldest_copy_s"] <= wall_s_at(cluster, deleted_s)
         assert copies() == []
+
+
+def test_files_that_cannot_be_deleted_are_overdue_and_stop_no_replica(monkeypatch):
+    period_s, unlink = 24, Path.unlink
+
+    def refuse_segments(path, **options):
+        if path.parent == directory and path.suffix == ".log" and path.exists():
+            raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+        unlink(path, **options)
+
+    with Cluster(FIRST, forget_after_s=period_s, **ALONE) as cluster:
+        replica, directory = cluster[1], history_directory(cluster[1].directory)
+        label(cluster, "a secret")
+        with monkeypatch.context() as patches:
+            patches.setattr(Path, "unlink", refuse_segments)
+            cluster.run(period_s + 1)
+            for _ in range(period_s):
+                cluster.run(0.5)
+                assert cluster.control(replica, "status")["forgetting"]["overdue"]
+            assert replica.said("Cannot update")
+        cluster.run(3)
+        assert not cluster.control(replica, "status")["forgetting"]["overdue"]
+        assert not (directory / "00000001.log").exists()
 
 
 def wall_s_at(cluster, time_s):
