@@ -126,13 +126,15 @@ class Folder:
             is_new = not self.path.exists()
             create_directory(self.path, private=True)
             if is_new and self.owner:
-                os.lchown(self.path, *self.owner)
+                with suppress(OSError):  # A network folder may not let root give files away.
+                    os.lchown(self.path, *self.owner)
             with sibling_directory(writer, WRITING) as scratch:
                 (scratch / name).touch(PRIVATE_FILE)
                 shutil.copyfile(source, scratch / name)
                 with (scratch / name).open("rb") as copy:
                     if self.owner:
-                        os.fchown(copy.fileno(), *self.owner)
+                        with suppress(OSError):
+                            os.fchown(copy.fileno(), *self.owner)
                     os.fsync(copy.fileno())
                     os.posix_fadvise(copy.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
                     _compare(source, copy, str(self.path))

@@ -1,6 +1,7 @@
 """Stores with rules of their own: a bucket that locks its objects, and a folder that root writes to."""
 
 import base64
+import errno
 import hashlib
 import os
 import threading
@@ -119,3 +120,16 @@ def test_what_root_adds_to_a_series_belongs_to_the_replicas_user(data, tmp_path,
 
     paths = [tmp_path / "series", *Path(tmp_path, "series").iterdir()]
     assert (given or [path.stat().st_uid for path in paths]) == [data.stat().st_uid] * 2
+
+
+def test_a_folder_that_refuses_another_owner_still_takes_the_backup(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+
+    for name in ("lchown", "fchown"):
+        monkeypatch.setattr(os, name, refuse)
+    store = stores.Folder(tmp_path / "series", stores.Owner(SERVICE_USER, SERVICE_USER))
+
+    store.put(Path(__file__), "backup.tar")
+
+    assert store.sizes().keys() == {"backup.tar"}
