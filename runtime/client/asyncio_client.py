@@ -347,6 +347,10 @@ class Client(ClusterClient):
     async def _resolve_earlier(
         self, number: int, key: Key | None, command: Command[Any] | None, deadline_s: float | None
     ) -> Any:
+        if self._is_resuming:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self.deadline_s if deadline_s is None else deadline_s):
+                    await self._opened.wait()
         try:
             return self._resolved(number, key, command)
         except NotApplied:

@@ -343,6 +343,8 @@ class BlockingClient(ClusterClient):
         turns, deadline = self._one_thread(), self._deadline(deadline_s)
         number, unresolved = self._take_unresolved(request)
         if unresolved is None:
+            if self._is_resuming:
+                turns.run(partial(self._wait_for_resumption, deadline), deadline, _nothing)
             try:
                 return self._resolved(number, key, command)
             except NotApplied:
@@ -511,6 +513,10 @@ class BlockingClient(ClusterClient):
     def _wait(self, request: Request, deadline: float) -> None:
         """Wait until the request is settled, or the deadline has passed."""
         while not request.settled and self._pump(deadline):
+            pass
+
+    def _wait_for_resumption(self, deadline: float) -> None:
+        while self._is_resuming and self._pump(deadline):
             pass
 
     # The connection

@@ -264,8 +264,10 @@ class ClusterClient:
 
     def _move_to(self, cluster_id: bytes) -> Departure:
         """Start over with a cluster whose log is not the one that the session was in."""
-        end_session(self.session, cluster_id)
+        ended = self.session
+        end_session(ended, cluster_id)
         self._adopt_session(Session(cluster_id=cluster_id))
+        self.session.woken.extend(ended.woken)  # Their tasks have yet to be resumed.
         self._has_moved = True
         return TryNext(RESTORED)
 
@@ -460,6 +462,8 @@ class ClusterClient:
             found = self._unresolved.pop((request.session_id, number), None)
             if found is None and request.session_id not in (self.session.id, self.session.first_id):
                 raise SessionExpired(f"request {number} belongs to a session that has ended")
+            if found is None and request.session_id != self.session.first_id:
+                raise _not_unresolved(number)  # A resumed session had other requests.
             return number, found
         keys = [key for key in list(self._unresolved) if key[1] == number]
         if len(keys) > 1:
@@ -469,18 +473,32 @@ class ClusterClient:
             )
         return number, self._unresolved.pop(keys[0], None) if keys else None
 
+    @property
+    def _is_resuming(self) -> bool:
+        """Whether the outcomes of an earlier process's requests are still to be learned."""
+        session = self.session
+        return session.resumption is not None and not session.opened and session.dead is None
+
     def _resolved(self, number: int, key: Key | None, command: Command[Any] | None) -> Any:
         """How a request of an earlier process ended. Raises NotApplied if it was not applied."""
         if self.session.resumption is None:
-            raise ValueError(
-                f"request {number} is not among this client's requests with an unknown outcome"
-            )
+            raise _not_unresolved(number)
+        if not self.session.opened:
+            unknown = Unknown(number, self._why_unserved())
+            unknown.session_id = self.session.id
+            raise self.session.dead or unknown
         reply = self.session.resumption.outcome(number)
         if key is None or command is None:
             raise ValueError(
                 "pass the key and the command too: its class defines how to decode the reply"
             )
         return call(key, command).result(reply)
+
+
+def _not_unresolved(number: int) -> ValueError:
+    return ValueError(
+        f"request {number} is not among this client's requests with an unknown outcome"
+    )
 
 
 def inherit_addresses(client: ClusterClient, earlier: ClusterClient | None) -> None:

@@ -12,6 +12,7 @@ from processes.cluster_load import cells
 
 from leftfold import BlockingClient, Client, Disconnected, EventsLost, SessionExpired, Unknown
 from leftfold.actors.ledger import BalanceOf, Deposit, app
+from leftfold.actors.protocol.slot_layout import REPLY, SlotType, Status
 from leftfold.runtime.client import cluster_client
 from leftfold.runtime.protocol.client_frames import open_session
 from leftfold.runtime.protocol.restore_point import restored_cluster_id
@@ -99,6 +100,45 @@ def test_unknown_commands_of_two_sessions_are_not_confused(cluster, kind, sleep_
         assert client.call("resolve", new).cents == 1101
 
 
+def test_an_unknown_of_a_later_session_is_not_looked_up_in_the_resumed_one(cluster):
+    with BlockingClient.connect(cluster.text, keep=True) as first:
+        saved = first.session_id
+    with BlockingClient.connect(cluster.text, session=saved) as client:
+        forget(cluster, client)
+        client.ask(*DEPOSIT)
+        cluster.leader.handles_requests = False
+        with pytest.raises(Unknown) as raised:
+            client.ask(*DEPOSIT, deadline_s=0.05)
+        cluster.leader.handles_requests = True
+        cluster.leader.hang_up()
+
+        assert client.resolve(raised.value, *DEPOSIT).cents == 2
+        with pytest.raises(ValueError, match="not among"):
+            client.resolve(raised.value, *DEPOSIT)
+
+
+@either
+def test_resolve_may_be_the_first_use_of_a_resumed_session(cluster, kind):
+    async def resolve(client, request, **options):
+        outcome = client.resolve(request, *DEPOSIT, **options)
+        return await outcome if kind == "asyncio" else outcome
+
+    async def run(client):
+        cluster.leader.handles_requests = False
+        with pytest.raises(Unknown) as raised:
+            await resolve(client, 1, deadline_s=0.05)
+        cluster.leader.handles_requests = True
+        cluster.leader.hang_up()
+        assert (await resolve(client, raised.value)).cents == 1
+        assert (await resolve(client, 2)).cents == 2
+        await client.aclose() if kind == "asyncio" else client.close()
+
+    with BlockingClient.connect(cluster.text, keep=True) as first:
+        first.ask(*DEPOSIT)
+    connect = Client.connect if kind == "asyncio" else BlockingClient.connect
+    asyncio.run(run(connect(cluster.text, session=first.session_id)))
+
+
 def test_ask_many_sends_nothing_after_a_command_in_doubt(cluster):
     def lose_the_third_reply(slot):
         replies.append(slot)
@@ -159,6 +199,33 @@ def test_a_command_in_flight_at_a_restore_is_unknown_and_never_sent_again(cluste
         assert client.call("query", "bank", BalanceOf("alice")).cents == 11
         assert client.ask(100) == 111
         assert balances == [11] and client.client.cluster_id == cluster.leader.cluster_id
+
+
+def test_an_answer_that_arrives_with_the_news_of_a_lost_log_is_returned(cluster):
+    def answer_together(slot):
+        if REPLY.unpack_from(slot)[1] == SlotType.ANSWER:
+            held.append(slot)
+        elif REPLY.unpack_from(slot)[1] == SlotType.REPLY:
+            held.append(REPLY.pack(REPLY.size, *expired, 0, 0, Status.SESSION_EXPIRED, 0))
+        if len(held) < 2:
+            return []
+        cluster.leader.rewrite = lambda slot: [slot]
+        return [b"".join(sorted(held, key=lambda each: each[4] != SlotType.ANSWER))]
+
+    async def run():
+        async with Client.connect(cluster.text, on_restore=lambda: None, patience_s=60) as client:
+            await client.ask(*DEPOSIT)
+            await client.query("bank", BalanceOf("alice"))
+            expired.extend([SlotType.REPLY, 0, client.session_id, 2])
+            cluster.leader.rewrite = answer_together
+            query = asyncio.create_task(client.query("bank", BalanceOf("alice")))
+            with pytest.raises(Unknown, match="restored"):
+                await client.ask("bank", Deposit("bob", 1))
+            await asyncio.wait({query}, timeout=10)
+            assert query.result().cents == 1
+
+    held, expired = [], []
+    asyncio.run(run())
 
 
 def test_a_client_waits_out_a_cluster_that_is_no_restored_one(cluster):
