@@ -25,6 +25,7 @@ from ...actors.system_messages.web_requests import FindActor, Outcome, SetWill
 from ..client import tracing
 from ..client.session import ANSWERS_UNREAD, MEMORY_FULL
 from ..protocol import client_frames as frames
+from ..serving.token_bucket import Bucket
 from .actor_quota import Sent
 from .browser_protocol import (
     ABSENT,
@@ -66,7 +67,7 @@ from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
 from .page_events import PageEvents
 from .page_spans import PageSpans
 from .presence import owner_of, page_owners
-from .quotas import BYTES_PER_REQUEST
+from .quotas import BYTES_PER_REQUEST, HOUR_S
 from .websocket import WebSocket
 
 if TYPE_CHECKING:
@@ -78,6 +79,8 @@ SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
 FAILURES_MAX = 4_096
 TOO_MANY_PAGES = "This user has opened too many pages within an hour."
+SESSION_CHANGES_PER_HOUR_MAX = 10
+"""For one connection, since a stranger may have no other quota. A page needs two or three."""
 TOO_LARGE = "the request is too large"
 
 
@@ -94,6 +97,9 @@ class BrowserConnection:
         self.address = b""
         """The session in the cluster. It differs for each caller, so that a user who logs in
         on somebody else's page does not continue that user's session."""
+        self._session_changes = Bucket(
+            SESSION_CHANGES_PER_HOUR_MAX, SESSION_CHANGES_PER_HOUR_MAX / HOUR_S
+        )
         self.caller = b""
         self.follows_builds = False
         self.events = PageEvents(socket, self.send_text, self._flush_soon)
@@ -263,7 +269,11 @@ class BrowserConnection:
 
     def _use_session(self, session: bytes) -> None:
         """The page's session has expired, or may have. All else goes on as it is."""
-        if not self._quota.take_session(session, asyncio.get_running_loop().time()):
+        now_s = asyncio.get_running_loop().time()
+        if not self._session_changes.take(now_s):
+            self.refuse("This connection has changed its session too often.", again=True)
+            return
+        if not self._quota.take_session(session, now_s):
             self.refuse(TOO_MANY_PAGES, again=True)
             return
         former, self.session, self.address = self.address, session, self._address_of(session)

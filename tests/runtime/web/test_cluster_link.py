@@ -14,6 +14,7 @@ from leftfold.runtime.client.reconnecting.reconnect import Addresses
 from leftfold.runtime.client.session import NOT_READY
 from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.web.browser_connection import SESSION_CHANGES_PER_HOUR_MAX
 from leftfold.runtime.web.cluster_link import ClusterLink
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.process import WebServer
@@ -123,3 +124,27 @@ def test_pages_hear_of_a_failover_once_and_wait_for_the_new_leader(count: int) -
 
     with ScriptedCluster(exchange.app, count) as cluster:
         asyncio.run(run())
+
+
+def test_one_connection_cannot_fill_the_cluster_with_sessions() -> None:
+    async def run() -> list[dict]:
+        server = WebServer(WebConfig(app="", connect=cluster.text, port=0), exchange.app)
+        port = asyncio.get_running_loop().create_future()
+        running = asyncio.create_task(server.run(lambda _, at, __: port.set_result(at)))
+        async with asyncio.timeout(30), ClientSession() as http:
+            await server.caught_up.wait()
+            page = await http.ws_connect(f"http://127.0.0.1:{await port}/leftfold")
+            await page.send_json({"type": "hello", "version": 1, "session": "f" * 32})
+            assert (await page.receive_json())["type"] == "welcome"
+            heard = []
+            for count in range(SESSION_CHANGES_PER_HOUR_MAX + 1):
+                await page.send_json({"type": "session", "id": f"{count + 1:032x}"})
+                heard.append(await page.receive_json())
+        running.cancel()
+        return heard
+
+    with ScriptedCluster(exchange.app, 1) as cluster:
+        *changes, last = asyncio.run(run())
+
+    assert {change["type"] for change in changes} == {"session"}
+    assert (last["type"], last["again"]) == ("refused", "later")
