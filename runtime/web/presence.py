@@ -2,7 +2,8 @@
 
 While the cluster holds no wills, only owners who have set one here are reported. A user who
 disconnects has left between one grace period and one and a third later, unless any web server has
-seen them again. So has everyone if this machine is paused for that long, and pages then enter again.
+seen them again. So has everyone if this machine or the leader's is paused for that long, and pages
+then enter again.
 """
 
 import asyncio
@@ -49,7 +50,7 @@ class Presence:
     """Called when reports resume after a pause in which wills may have run."""
     has_wills: bool = False
     """Whether the cluster had any when it last answered."""
-    _reported_s: float = field(default=inf, init=False)
+    _confirmed_s: float = field(default=inf, init=False)
     _connected: Counter[bytes] = field(factory=Counter[bytes], init=False)
     _testators: set[bytes] = field(factory=set[bytes], init=False)
     _new: set[bytes] = field(factory=set[bytes], init=False)
@@ -86,16 +87,22 @@ class Presence:
             self._has_new.set()
         self.has_wills = has_wills
 
+    def all_enter_again(self) -> None:
+        """All pages have been told to, which makes up for any pause so far."""
+        self._confirmed_s = time.time()
+
     async def report_connected(self) -> None:
         """Report all owners at intervals, until cancelled."""
         await keep_reporting(self._report_all, self.grace_s)
 
     async def _report_all(self) -> None:
-        # Log time follows the wall clock, which also passes while a machine is suspended.
-        before_s, self._reported_s = self._reported_s, time.time()
-        if (self.has_wills or self._testators) and self._reported_s - before_s > self.grace_s:
-            self.on_lapse()
+        had_wills = self.has_wills or bool(self._testators)
         await self._report(self._connected)
+        # A pause at either end shows as a gap between two replies. Log time follows the wall clock,
+        # which also passes while a machine is suspended.
+        before_s, self._confirmed_s = self._confirmed_s, time.time()
+        if had_wills and self._confirmed_s - before_s > self.grace_s:
+            self.on_lapse()
 
     async def report_new(self) -> None:
         """Report owners as they connect, until cancelled."""

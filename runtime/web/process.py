@@ -279,6 +279,7 @@ class WebServer:
 
     def _welcome_all(self) -> None:
         if self._has_leader and self.caught_up.is_set():
+            self.presence.all_enter_again()
             for connection in [*self.browsers.values()]:
                 self._send_welcome(connection)
 

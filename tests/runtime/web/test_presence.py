@@ -51,3 +51,37 @@ def test_pages_are_told_to_enter_again_after_a_pause_that_outlasted_their_wills(
             reporting.cancel()
 
     assert asyncio.run(lapses_by_report()) == ([0, 0, 0], [1, 1])
+
+
+@pytest.mark.parametrize(("has_reconnected", "expected"), [(False, [True]), (True, [])])
+def test_pages_enter_again_once_after_the_leader_was_paused(monkeypatch, has_reconnected, expected):
+    async def run():
+        async def report(_):
+            reports.put_nowait(None)
+            await is_running.wait()
+
+        reports, is_running = asyncio.Queue(), asyncio.Event()
+        calls = SimpleNamespace(frame_bytes_max=1024, system_command=report)
+        presence = Presence(calls, grace_s=0.003, on_lapse=lambda: lapses.append(True))
+        presence.connect(TESTATOR)
+        presence.expect_will(TESTATOR)
+        reporting = asyncio.create_task(presence.report_connected())
+        is_running.set()
+        for _ in range(3):
+            await reports.get()
+        is_running.clear()
+        for _ in range(10):  # This machine goes on reporting in time.
+            await reports.get()
+            clock.now_s += 0.0005
+        if has_reconnected:
+            presence.all_enter_again()
+        is_running.set()
+        for _ in range(5):
+            await reports.get()
+        reporting.cancel()
+
+    clock, lapses = SimpleNamespace(now_s=0.0), []
+    monkeypatch.setattr(time, "time", lambda: clock.now_s)
+    asyncio.run(run())
+
+    assert lapses == expected
