@@ -658,7 +658,7 @@ class Executor(ABC):
         if change.begins:
             return
         owner = change.actor_type, change.key
-        has_dropped = state.timers.dropped or state.timers.dropped_timers
+        has_dropped = state.timers.dropped or state.timers.dropped_timers or state.timers.given_up
         if has_dropped and self._rules.dropped_orphans_refused:
             state.timers.orphan_dropped(owner)
         if owner in state.jobs.by_owner and self._rules.jobs_accounted:

@@ -7,6 +7,7 @@ under quarantine. `EffectIndex` is not state: timers.py keeps it in sync with th
 """
 
 import re
+from collections import Counter
 from contextlib import suppress
 from enum import StrEnum
 
@@ -103,10 +104,20 @@ class EffectIndex:
     """The host of each ready effect, by key."""
     retried: Table[str, None] = Factory(Table[str, None])
     """The keys of the effects that have had several attempts."""
+    by_class: dict[int, Table[str, None]] = Factory(dict[int, Table[str, None]])
+    """The keys of the effects that are not finished, by message id, oldest first."""
+    newly_given_up: Counter[int] = Factory(Counter[int])
+    """By message id, until they are reported to the operator. Cancelled effects do not count."""
 
     def add(self, timer_id: int, effect: PendingEffect) -> None:
         """Record that a timer was added with this effect, or changed to it."""
         self.by_key[effect.key] = timer_id
+        if effect.phase is FINISHED:
+            self._remove_from_class(effect)
+        elif (keys := self.by_class.get(effect.message_id)) is not None:
+            keys[effect.key] = None
+        else:
+            self.by_class[effect.message_id] = Table({effect.key: None})
         if effect.attempts > 1:
             self.retried[effect.key] = None
         if effect.phase is not READY:
@@ -123,7 +134,12 @@ class EffectIndex:
         self.by_key.pop(effect.key, None)
         if self.retried:
             self.retried.pop(effect.key, None)
+        self._remove_from_class(effect)
         self._remove_ready(effect)
+
+    def _remove_from_class(self, effect: PendingEffect) -> None:
+        if keys := self.by_class.get(effect.message_id):
+            keys.pop(effect.key, None)
 
     def _remove_ready(self, effect: PendingEffect) -> None:
         if (host := self._hosts.pop(effect.key, None)) is not None:

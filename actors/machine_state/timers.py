@@ -12,7 +12,7 @@ build to the next as it is.
 
 from collections.abc import Callable, Container, Iterator, Mapping, ValuesView
 from itertools import chain
-from typing import Self
+from typing import Any, Self
 
 import msgspec
 from attrs import define, evolve, field, frozen, setters
@@ -47,6 +47,8 @@ PARKED_RUNS_MAX = 100
 """A schedule with this many parked runs is parked itself, so that it cannot fill the table."""
 DROPPED_MAX = 1_000
 """Beyond this many dropped results, or dropped timers, the oldest is forgotten."""
+GIVEN_UP_MAX = 10_000
+"""The same for the effects of one class that were given up, so that no class displaces another."""
 
 
 def position_in(id: int) -> tuple[int, int]:
@@ -96,8 +98,9 @@ class Parked:
 
 @frozen
 class Dropped:
-    """A timer, an effect's result or a returned post whose method has rejected it. It is not among the
-    timers any more, and runs again only if an operator asks for that."""
+    """A timer, an effect's result or a returned post whose method has rejected it; or an effect that was
+    given up, and has no method. It is not among the timers any more, and runs again only if an
+    operator asks for that."""
 
     timer: Timer
     failure: str
@@ -105,6 +108,8 @@ class Dropped:
     """The version of a timer's message, which no upgrade converts. A result holds its own."""
     is_orphaned: bool | msgspec.UnsetType = msgspec.UNSET
     """Whether its actor was deleted. Never False, since older snapshots must not have the field."""
+    is_given_up: bool | msgspec.UnsetType = msgspec.UNSET
+    """Whether a retry runs the effect again, and not a method. Never False, for the same reason."""
 
 
 @frozen
@@ -159,6 +164,13 @@ class _TimersView(ValuesView[Timer]):
         return chain.from_iterable(self._mapping.pages())
 
 
+def _append(dropped: dict[Any, Dropped], name: object, item: Dropped, items_max: int) -> None:
+    dropped.pop(name, None)
+    dropped[name] = item
+    if len(dropped) > items_max:
+        del dropped[next(iter(dropped))]
+
+
 @define(repr=False)
 class Timers:
     """All timers of a machine."""
@@ -175,6 +187,10 @@ class Timers:
     """The dropped results and returned posts, by timer id, oldest first."""
     dropped_timers: dict[int, Dropped] = field(factory=dict[int, Dropped], kw_only=True)
     """The dropped timers, apart so that they never displace a result. A schedule has only its last run."""
+    given_up: dict[int, dict[str, Dropped]] = field(
+        factory=dict[int, dict[str, Dropped]], kw_only=True
+    )
+    """The effects that were given up, by message id and key, oldest first. No class is empty."""
     _dropped_for: set[tuple[int, bytes]] = field(
         factory=set[tuple[int, bytes]], init=False, eq=False
     )
@@ -233,23 +249,44 @@ class Timers:
         self.park(run, failure)
 
     def drop(self, item: Dropped) -> None:
-        """Remember a timer or a result, which was taken out."""
-        dropped = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
-        dropped.pop(item.timer.id, None)
-        dropped[item.timer.id] = item
-        if len(dropped) > DROPPED_MAX:
-            del dropped[next(iter(dropped))]
+        """Remember a timer, a result or an effect, which was taken out."""
+        if item.is_given_up:
+            effect = decode_effect(item.timer.body)
+            self.forget_given_up(effect.key)  # A named key may be used again.
+            _append(self.given_up.setdefault(effect.message_id, {}), effect.key, item, GIVEN_UP_MAX)
+        else:
+            dropped = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
+            _append(dropped, item.timer.id, item, DROPPED_MAX)
         self._dropped_for.add(item.timer.owner)
-        if len(self._dropped_for) > 4 * DROPPED_MAX:
+        if len(self._dropped_for) > 4 * DROPPED_MAX + 2 * GIVEN_UP_MAX * len(self.given_up):
             self._dropped_for = {each.timer.owner for each in self.all_dropped()}
+
+    def find_given_up(self, key: str) -> Dropped | None:
+        """The effect with this key that was given up, if it is kept."""
+        return next((kept[key] for kept in self.given_up.values() if key in kept), None)
+
+    def forget_given_up(self, key: str) -> bool:
+        """Remove it, and return whether it was kept."""
+        for id, kept in self.given_up.items():
+            if kept.pop(key, None):
+                if not kept:
+                    del self.given_up[id]
+                return True
+        return False
+
+    def _shelves(self) -> list[dict[Any, Dropped]]:
+        """The tables of dropped items, in the same order on every replica."""
+        given_up = (self.given_up[id] for id in sorted(self.given_up))
+        return [self.dropped, self.dropped_timers, *given_up]
 
     def orphan_dropped(self, owner: tuple[int, bytes]) -> None:
         """Mark the dropped items of an actor that was deleted."""
         if owner in self._dropped_for:
             self._dropped_for.remove(owner)
-            for dropped in self.dropped, self.dropped_timers:
+            actor_type, key = owner
+            for dropped in self._shelves():
                 for id, item in dropped.items():
-                    if item.timer.owner == owner:
+                    if item.timer.key == key and item.timer.actor_type == actor_type:
                         dropped[id] = evolve(item, is_orphaned=True)
 
     def forget_orphaning(self) -> None:
@@ -266,14 +303,15 @@ class Timers:
             self.dropped_timers[id] = evolve(item, timer=evolve(item.timer, cause=msgspec.UNSET))
 
     def all_dropped(self) -> list[Dropped]:
-        """Return the dropped results, and then the dropped timers."""
-        return [*self.dropped.values(), *self.dropped_timers.values()]
+        """Return the dropped results, the dropped timers, and the effects that were given up."""
+        return [item for dropped in self._shelves() for item in dropped.values()]
 
     def forget_dropped(self, is_gone: Callable[[Timer], bool]) -> None:
-        """Remove the dropped results and timers for which `is_gone` is true."""
-        for dropped in self.dropped, self.dropped_timers:
+        """Remove the dropped items for which `is_gone` is true."""
+        for dropped in self._shelves():
             for id in [id for id, item in dropped.items() if is_gone(item.timer)]:
                 del dropped[id]
+        self.given_up = {id: kept for id, kept in self.given_up.items() if kept}
 
     def unpark(self, id: int) -> None:
         """Make a parked timer due again."""

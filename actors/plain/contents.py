@@ -114,7 +114,7 @@ def _with_mentions(declared: Declaration, roots: list[Any]) -> Declaration:
     events = (cls for cls in named if vars(cls).get("__event__"))
     awaited = {method.message for method in declared.methods}
     ignored = (
-        Method("on_result", True, cls, _ignore_result, False, cls.__qualname__)
+        Method("on_result", True, cls, ignore_result, False, cls.__qualname__)
         for cls in named
         if is_effect(cls) and cls not in awaited
     )
@@ -125,7 +125,7 @@ def _with_mentions(declared: Declaration, roots: list[Any]) -> Declaration:
     )
 
 
-def _ignore_result(actor: object, effect: object, result: object) -> None:
+def ignore_result(actor: object, effect: object, result: object) -> None:
     """Stands in for the @on_result method of an actor that has none."""
 
 

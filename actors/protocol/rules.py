@@ -244,6 +244,9 @@ class Rules:
     errors_reworded = Rule(10)
     """Some errors of handlers, of clients' commands and of operators' requests name their cause or a
     remedy more plainly. Before, they had other texts."""
+    given_up_effects_kept = Rule(11)
+    """An effect that is given up, and has no @on_result method, is kept for an operator to retry
+    (machine/requests/given_up_effects.py). Before, it was forgotten."""
     values_compared = Rule(11)
     """A strict build is refused if loading would change a stored value, or if a retained event no
     longer fits. Enums and NamedTuples are read by name, and a removed field leaves every pending

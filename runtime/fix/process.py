@@ -278,7 +278,9 @@ class Acceptor:
         work = [self._follow_cluster, self._keep_time, self._follow_members]
         if config.tls_certificate:
             authority = Path(config.tls_client_authority) if config.tls_client_authority else None
-            certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key), authority)
+            certificate = Certificate(
+                Path(config.tls_certificate), Path(config.tls_key), authority, server="fix"
+            )
             tls, handshake_s = certificate.context, self.limits.logon_s
             work.append(certificate.follow)
         if (log := self.message_log) is not None:

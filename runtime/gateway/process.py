@@ -392,7 +392,9 @@ class Gateway:
         if self._tls_clients is not None:
             counters.counters["tls_failed"].set(self._tls_clients.failed)
         if self.certificates is not None:
-            counters.counters["certificate_end_s"].set(self.certificates.valid.end_s)
+            valid, now_s = self.certificates.valid, self.certificates.clock.wall_ns() / 1e9
+            counters.counters["certificate_end_s"].set(valid.end_s)
+            counters.counters["certificate_expired"].set(valid.has_expired(now_s))
         counters.counters["limits_half_used"].set(len(self._half_used))
         counters.counters["pauses"].set(self.pauses)
         counters.counters["turns"].set(self.turns)

@@ -36,6 +36,10 @@ class Validity:
     reason: str = ""
     """Why it is not accepted."""
 
+    def has_expired(self, now_s: float) -> bool:
+        """Whether it has expired, either since it was read or before."""
+        return 0 < self.end_s <= now_s or "expired" in self.reason
+
 
 def _validity(server: ssl.SSLContext, client: ssl.SSLContext) -> Validity:
     """Check the server's certificate as clients and other replicas do."""

@@ -16,7 +16,7 @@ from attrs import define, field
 
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND, SlotType
-from ...actors.system_messages import job_requests, operator_requests
+from ...actors.system_messages import effect_requests, job_requests, operator_requests
 from ...actors.system_messages import system_requests as requests
 from .._native import ffi, lib
 from ..errors import OperatorError
@@ -50,9 +50,20 @@ NEEDS = {
 }
 """The right that a system request needs, by the role that its class names."""
 ATTRIBUTED = operator_requests.CallAsOperator, operator_requests.Correct, job_requests.StartJob
-IN_BULK = tuple(map(message_version, (operator_requests.Correct, operator_requests.PrepareRows)))
-"""`set --from` sends these by the million, which would push all else out of the audit log. So a record
-of one that repeats the last is only counted, and the count is reported every REPEATS_NS."""
+IN_BULK = tuple(
+    map(
+        message_version,
+        (
+            operator_requests.Correct,
+            operator_requests.PrepareRows,
+            effect_requests.RetryEffects,
+            effect_requests.GiveUpEffects,
+        ),
+    )
+)
+"""`set --from` and `effects` send these by the thousand, which would push all else out of the audit
+log. So a record of one that repeats the last is only counted, and the count is reported every
+REPEATS_NS."""
 REPEATS_NS = 5_000_000_000
 STRING_HEADS = {0xD9: 2, 0xDA: 3, 0xDB: 5}
 """The length of a msgpack string's header, by its first byte, unless it is that byte alone."""

@@ -17,6 +17,7 @@ recent_outputs.py     the last outputs, kept for comparison with other replicas
 culprits.py           finds the actor that caused a difference between replicas
 upgrade_reports.py    what a change of the build has done to the data and to older clients
 failure_reports.py    tells operators which handlers fail
+backlogs.py           tells operators how many effects, held events and dead letters wait
 jobs.py               chooses the next batch of jobs, and reports their progress
 web_servers.py        counts the pages and live queries that web servers report
 quarantine_reports.py tells operators which actors are quarantined

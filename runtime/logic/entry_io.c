@@ -123,7 +123,8 @@ static int wait_for_run(struct entry_io *io)
 static int take_next(struct entry_source *source)
 {
     struct entry_io *io = (struct entry_io *)source;
-    return (io->done_bytes < io->run_bytes || (io->bell && wait_for_run(io))) && entry_io_take(io);
+    int may_wait = io->bell && io->started_ns < io->waits_until_ns;
+    return (io->done_bytes < io->run_bytes || (may_wait && wait_for_run(io))) && entry_io_take(io);
 }
 
 static int give(struct entry_source *source, const uint8_t *outputs, uint64_t bytes)

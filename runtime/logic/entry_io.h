@@ -35,6 +35,7 @@ struct entry_io {
     /* set before the machine's loop */
     struct doorbell *bell; /* it watches `apply`; NULL: do not wait */
     int64_t spin_ns, sleep_ns;
+    int64_t waits_until_ns; /* it waits no more after a run that has begun this late */
     /* results */
     uint64_t passed_bytes; /* of entries and outputs; at the maximum the loop ends. The caller clears it. */
     int rest;

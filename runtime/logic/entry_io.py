@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from attrs import define, field
 
 from ...actors.machine.machine import Machine
-from ...shm import Consumer, Counters, Producer, Waiter
+from ...shm import Consumer, Counters, Producer, Waiter, monotonic_ns
 from .._native import ffi, lib
 from ..replica.running_command import RUNNING
 from ..replica.shm_functions import SHM_TABLE
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 COUNTERS = ("entries", "applied_index", "apply_used_bytes")
 PASSED_BYTES_MAX = 128 * 1024
 """C returns to Python after this many bytes of entries and outputs."""
+LOOP_NS_MAX = 1_000_000_000
+"""And after this long, so that a trickle of commands does not hold up the reports to operators."""
 
 
 @define(eq=False)
@@ -70,6 +72,7 @@ class EntryIO:
         """Until `finish`, C also waits for further entries. The doorbell must watch `apply`."""
         self.io.bell = ffi.cast("struct doorbell *", doorbell.handle)
         self.io.spin_ns, self.io.sleep_ns = spin_ns, sleep_ns
+        self.io.waits_until_ns = monotonic_ns() + LOOP_NS_MAX
 
     def finish(self, machine: Machine, write: Callable[[Producer, bytes | bytearray], None]) -> int:
         """After the machine's loop, write the outputs that did not fit. Returns the bytes

@@ -75,6 +75,7 @@ from ..replica.running_command import (
 )
 from . import culprits
 from .active_build import active_build_of, may_archive
+from .backlogs import BacklogReports
 from .build_analysis import analyze_release
 from .build_check import BuildCheck
 from .digest_child import DigestChild
@@ -163,6 +164,7 @@ class Logic:
     skips: list[tuple[int, int]] = field(factory=list[tuple[int, int]], init=False)
     quarantine_reports: QuarantineReports = field(init=False)
     failure_reports: FailureReports = field(init=False)
+    backlog_reports: BacklogReports = field(init=False)
     web_servers: WebServers = field(init=False)
     jobs: JobDriver = field(init=False)
     watched: Ends = field(init=False)
@@ -191,6 +193,7 @@ class Logic:
         self.failure_reports = FailureReports(
             self.report, on_near_limit=self.counters.counters["limits_half_used"].add
         )
+        self.backlog_reports = BacklogReports(self.report, self.clock_ns)
         self.web_servers = WebServers(self.counters, self.clock_ns)
         self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
         is_stopped = PREPARATION in self.query_guard.crashed
@@ -217,6 +220,7 @@ class Logic:
         if not self.replaying and not self.verdict.is_wrong:
             self.quarantine_reports.poll(self.machine)
             self.failure_reports.poll(self.machine)
+            self.backlog_reports.poll(self.machine)
             self.web_servers.poll(self.machine.web_loads)
             while self.machine.dropped_holds:
                 name, reason = self.machine.dropped_holds.popitem()
@@ -468,6 +472,9 @@ class Logic:
     def _active_build(self) -> ActiveBuild:
         is_refused = self.offered.is_called(self.machine.refused_name)
         self.counters.counters["build_refused"].set(is_refused)
+        active, offered = self.machine.build or self.offered, self.offered
+        is_active = offered.is_called(active.name) or active.is_called(offered.name)
+        self.counters.counters["build_waiting"].set(not (is_active or is_refused))
         self.running_command.words[MAY_ARCHIVE] = may_archive(self.machine.app)
         objection = "" if self.replaying else self._preparer.objection(self.machine)
         return evolve(active_build_of(self.machine), since=self.build_since, objection=objection)
@@ -637,6 +644,7 @@ class Logic:
         rescanning them."""
         self.replaying = False
         self.machine.dropped_holds.clear()
+        self.backlog_reports.ignore(self.machine)
         if self._preparer.objection(self.machine):
             self._write(self.applied, pack_active_build(self._active_build()))
         self._check_rollback()

@@ -5,6 +5,7 @@ settings_file.py    reads leftfold.toml
 start_options.py    keeps the options of a member's last start
 token_file.py       reads the file of tokens and their roles
 member_key_file.py  keeps the keys with which a member proves itself to clients
+certificate_records.py  when the certificates of the web server and the FIX acceptor expire
 topology.py         the table of the processes and of the rings between them
 shared_memory.py    creates and maps the rings
 wiring.py           what each of consensus, journal and logic is built from

@@ -3,20 +3,27 @@ reloaded when the files change.
 
 New connections get renewed files within a second; open ones are unaffected. While the files do not
 match, such as when the key has been written but its certificate has not, the old ones stay in use.
-Renewing them in time is left to their issuer's tools.
+Renewing them is left to their issuer's tools. From WARN_DAYS before the certificate expires, the server
+warns once a day.
 """
 
 import asyncio
 import contextlib
 import ssl
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
 from attrs import define, field
 
 from ..errors import OperatorError
-from ..gateway.tls_renewal import POLL_NS, file_stamp
+from ..gateway.tls import StreamBroken, TlsStream
+from ..gateway.tls_renewal import DAY_S, POLL_NS, expiry_warning, file_stamp
+from ..replica.certificate_records import RECORD_S, record_certificate_end
+
+VERIFY_NO_CHECK_TIME = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name."""
 
 
 class _Relay(ssl.SSLContext):
@@ -37,6 +44,12 @@ class Certificate:
     key: Path
     client_authority: Path | None = None
     """If given, each client needs a certificate from one of the authorities in this file."""
+    server: str = field(default="web", kw_only=True)
+    """Its name in certificate_records.py."""
+    end_s: int = field(default=0, init=False)
+    """When it expires, as a Unix timestamp; 0 if that is unknown."""
+    _warned_s: float = field(default=0.0, init=False)
+    _recorded_s: float = field(default=0.0, init=False)
     context: _Relay = field(factory=lambda: _Relay(ssl.PROTOCOL_TLS_SERVER), init=False)
     _seen: list[tuple[int, int, int]] = field(init=False)
 
@@ -47,6 +60,7 @@ class Certificate:
     async def follow(self) -> None:
         """Read the files whenever they have changed, until cancelled."""
         while True:
+            self._report_expiry(time.time())
             await asyncio.sleep(POLL_NS / 1e9)
             if (stamps := self._stamps()) == self._seen:
                 continue
@@ -58,8 +72,15 @@ class Certificate:
                     message = f"Reloaded the authorities in {self.client_authority}."
             except OperatorError as error:
                 message = f"The old certificate stays in use: {error}"
-            with contextlib.suppress(OSError):
-                print(message, file=sys.stderr, flush=True)
+            _print(message)
+
+    def _report_expiry(self, now_s: float) -> None:
+        if self.end_s and abs(now_s - self._recorded_s) >= RECORD_S:
+            self._recorded_s = now_s
+            record_certificate_end(self.server, self.end_s, now_s)
+        if now_s - self._warned_s >= DAY_S and (warning := expiry_warning(self.end_s, now_s)):
+            self._warned_s = now_s
+            _print(f"{warning} Put a new one into {self.certificate}: no restart is needed.")
 
     def _stamps(self) -> list[tuple[int, int, int]]:
         paths = self.certificate, self.key, self.client_authority
@@ -77,7 +98,32 @@ class Certificate:
             ) from None
         if self.client_authority is not None:
             _require_certificates(context, self.client_authority)
+        self.end_s, self._recorded_s = _end_s(self.certificate, self.key), 0.0
         return context
+
+
+def _end_s(certificate: Path, key: Path) -> int:
+    """Python reads a certificate only in a handshake, so make one with a client that trusts it."""
+    server, client = (
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
+    )
+    client.check_hostname = False
+    client.verify_flags = ssl.VerifyFlags(ssl.VERIFY_X509_PARTIAL_CHAIN | VERIFY_NO_CHECK_TIME)
+    with contextlib.suppress(OSError, StreamBroken):
+        server.load_cert_chain(certificate, key, password="")
+        client.load_verify_locations(certificate)
+        accepted, dialed = TlsStream(server, accepted=True), TlsStream(client, accepted=False)
+        while not (accepted.ready and dialed.ready):
+            accepted.receive(dialed.outgoing())
+            dialed.receive(accepted.outgoing())
+        return dialed.end_s()
+    return 0
+
+
+def _print(message: str) -> None:
+    with contextlib.suppress(OSError):
+        print(message, file=sys.stderr, flush=True)
 
 
 def _require_certificates(context: ssl.SSLContext, authority: Path) -> None:

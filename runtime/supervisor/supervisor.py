@@ -175,6 +175,7 @@ class Supervisor:
     resp_port: int | None = field(default=None, init=False)
     snapshotting: int = field(default=0, init=False)
     jobs: dict[str, Any] | None = field(default=None, init=False)
+    backlogs: dict[str, Any] | None = field(default=None, init=False)
     """The last report on jobs (runtime/logic/jobs.py)."""
     failures: dict[str, Any] | None = field(default=None, init=False)
     """The last report on failed handlers (runtime/logic/failure_reports.py)."""
@@ -270,7 +271,7 @@ class Supervisor:
         restarts = 0
         while True:
             self.generation += 1
-            self.failures = self.jobs = None
+            self.failures = self.jobs = self.backlogs = None
             self.served = self.settled = self.listening = self.restart = False
             self.recovered = None
             try:
@@ -540,6 +541,9 @@ class Supervisor:
             case {"jobs": fields}:
                 self.jobs = fields
                 self._write_record()
+            case {"backlogs": fields}:
+                self.backlogs = fields
+                self._write_record()
             case {"failures": fields}:
                 self.failures = fields
                 self._write_record()
@@ -682,6 +686,7 @@ class Supervisor:
             | {name: child.process.pid for name, child in self.children.items()},
             "failures": self.failures,
             "jobs": self.jobs,
+            "backlogs": self.backlogs,
             "quarantined": self.quarantined,
             "ids": self.ids,
             "handlers": self.handlers,

@@ -2,6 +2,7 @@
 
 process.py          leases effects, calls their functions, and reports how they ended
 functions.py        finds the functions that are marked with @runs
+missing_functions.py  warns of effects that wait, and that this worker cannot run
 cancellations.py    tells running attempts that their effects were cancelled
 slots.py            shares the concurrency between effect classes and hosts
 threads.py          the pool of threads for `def` functions

@@ -77,7 +77,7 @@ class Watchdog:
         for signum in SIGNALS:
             # The loop's own handler still runs, because it is woken through a file descriptor.
             if signal.getsignal(signum) is not signal.SIG_IGN:
-                signal.signal(signum, lambda *_: self._note_signal())
+                signal.signal(signum, self._note_signal)
         threading.Thread(target=self._watch, name="watchdog", daemon=True).start()
         try:
             yield
@@ -90,7 +90,7 @@ class Watchdog:
             for task in tasks:
                 task.cancel()
 
-    def _note_signal(self) -> None:
+    def _note_signal(self, *_: object) -> None:
         self._end_within(TICK_S * 2 if self._is_signalled else self.lease_s + EXIT_S)
         self._is_signalled = True
 

@@ -10,6 +10,7 @@ from simulated_cluster import Cluster, build_of
 from simulated_cluster.services import service
 
 from leftfold.actors.ledger import PayIn
+from leftfold.actors.system_messages.effect_requests import GiveUpEffects, RetryGivenUp
 from leftfold.actors.system_messages.system_requests import NO_KEY, ReadOverview
 from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.json_lines import JsonLines
@@ -117,3 +118,24 @@ def test_a_file_gets_each_event_once_while_exporter_and_leader_are_killed(tmp_pa
 
     amounts = [json.loads(line)["fields"]["cents"] for line in path.read_text().splitlines()]
     assert amounts == list(range(1, batch * round_count + 1))
+
+
+def test_given_up_effects_survive_a_failover_and_run_with_their_keys():
+    sent = []
+
+    async def send(mail, key):
+        sent.append(key)
+
+    with Cluster(build_of((APPS / "unheard.py").read_text())) as cluster:
+        site = cluster.build
+        keys = [cluster.ask(user, site.User.mail()) for user in ("ann", "bob")]
+        cluster.ask(NO_KEY, GiveUpEffects(keys))
+        cluster.run_until(lambda: all(each.machine.state.timers.given_up for each in cluster))
+        kill_leader(cluster)
+
+        assert cluster.ask(NO_KEY, RetryGivenUp(keys)).count == 2
+        functions = {site.app.id_of(site.Mail): send}
+        with service(cluster, lambda client: Worker(site.app, functions, client, concurrency=2)):
+            cluster.run_until(lambda: not any(each.machine.state.timers.by_id for each in cluster))
+        assert sent == keys
+        cluster.converge()

@@ -1,25 +1,31 @@
-"""`leftfold effects`: list the effects that have no result yet; retry or abandon one."""
+"""`leftfold effects`: list the effects that are pending or were given up; retry or abandon them."""
 
 import json as json_module
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Annotated
 
 import attrs
+from cyclopts import Parameter
 
+from ...actors.errors import Rejected
 from ...actors.limits import SECOND_NS
+from ...actors.message import Command
 from ...actors.protocol.plain_text import one_line
-from ...actors.system_messages.system_requests import (
-    NO_KEY,
-    EffectRow,
-    GiveUpEffect,
-    ListEffects,
-    RetryEffect,
-)
-from ...runtime.client import BlockingClient
+from ...actors.system_messages import effect_requests
+from ...actors.system_messages import system_requests as requests
+from ...actors.system_messages.effect_requests import EFFECT_KEYS_MAX, EffectCount
+from ...actors.system_messages.system_requests import NO_KEY, Affected, EffectRow
+from ...runtime.client import BlockingClient, UnknownMessage
 from ...runtime.errors import OperatorError
+from ..replicas.effect_lists import all_keys, effect_counts, first_rows
 from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import system_client
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import between
+from ..terminal.plurals import counted
+from ..terminal.progress_bar import progress
 from ..terminal.spellings import Directory
 
 WAITS_FOR = {
@@ -27,7 +33,11 @@ WAITS_FOR = {
     "running": "its result",
     "paused": "its next attempt",
     "finished": "its actor, which is quarantined or has failed to take the result (`leftfold parked`)",
+    "given up": "--retry or --discard",
 }
+MAY_HAVE_RUN = "may already have run: an attempt can reach the other side and still fail."
+
+Bulk = Callable[[list[str]], Command[Affected]]
 
 
 def effects(
@@ -36,10 +46,16 @@ def effects(
     connect: str | None = None,
     retry: str = "",
     give_up: str = "",
+    discard: str = "",
+    effect_class: Annotated[str, Parameter(name="--class")] = "",
+    given_up: bool = False,
     limit: Annotated[int, between(1, 1_000_000)] = 100,
     json: bool = False,
 ) -> int:
-    """List the effects that have no result yet, oldest first.
+    """List the effects that have no result yet, oldest first, and those that were given up.
+
+    An effect that is given up is kept if its actor has no @on_result method for it. It may already
+    have run, so a retry has the same key.
 
     Parameters
     ----------
@@ -48,48 +64,152 @@ def effects(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     retry
-        Retry the effect with this key now.
+        Retry the effect with this key now, even if it was given up; or `all` of a class that are
+        waiting for their next attempt.
     give_up
-        Stop retrying the effect with this key. Its actor receives GaveUp as the result.
+        Stop retrying the effect with this key, or `all` of a class. Its actor receives GaveUp as the
+        result.
+    discard
+        Forget the given-up effect with this key, or `all` of a class.
+    effect_class
+        Only the effects of the class with this name. `all` needs it.
+    given_up
+        List only the effects that were given up. With `--retry all`: retry those instead.
     limit
         The maximum number to list.
     json
         Print one JSON object.
     """
-    if retry and give_up:
-        raise OperatorError("Give either --retry or --give-up.")
-    connect = find_cluster(directory, connect).address_list(changes=bool(retry or give_up))
+    actions = {"retry": retry, "give-up": give_up, "discard": discard}
+    chosen = [(action, key) for action, key in actions.items() if key]
+    if len(chosen) > 1:
+        raise OperatorError(f"Give either --{chosen[0][0]} or --{chosen[1][0]}.")
+    if give_up and given_up:
+        raise OperatorError("To forget effects that were given up, use --discard.")
+    connect = find_cluster(directory, connect).address_list(changes=bool(chosen))
     with system_client(connect) as client:
-        if key := retry or give_up:
-            if not client.ask(NO_KEY, RetryEffect(key) if retry else GiveUpEffect(key)).changed:
-                raise OperatorError(
-                    f"No effect {key} is waiting for a result: see `leftfold effects`."
-                )
-            outcome = "will be retried by the next free worker" if retry else "will not be retried"
-            print(json_module.dumps({"key": key}) if json else f"Effect {key} {outcome}.")
+        if not chosen:
+            _list(client, effect_class, limit, only_given_up=given_up, as_json=json)
             return 0
-        rows, total = _list(client, limit)
-    if json:
-        print(json_module.dumps({"total": total, "effects": [*map(attrs.asdict, rows)]}, indent=2))
-    elif not rows:
-        print("No effects are pending.")
-    else:
-        _show(rows)
-        if total > len(rows):
-            print(f"{total - len(rows)} more are pending: see --limit.")
+        [(action, key)] = chosen
+        if key == "all":
+            fields, text = _change_class(client, action, effect_class, given_up=given_up)
+        else:
+            fields, text = _change_one(client, action, key)
+    print(json_module.dumps(fields) if json else text)
     return 0
 
 
-def _list(client: BlockingClient, limit: int) -> tuple[list[EffectRow], int]:
-    rows: list[EffectRow] = []
-    while True:
-        page = client.query(NO_KEY, ListEffects(len(rows), limit - len(rows)))
-        rows += page.rows
-        if len(rows) >= min(limit, page.total):
-            return rows[:limit], page.total
+def _change_one(client: BlockingClient, action: str, key: str) -> tuple[dict[str, object], str]:
+    if action == "discard":
+        if _ask_if_known(client, effect_requests.DiscardGivenUp([key])):
+            return {"key": key}, f"Effect {key} is discarded."
+        raise OperatorError(f"No effect {key} was given up and kept: see `leftfold effects`.")
+    if action == "give-up":
+        if client.ask(NO_KEY, requests.GiveUpEffect(key)).changed:
+            return {"key": key}, f"Effect {key} will not be retried."
+    else:
+        text = f"Effect {key} will be retried by the next free worker."
+        if client.ask(NO_KEY, requests.RetryEffect(key)).changed:
+            return {"key": key}, text
+        try:
+            if _ask_if_known(client, effect_requests.RetryGivenUp([key])):
+                text += f" It had been given up, and {MAY_HAVE_RUN}"
+                return {"key": key, "may_have_run": True}, text
+        except Rejected as rejected:
+            raise OperatorError(f"Effect {key} cannot be retried: {rejected.reason}.") from None
+    raise OperatorError(f"No effect {key} is waiting for a result: see `leftfold effects`.")
 
 
-def _show(rows: list[EffectRow]) -> None:
+def _ask_if_known(client: BlockingClient, request: Command[Affected]) -> int:
+    try:
+        return client.ask(NO_KEY, request).count
+    except UnknownMessage:  # An older cluster version keeps none.
+        return 0
+
+
+def _change_class(
+    client: BlockingClient, action: str, name: str, *, given_up: bool
+) -> tuple[dict[str, object], str]:
+    count = _find_class(effect_counts(client), name)
+    request: Bulk = (
+        effect_requests.RetryEffects if action == "retry" else effect_requests.GiveUpEffects
+    )
+    listing, total = effect_requests.ListEffectsOf, count.pending
+    if given_up or action == "discard":
+        request = (
+            effect_requests.RetryGivenUp if action == "retry" else effect_requests.DiscardGivenUp
+        )
+        listing, total = effect_requests.ListGivenUp, count.given_up
+    keys = all_keys(client, partial(listing, count.message_id), total)
+    changed = _ask_in_batches(client, request, keys)
+    these = counted(changed, f"{name} effect")
+    if action == "give-up":
+        return {"given_up": changed}, f"{these} will not be retried."
+    if action == "discard":
+        return {"discarded": changed}, f"Discarded {these}."
+    text = f"{these} will be retried by the next free workers."
+    if not given_up:
+        hint = f" To retry the {count.given_up:,} given up, add --given-up."
+        return {"retried": changed}, text + (hint if count.given_up else "")
+    if changed:
+        text += f" Each had been given up, and {MAY_HAVE_RUN}"
+    if left := len(keys) - changed:
+        text += f"\n{left:,} cannot be retried: retry one by its key to see why."
+    return {"retried": changed, "left": left, "may_have_run": True}, text
+
+
+def _ask_in_batches(client: BlockingClient, request: Bulk, keys: list[str]) -> int:
+    changed = 0
+    with progress("Changing", len(keys), "effects") as advance:
+        for start in range(0, len(keys), EFFECT_KEYS_MAX):
+            advance(start)
+            with suppress(Rejected):  # A batch of one effect, which cannot be retried.
+                changed += client.ask(NO_KEY, request(keys[start : start + EFFECT_KEYS_MAX])).count
+    return changed
+
+
+def _find_class(counts: list[EffectCount] | None, name: str) -> EffectCount:
+    if counts is None:
+        raise OperatorError(
+            "Choosing effects by class needs cluster version 11: see `leftfold upgrade`."
+        )
+    for count in counts:
+        if count.name == name:
+            return count
+    problem = f"The app has no effect class {name}" if name else "`all` needs --class"
+    names = ", ".join(sorted(count.name for count in counts))
+    raise OperatorError(f"{problem}. " + (f"Choose from: {names}." if names else "There are none."))
+
+
+def _list(
+    client: BlockingClient, name: str, limit: int, *, only_given_up: bool, as_json: bool
+) -> None:
+    counts, listing = effect_counts(client), requests.ListEffects
+    if name:
+        counts = [_find_class(counts, name)]
+        listing = partial(effect_requests.ListEffectsOf, counts[0].message_id)
+    rows, total = (list[EffectRow](), 0) if only_given_up else first_rows(client, listing, limit)
+    kept, kept_total = list[EffectRow](), sum(count.given_up for count in counts or ())
+    for count in counts or ():
+        if count.given_up and len(kept) < limit:
+            request = partial(effect_requests.ListGivenUp, count.message_id)
+            kept += first_rows(client, request, limit - len(kept))[0]
+    if as_json:
+        listed = {"total": total, "effects": [*map(attrs.asdict, rows)]}
+        if kept_total or only_given_up:
+            listed |= {"given_up_total": kept_total, "given_up": [*map(attrs.asdict, kept)]}
+        print(json_module.dumps(listed, indent=2))
+        return
+    if not rows and not (only_given_up and kept):
+        print("No given-up effects are kept." if only_given_up else "No effects are pending.")
+    _show(rows, total, "are pending")
+    if kept:
+        print(f"Given up. Each {MAY_HAVE_RUN}")
+        _show(kept, kept_total, "were given up")
+
+
+def _show(rows: list[EffectRow], total: int, state: str) -> None:
     """Print plain lines: a table in a narrow terminal would truncate the key that people copy."""
     for row in rows:
         since = time_text(row.started_ns / SECOND_NS)
@@ -97,3 +217,5 @@ def _show(rows: list[EffectRow]) -> None:
         print(f"    since {since}, attempts: {row.attempts}, waits for {WAITS_FOR[row.phase]}")
         if row.last_error:
             print(f"    last error: {one_line(row.last_error)}")
+    if total > len(rows):
+        print(f"{total - len(rows)} more {state}: see --limit.")

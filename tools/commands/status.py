@@ -20,23 +20,24 @@ from rich.text import Text
 
 from ...actors.system_messages.system_requests import ReadOverview
 from ...runtime.errors import OperatorError
-from ...runtime.gateway.tls_renewal import expiry_warning
 from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.jobs import job_lines
 from ...runtime.protocol.release import UNNUMBERED, Release
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
+from ...runtime.replica.certificate_records import certificate_ends
 from ...runtime.replica.config import KIB, MIB, TransportLimits
 from ...runtime.replica.topology import RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
 from ..history.history_status import history_status, past_lines
 from ..replicas.admin_client import AdminClient, address_of, is_running, recorded_address
+from ..replicas.backlog_lines import certificate_lines, effect_lines, hold_lines
 from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.event_text import quarantine_lines
 from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import damaged_batch
 from ..replicas.fix_record import fix_lines, fix_status
-from ..replicas.health import health_of, lag_line, memory_line
+from ..replicas.health import health_for_clients, lag_line, memory_line
 from ..replicas.kept_record import kept_status
 from ..replicas.member_address import advertised
 from ..replicas.member_releases import add_releases, release_lines
@@ -77,8 +78,8 @@ def status(
     """Show what a replica is doing, or what a stopped one did last.
 
     Exit codes: 0, clients are served; 3, the replica is not running; 4, it is running but not
-    serving, because it is starting, stopping, stuck, far behind or without a leader; 1, there is
-    no replica.
+    serving, because it is starting, stopping, stuck, far behind or without a leader, or its
+    certificate has expired; 1, there is no replica.
 
     Parameters
     ----------
@@ -106,7 +107,7 @@ def status(
             console.print(_headline(report), soft_wrap=True)
             if verbose:
                 console.print(_hops(report), _rings(report))
-        health = health_of(directory)
+        health = health_for_clients(directory)
         return (
             0 if health.is_serving else EXIT_NOT_SERVING if health.is_running else EXIT_NOT_RUNNING
         )
@@ -152,6 +153,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "error": record.get("error"),
         "failures": record.get("failures"),
         "jobs": record.get("jobs"),
+        "backlogs": record.get("backlogs") if alive.get("supervisor") else None,
         "quarantined": record.get("quarantined"),
         "stuck": record.get("stuck") if alive.get("supervisor") else None,
         "migration": _migration(record) if alive.get("supervisor") else None,
@@ -163,6 +165,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "history": history_status(directory),
         "fix": fix_status(directory, time.time()),
         "certificate_end_s": _counter(after, "gateway", "certificate_end_s") or None,
+        "server_certificates_end_s": certificate_ends(directory, time.time()),
         "processes": {name: {"pid": pid, "alive": alive[name]} for name, pid in pids.items()},
         "indices": {label: _counter(after, role, name) for role, name, label in INDICES},
         "log": _log(after),
@@ -326,9 +329,7 @@ def _headline(report: dict[str, Any]) -> Text:
         other = other_offer(report)
         offers = f"; this replica offers build {other}" if other else ""
         lines.append(f"build {report['build']} of the app is active{offers}")
-    expiry = expiry_warning(report["certificate_end_s"] or 0, time.time())
-    if expiry:
-        lines.append(expiry)
+    lines.extend(certificate_lines(report, time.time()))
     if report["unanswered"]:
         lines.append(f"its build, disk and clock are unknown: {report['unanswered']}")
     if leaderless := _leaderless_line(report, state):
@@ -350,6 +351,8 @@ def _headline(report: dict[str, Any]) -> Text:
     if indices:
         lines.append("indices: " + ", ".join(indices))
     lines.extend(overview_lines(report))
+    lines.extend(hold_lines(report.get("backlogs"), time.time()))
+    lines.extend(effect_lines(report.get("backlogs"), time.time()))
     lines.extend(forgetting_lines(report.get("forgetting")))
     lines.extend(past_lines(report.get("history"), report.get("kept", [])))
     lines.extend(backup_lines(report["backup"]))

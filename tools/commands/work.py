@@ -1,5 +1,6 @@
 """`leftfold work`: run the effects that an app's handlers start (runtime/worker/)."""
 
+import asyncio
 import os
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -10,6 +11,7 @@ from ...actors.webhook import Webhook
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.worker.functions import marked_functions
+from ...runtime.worker.missing_functions import warn_of_missing_functions
 from ...runtime.worker.process import Function, Worker
 from ...runtime.worker.watchdog import Watchdog
 from ..replicas.find_cluster import find_cluster
@@ -82,6 +84,8 @@ def work(
         async def run() -> None:
             watchdog = Watchdog(functions.values(), worker.lease_s, service.report)
             async with watchdog.watching(), resources:
+                reminder = asyncio.create_task(warn_of_missing_functions(worker))
+                resources.callback(reminder.cancel)
                 await worker.run()
 
         service.run(run, "Effects finished: {finished}.", lambda: {"finished": worker.finished})

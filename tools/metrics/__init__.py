@@ -7,6 +7,7 @@ tables.py             the metrics as tables in a terminal
 percentile_curves.py  percentile curves, in a terminal and as SVG
 hdr_histogram.py      histograms in the formats of HdrHistogram
 prometheus.py         the metrics in Prometheus's format
+backlogs.py           those of what waits or expires
 alerts.yml            Prometheus alert rules, explained in docs/operations/monitoring.md
 dashboard.json        a dashboard for Grafana
 flame_graph.py        the processes' stacks, sampled by py-spy

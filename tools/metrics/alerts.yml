@@ -87,6 +87,80 @@ groups:
         annotations:
           summary: "{{ $value }} timers or results of {{ $labels.job }} have failed, and are waiting for a retry."
           runbook: docs/operations/monitoring.md#leftfoldtimersparked
+      # The backlogs are the leader's: a follower that lags still has items that are gone.
+      - alert: LeftfoldItemsDropped
+        expr: >-
+          max by (job) (leftfold_dropped + leftfold_dropped_timers > 0 and leftfold_leads == 1)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} timers or results of {{ $labels.job }} were rejected by their methods, and can be retried."
+          runbook: docs/operations/monitoring.md#leftfolditemsdropped
+      - alert: LeftfoldEffectsWaiting
+        expr: >-
+          max by (job, effect) (
+            leftfold_effects_oldest_age_seconds - leftfold_effects_lease_seconds > 600
+            and on (job, instance) leftfold_leads == 1
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "An effect {{ $labels.effect }} of {{ $labels.job }} has had no result for over 10 minutes."
+          runbook: docs/operations/monitoring.md#leftfoldeffectswaiting
+      - alert: LeftfoldEffectsNearDeadline
+        expr: >-
+          max by (job, effect) (
+            leftfold_effects_oldest_age_seconds / leftfold_effects_retry_period_seconds > 0.5
+            and leftfold_effects_oldest_age_seconds > 10
+            and on (job, instance) leftfold_leads == 1
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: "An effect {{ $labels.effect }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of the time until it is given up."
+          runbook: docs/operations/monitoring.md#leftfoldeffectsneardeadline
+      - alert: LeftfoldEffectsGivenUp
+        expr: >-
+          max by (job, effect) (leftfold_effects_kept > 0 and on (job, instance) leftfold_leads == 1)
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} effects {{ $labels.effect }} of {{ $labels.job }} were given up, and the app does not know."
+          runbook: docs/operations/monitoring.md#leftfoldeffectsgivenup
+      - alert: LeftfoldExportStalled
+        expr: >-
+          max by (job, hold) (
+            leftfold_hold_oldest_age_seconds > 3600 and leftfold_hold_dropped == 0
+            and on (job, instance) leftfold_leads == 1
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "An event of {{ $labels.job }} has waited {{ $value | humanizeDuration }} for the exporter {{ $labels.hold }}."
+          runbook: docs/operations/monitoring.md#leftfoldexportstalled
+      - alert: LeftfoldHoldNearLimit
+        expr: >-
+          max by (job, hold) (
+            (
+              leftfold_hold_waiting_bytes / leftfold_hold_limit_bytes > 0.5
+              or leftfold_hold_oldest_age_seconds / leftfold_hold_limit_seconds > 0.5
+            )
+            and leftfold_hold_dropped == 0
+            and on (job, instance) leftfold_leads == 1
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: "The hold {{ $labels.hold }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of a limit."
+          runbook: docs/operations/monitoring.md#leftfoldholdnearlimit
+      - alert: LeftfoldHoldDropped
+        expr: >-
+          max by (job, hold) (leftfold_hold_dropped > 0 and on (job, instance) leftfold_leads == 1)
+        labels: {severity: critical}
+        annotations:
+          summary: "The hold {{ $labels.hold }} of {{ $labels.job }} was dropped, so its export may lose events."
+          runbook: docs/operations/monitoring.md#leftfoldholddropped
+      - alert: LeftfoldDeadLetters
+        expr: >-
+          max by (job, source) (leftfold_dead_letters > 0 and on (job, instance) leftfold_leads == 1)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} messages that {{ $labels.job }} has imported from {{ $labels.source }} are waiting for a retry."
+          runbook: docs/operations/monitoring.md#leftfolddeadletters
       - alert: LeftfoldJobFailed
         expr: max by (job) (leftfold_logic_jobs_with_failures and leftfold_up == 1) > 0
         labels: {severity: warning}
@@ -123,6 +197,25 @@ groups:
         annotations:
           summary: "The cluster {{ $labels.job }} still runs its old code, because the new build was refused or aborted."
           runbook: docs/operations/monitoring.md#leftfoldbuildrefused
+      - alert: LeftfoldBuildWaiting
+        expr: max by (job) (leftfold_logic_build_waiting and leftfold_up == 1) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "For an hour, a replica of {{ $labels.job }} has offered a build that is not active."
+          runbook: docs/operations/monitoring.md#leftfoldbuildwaiting
+      - alert: LeftfoldCertificateExpiring
+        expr: leftfold_certificate_left_seconds < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.server }} certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
+          runbook: docs/operations/monitoring.md#leftfoldcertificateexpiring
+      - alert: LeftfoldCertificateNearlyExpired
+        expr: leftfold_certificate_left_seconds < 2 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.server }} certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
+          runbook: docs/operations/monitoring.md#leftfoldcertificatenearlyexpired
       - alert: LeftfoldBackupFailing
         expr: leftfold_backup_failures > 0
         for: 10m

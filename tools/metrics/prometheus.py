@@ -24,6 +24,7 @@ from ..replicas.backup_record import BackupRecord
 from ..replicas.fix_record import COUNTERS as FIX_COUNTERS
 from ..replicas.fix_record import fix_status
 from ..replicas.health import LEADER
+from .backlogs import backlog_metrics
 from .handler_times import HandlerNames, handler_counts
 from .sample import Reading, take_reading
 
@@ -62,6 +63,7 @@ HELP = {
         "tls_failed": "Failed TLS handshakes with clients.",
         "certificate_end_s": "When the TLS certificate expires, as a Unix timestamp; 0 without "
         "TLS.",
+        "certificate_expired": "1 if the TLS certificate or its CA has expired, else 0.",
         "limits_half_used": "Warnings since the start that connections or subscriptions have passed "
         "half of their limit.",
         "pauses": "How often clients had to wait because the replica was busy.",
@@ -126,6 +128,7 @@ HELP = {
         "job_visits_left": "Actors that the running jobs have yet to visit.",
         "limits_half_used": "Warnings since the start that the app has used over half of a limit.",
         "build_refused": "1 if the build that this replica was started with was refused or aborted.",
+        "build_waiting": "1 if that build is neither active nor refused.",
         "web_pages": "Pages that are connected to web servers. Only the leader knows them.",
         "web_live_queries": "Distinct live queries of those pages.",
         "apply_ns": "How long the handlers took to apply an entry.",
@@ -155,7 +158,7 @@ DOORBELL_HELP = {
     "spun": "Waits that found work while spinning, without blocking.",
 }
 GAUGES = {
-    "build_refused",
+    *("build_refused", "build_waiting"),
     *("connections", "sessions", "subscriptions", "output_bytes", "peers_linked"),
     *("commit_index", "applied_index", "durable_index", "snapshot_index", "log_first_index"),
     "broken_invariants",
@@ -163,7 +166,7 @@ GAUGES = {
     "limits_half_used",
     *("jobs_running", "jobs_with_failures", "job_debts", "job_visits_left"),
     *("term", "role", "leader", "segments", "disk_bytes", "snapshot_written_bytes", "quarantined"),
-    "certificate_end_s",
+    *("certificate_end_s", "certificate_expired"),
     *("election_timeout_ms", "snapshot_received_bytes", "snapshot_incoming_bytes"),
     *("logic_lag_ms", "logic_stalled"),
     *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
@@ -217,6 +220,7 @@ class Collector:
         yield from _backups(self.directory)
         yield from _fix(self.directory)
         yield from _oldest_copies(reading)
+        yield from backlog_metrics(reading, time.time())
         yield from _counters(reading)
         yield from _rings(reading)
         yield from _doorbells(reading)

@@ -3,6 +3,7 @@
 Each table has a narrow form with fewer columns, so that 80 columns truncate no number.
 """
 
+import time
 from collections.abc import Sequence
 
 from rich.table import Table
@@ -14,6 +15,7 @@ from ...runtime.logic.jobs import job_lines
 from ...runtime.replica.config import KIB, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, RINGS
 from ...shm import HistogramSnapshot
+from ..replicas.backlog_lines import effect_lines
 from ..replicas.event_text import quarantine_lines
 from ..replicas.health import lag_line, memory_line
 from .handler_times import HandlerTime, measure_handlers
@@ -46,6 +48,7 @@ def headline(window: Window) -> Text:
         lines.append(str(status["error"]))
     lines.extend(failure_lines(status.get("failures")))
     lines.extend(job_lines(status.get("jobs")))
+    lines.extend(effect_lines(status.get("backlogs"), time.time()))
     lines.extend(quarantine_lines(status.get("quarantined")))
     rates = [f"{window.rate(process, name):,.0f} {label}/s" for label, process, name in RATES]
     if window.seconds:

@@ -13,6 +13,8 @@ token_refusals.py     when a command gives up because its token is refused
 health.py             whether a replica is ready and is the leader, also over HTTP
 admin_client.py       one connection for an operator's requests
 system_client.py      queries about effects, holds and sources
+effect_lists.py       the pending and the given-up effects, page by page
+backlog_lines.py      waiting effects, held events and expiring certificates, for status
 operator_client.py    commands whose classes only the cluster has
 find_cluster.py       which cluster a command means
 lasting_path.py       paths that outlive the folder of a release

@@ -6,9 +6,10 @@
     /leader   200 if this replica is the leader
 
 Otherwise the answer is 503, with the reason as a line of text. A replica whose logic has stalled or
-whose gateway spins, or a follower that is far behind, does not count as serving. The information
-comes from the files in the replica's directory, so a probe costs the replica nothing. The answers
-reveal only whether it is serving, and need neither TLS nor a token.
+whose gateway spins, or a follower that is far behind, does not count as serving. Nor, for probes and
+`status`, does one whose certificate has expired. The information comes from the files in the replica's
+directory, so a probe costs the replica nothing. The answers reveal only whether it is serving, and
+need neither TLS nor a token.
 """
 
 import contextlib
@@ -27,7 +28,7 @@ from attrs import evolve, frozen
 from ...raft import Role
 from ...runtime.errors import OperatorError
 from ...runtime.replica.memory_use import usage_text
-from ...runtime.replica.topology import CONSENSUS
+from ...runtime.replica.topology import CONSENSUS, GATEWAY
 from ...runtime.supervisor.stalls import position_name
 from ...runtime.supervisor.supervisor import read_status
 from ..terminal.plurals import counted
@@ -79,6 +80,15 @@ def health_of(directory: Path) -> Health:
     is_far_behind = not is_leader and consensus.counters.get("logic_lag_ms", 0) >= FAR_BEHIND_MS
     is_serving = not is_far_behind and not consensus.counters.get("logic_stalled")
     return Health(True, is_serving, is_leader and is_serving, description)
+
+
+def health_for_clients(directory: Path) -> Health:
+    """The same, for a client that has yet to connect. Backups need no valid certificate."""
+    health = health_of(directory)
+    gateway = take_sample(directory).roles.get(GATEWAY) if health.is_running else None
+    if gateway is not None and gateway.counters.get("certificate_expired"):
+        return Health(True, False, False, f"{health.description}; its certificate has expired")
+    return health
 
 
 def memory_line(consensus: Mapping[str, int]) -> str:
@@ -154,7 +164,7 @@ class HealthServer(socketserver.ThreadingTCPServer):
                 if self.stale_signature != self.signature():
                     self.stale_signature = None
                     with contextlib.suppress(OperatorError):
-                        self.cached = health_of(self.directory)
+                        self.cached = health_for_clients(self.directory)
                 self.cached_until_s = time.monotonic() + CACHE_S
             health = self.cached
         if health.is_serving and (missing := self.missing_servers()):

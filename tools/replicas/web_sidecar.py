@@ -12,6 +12,7 @@ from ...runtime.protocol.client_frames import (
     OLDER_MEMBERS_VARIABLE,
     TOKEN_VARIABLE,
 )
+from ...runtime.replica.certificate_records import DIRECTORY_VARIABLE
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.host_address import address_text, host_of, is_unspecified
 from ...runtime.replica.settings_file import SettingsFile
@@ -96,6 +97,7 @@ def gateway_environment(config: ReplicaConfig) -> dict[str, str]:
         TOKEN_VARIABLE: config.token_for("gateway"),
         # No tunnel lies between a sidecar and its replica, so an address means the same to both.
         OLDER_MEMBERS_VARIABLE: "1",
+        DIRECTORY_VARIABLE: str(config.directory.absolute()),
     }
 
 

@@ -7,12 +7,13 @@
 The result and the removal of the effect are one step of the log, so the actor gets one result. A
 result for an effect that is gone changes nothing. Delays, leases and deadlines use log time. A
 running attempt is never abandoned, since its result may be on the way. A result for a quarantined
-actor is kept until the quarantine ends.
+actor is kept until the quarantine ends. An effect that is given up while its actor has no @on_result
+method for it is kept for an operator (given_up_effects.py).
 
 effect_calls.c repeats the common case of `lease` and `finish`, and a test compares the two.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import chain, islice, zip_longest
 from typing import Any, TypeVar
 
@@ -33,15 +34,17 @@ from ...machine_state.pending_effects import (
     decode_effect,
 )
 from ...machine_state.state import State
-from ...machine_state.timers import Timer
+from ...machine_state.timers import Dropped, Timer
 from ...message import is_boxed
+from ...plain.contents import ignore_result
 from ...protocol.failure import describe_error, shortened
 from ...schema.routes import encode_body
-from ...snapshot.writer import named
+from ...system_messages import effect_requests
 from ...system_messages import system_requests as requests
 from ...system_messages.system_requests import Done
 from ..execution import Executor
 from ..lifetimes import ORPHANED, is_orphaned
+from .effect_rows import class_names, count_effects, row_of
 from .pages import page_of
 
 T = TypeVar("T")
@@ -144,6 +147,7 @@ class Effects:
 
     def finish(self, request: requests.FinishEffect) -> Done:
         """Give the actor the result."""
+        self.state.timers.forget_given_up(request.key)  # Its work is done after all.
         pending = self._find(request.key)
         if pending is None:
             return Done(False)
@@ -212,12 +216,31 @@ class Effects:
             self._keep(timer, evolve(effect, give_up_ns=give_up_ns), deadline_ns)
         return Done(pending is not None)
 
+    def retry_many(self, request: effect_requests.RetryEffects) -> requests.Affected:
+        """End their pauses. A running attempt keeps its lease."""
+        count = 0
+        for key in request.keys:
+            if (pending := self._find(key)) and pending[1].phase is Phase.PAUSED:
+                count += self.retry(requests.RetryEffect(key)).changed
+        return requests.Affected(count)
+
+    def give_up_many(self, request: effect_requests.GiveUpEffects) -> requests.Affected:
+        """`give_up` for each."""
+        replies = [self.give_up(requests.GiveUpEffect(key)) for key in request.keys]
+        return requests.Affected(sum(reply.changed for reply in replies))
+
     def rows(self, request: requests.ListEffects) -> requests.EffectRows:
         """A page for operators."""
-        timers = self.state.timers
-        ids = timers.effects.by_key.values()
-        page = page_of(ids, request.skip, request.count or ROWS_MAX)
-        return requests.EffectRows([self._row(timers.by_id[id]) for id in page], len(ids))
+        return self._page(self.state.timers.effects.by_key, request.skip, request.count or ROWS_MAX)
+
+    def rows_of_class(self, request: effect_requests.ListEffectsOf) -> requests.EffectRows:
+        """The same for one class, without the finished effects."""
+        keys = self.state.timers.effects.by_class.get(request.message_id, ())
+        return self._page(keys, request.skip, request.count)
+
+    def counts(self, _: effect_requests.CountEffects) -> effect_requests.EffectCounts:
+        """For operators, and for workers that lack a function."""
+        return effect_requests.EffectCounts(count_effects(self.app, self.state))
 
     def fire(self, timer: Timer) -> None:
         """Handle an effect's timer that is due."""
@@ -234,8 +257,19 @@ class Effects:
             cls = Cancelled if effect.give_up_ns == CANCELLED_NS else GaveUp
             result = cls(effect.key, effect.attempts, effect.last_error)
             self._deliver(timer, effect, message, result)
+            if cls is GaveUp and timer.id not in self.state.timers.parked:
+                self._note_given_up(timer, effect)
         else:
             self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
+
+    def _note_given_up(self, timer: Timer, effect: PendingEffect) -> None:
+        timers = self.state.timers
+        timers.effects.newly_given_up[effect.message_id] += 1
+        method = self.app.results[timer.actor_type, effect.message_id].method
+        if method.function is ignore_result and self.executor.rules.given_up_effects_kept:
+            # The deadline tells a sweep how old it is.
+            kept = evolve(timer, deadline_ns=self.state.time_ns)
+            timers.drop(Dropped(kept, "", is_given_up=True))
 
     def _find(self, key: str) -> tuple[Timer, PendingEffect] | None:
         """The effect with this key, unless it has its result. It is a copy, which the caller may
@@ -276,14 +310,7 @@ class Effects:
                 effect = evolve(effect, phase=Phase.PAUSED)
             self.executor.park_effect(timer, effect, failure)
 
-    def _row(self, timer: Timer) -> requests.EffectRow:
-        effect = decode_effect(timer.body)
-        return requests.EffectRow(
-            effect.key,
-            self.app.messages[effect.message_id].__name__,
-            shortened(named(self.app.actor_types[timer.actor_type], timer.key)),
-            effect.phase.value,
-            effect.started_ns,
-            effect.attempts,
-            effect.last_error,
-        )
+    def _page(self, keys: Collection[str], skip: int, count: int) -> requests.EffectRows:
+        timers, names = self.state.timers, class_names(self.app)
+        page = (timers.by_id[timers.effects.by_key[key]] for key in page_of(keys, skip, count))
+        return requests.EffectRows([row_of(self.app, names, timer) for timer in page], len(keys))

@@ -23,11 +23,12 @@ from ...protocol.assigned_ids import ACTOR, Claim, assign
 from ...protocol.failure import shortened
 from ...protocol.slot_layout import Status, events_of
 from ...schema.routes import encode_body
-from ...system_messages import job_requests, operator_requests, web_requests
+from ...system_messages import effect_requests, job_requests, operator_requests, web_requests
 from ...system_messages import system_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
 from ..execution import Answer, Executor
 from .effects import Effects
+from .given_up_effects import GivenUpEffects
 from .imports import Imports, check_name
 from .jobs import JobRequests
 from .operator_commands import OperatorCommands
@@ -246,6 +247,10 @@ COMMANDS: Methods = {
     requests.FailEffect: (Effects, Effects.fail),
     requests.RetryEffect: (Effects, Effects.retry),
     requests.GiveUpEffect: (Effects, Effects.give_up),
+    effect_requests.RetryEffects: (Effects, Effects.retry_many),
+    effect_requests.GiveUpEffects: (Effects, Effects.give_up_many),
+    effect_requests.RetryGivenUp: (GivenUpEffects, GivenUpEffects.retry),
+    effect_requests.DiscardGivenUp: (GivenUpEffects, GivenUpEffects.discard),
     requests.RetryParked: (ParkedTimers, ParkedTimers.retry),
     requests.DiscardParked: (ParkedTimers, ParkedTimers.discard),
     requests.ReleaseActor: (QuarantinedActors, QuarantinedActors.release),
@@ -292,6 +297,9 @@ QUERIES: Methods = {
     operator_requests.PrepareRows: (RowQueries, RowQueries.prepare),
     requests.ReadyEffects: (Effects, Effects.ready),
     requests.ListEffects: (Effects, Effects.rows),
+    effect_requests.ListEffectsOf: (Effects, Effects.rows_of_class),
+    effect_requests.CountEffects: (Effects, Effects.counts),
+    effect_requests.ListGivenUp: (GivenUpEffects, GivenUpEffects.rows),
     requests.ListParked: (ParkedTimers, ParkedTimers.rows),
     requests.ListQuarantined: (QuarantinedActors, QuarantinedActors.rows),
     job_requests.ListJobs: (JobRequests, JobRequests.rows),

@@ -139,6 +139,10 @@ def _forget_dropped_timers(switch: Switch) -> None:
     switch.state.timers.dropped_timers.clear()
 
 
+def _forget_given_up_effects(switch: Switch) -> None:
+    switch.state.timers.given_up.clear()
+
+
 def _forget_sweeps(switch: Switch) -> None:
     switch.state.forgetting = Forgetting()
 
@@ -227,6 +231,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("timer_causes_kept", When.ENDS, _forget_timer_causes),
         ("posts_returned_once", When.ENDS, _forget_returned_posts),
         ("former_keys_expire", When.IS_ON, _forget_unused_key_types),
+        ("given_up_effects_kept", When.ENDS, _forget_given_up_effects),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

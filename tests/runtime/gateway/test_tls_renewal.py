@@ -1,6 +1,7 @@
 """A renewed certificate takes effect without a restart, and there is a warning before it
 expires."""
 
+import asyncio
 import os
 import shutil
 from datetime import UTC, datetime, timedelta
@@ -18,6 +19,8 @@ from leftfold.runtime.gateway.tls_renewal import (
     Certificates,
     expiry_warning,
 )
+from leftfold.runtime.replica.certificate_records import DIRECTORY_VARIABLE, certificate_ends
+from leftfold.runtime.serving.certificate import Certificate
 
 
 def days_after(now: datetime, days: int) -> str:
@@ -95,3 +98,33 @@ def test_an_invalid_certificate_is_reported_at_startup(tmp_path: Path) -> None:
         certificates.poll(POLL_NS)
         assert reason in messages[0]
         assert certificates.peers.dial.check_hostname
+
+
+def test_expiry_is_known_whether_it_came_before_or_after_the_start(tmp_path: Path) -> None:
+    authority, now = Authority(tmp_path, "ca"), datetime.now(UTC)
+    ended = Certificates(authority.issue("ended", "127.0.0.1", end="20200102000000Z"), print).valid
+    valid = Certificates(authority.issue("ok", "127.0.0.1", end=days_after(now, 3)), print).valid
+
+    assert ended.has_expired(now.timestamp())
+    assert not valid.has_expired(now.timestamp()) and valid.has_expired(valid.end_s)
+
+
+@pytest.mark.parametrize(("days", "warning"), [(3, "in 3 days"), (-3, "expired on"), (30, "")])
+def test_a_web_server_reports_its_own_certificate(
+    days: int, warning: str, tmp_path: Path, monkeypatch, capsys
+) -> None:
+    async def begin() -> None:
+        task = asyncio.create_task(Certificate(files.certificate, files.key).follow())
+        await asyncio.sleep(0)
+        task.cancel()
+
+    now = datetime.now(UTC)
+    files = Authority(tmp_path, "ca").issue("web", "example.com", end=days_after(now, days))
+    monkeypatch.setenv(DIRECTORY_VARIABLE, str(tmp_path))
+    asyncio.run(begin())
+
+    assert certificate_ends(tmp_path, now.timestamp()) == {
+        "web": int(now.timestamp()) + days * DAY_S
+    }
+    printed = capsys.readouterr().err
+    assert warning in printed and bool(warning) == bool(printed)

@@ -136,3 +136,49 @@ tests:
         eval_time: 12m
         exp_samples:
           - {labels: '{alertname="LeftfoldNoMetrics"}', value: 1}
+  - name: backlogs and certificates fire before the loss; a busy cluster and a follower that lags do not
+    interval: 1m
+    input_series:
+      - {series: 'leftfold_up{job="bad", instance="1"}', values: "1x70"}
+      - {series: 'leftfold_leads{job="bad", instance="1"}', values: "1x70"}
+      - {series: 'leftfold_dropped{job="bad", instance="1"}', values: "0x70"}
+      - {series: 'leftfold_dropped_timers{job="bad", instance="1"}', values: "1x70"}
+      - {series: 'leftfold_effects_oldest_age_seconds{job="bad", instance="1", effect="Mail"}', values: "0+60x70"}
+      - {series: 'leftfold_effects_lease_seconds{job="bad", instance="1", effect="Mail"}', values: "30x70"}
+      - {series: 'leftfold_effects_retry_period_seconds{job="bad", instance="1", effect="Mail"}', values: "7200x70"}
+      - {series: 'leftfold_effects_kept{job="bad", instance="1", effect="Text"}', values: "1x70"}
+      - {series: 'leftfold_hold_oldest_age_seconds{job="bad", instance="1", hold="old"}', values: "0+60x70"}
+      - {series: 'leftfold_hold_limit_seconds{job="bad", instance="1", hold="old"}', values: "7200x70"}
+      - {series: 'leftfold_hold_dropped{job="bad", instance="1", hold="old"}', values: "0x70"}
+      - {series: 'leftfold_hold_waiting_bytes{job="bad", instance="1", hold="full"}', values: "0+1x70"}
+      - {series: 'leftfold_hold_limit_bytes{job="bad", instance="1", hold="full"}', values: "100x70"}
+      - {series: 'leftfold_hold_dropped{job="bad", instance="1", hold="full"}', values: "0x70"}
+      - {series: 'leftfold_hold_dropped{job="bad", instance="1", hold="gone"}', values: "1x70"}
+      - {series: 'leftfold_dead_letters{job="bad", instance="1", source="orders"}', values: "2x70"}
+      - {series: 'leftfold_logic_build_waiting{job="bad", instance="1"}', values: "1x70"}
+      - {series: 'leftfold_certificate_left_seconds{job="bad", instance="1", server="web"}', values: "1000000x70"}
+      - {series: 'leftfold_certificate_left_seconds{job="bad", instance="1", server="replica"}', values: "0x70"}
+      - {series: 'leftfold_up{job="good", instance="1"}', values: "1x70"}
+      - {series: 'leftfold_leads{job="good", instance="1"}', values: "1x70"}
+      - {series: 'leftfold_leads{job="good", instance="2"}', values: "0x70"}
+      - {series: 'leftfold_effects_oldest_age_seconds{job="good", instance="1", effect="Render"}', values: "0+60x70"}
+      - {series: 'leftfold_effects_lease_seconds{job="good", instance="1", effect="Render"}', values: "7200x70"}
+      - {series: 'leftfold_effects_oldest_age_seconds{job="good", instance="2", effect="Mail"}', values: "0+60x70"}
+      - {series: 'leftfold_effects_lease_seconds{job="good", instance="2", effect="Mail"}', values: "30x70"}
+      - {series: 'leftfold_logic_build_waiting{job="good", instance="1"}', values: "0x40 1x30"}
+      - {series: 'leftfold_certificate_left_seconds{job="good", instance="1", server="replica"}', values: "2000000x70"}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="LeftfoldItemsDropped", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldEffectsWaiting", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldEffectsNearDeadline", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldEffectsGivenUp", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldExportStalled", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldHoldNearLimit", job="bad"}', value: 2}
+          - {labels: '{alertname="LeftfoldHoldDropped", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldDeadLetters", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldBuildWaiting", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldCertificateExpiring", job="bad"}', value: 2}
+          - {labels: '{alertname="LeftfoldCertificateNearlyExpired", job="bad"}', value: 1}

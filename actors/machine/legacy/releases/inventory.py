@@ -193,6 +193,13 @@ PARTS = (
         give_up=stored_messages.give_up_dropped,
     ),
     Part(
+        noun="given-up effect",
+        classes=effect_classes,
+        items=stored_messages.given_up_effects,
+        stake=Stake.SPARE,
+        give_up=stored_messages.give_up_dropped,
+    ),
+    Part(
         noun="leaving command",
         classes=_command_classes,
         items=stored_messages.wills,

@@ -116,17 +116,36 @@ def rewrite_dropped(state: State, item: Dropped, messages: list[Message | None])
             dropped[id] = evolve(dropped[id], version=messages[0].version)
 
 
+def given_up_effects(state: State, _: Collection[int]) -> Iterator[Item]:
+    """Yield the effects that were given up, and can be retried."""
+    for item in state.timers.all_dropped():
+        if item.is_given_up:
+            yield Item(item, _messages_of_effect(item.timer))
+
+
+def rewrite_given_up(state: State, item: Dropped, messages: list[Message | None]) -> None:
+    """Replace the message of an effect that was given up."""
+    effect = decode_effect(item.timer.body)
+    kept = state.timers.given_up.get(effect.message_id, {})
+    if effect.key in kept:
+        kept[effect.key] = evolve(kept[effect.key], timer=_timer_with(state, item.timer, messages))
+
+
 def give_up_dropped(state: State, item: Dropped) -> None:
-    """Make a dropped timer or result unreadable."""
+    """Make a dropped timer, result or effect unreadable."""
     timer = item.timer
+    shelves: list[dict[Any, Dropped]] = [state.timers.dropped, state.timers.dropped_timers]
+    name: object = timer.id
     if timer.message_id == EFFECT:
         effect = evolve(decode_effect(timer.body), version=UNREADABLE_VERSION)
+        if item.is_given_up:
+            shelves, name = [*state.timers.given_up.values()], effect.key
         item = evolve(item, timer=evolve(timer, body=msgspec.msgpack.encode(effect)))
     else:
         item = evolve(item, version=UNREADABLE_VERSION)
-    for dropped in state.timers.dropped, state.timers.dropped_timers:
-        if timer.id in dropped:  # A migration may have orphaned it since it was judged.
-            dropped[timer.id] = evolve(item, is_orphaned=dropped[timer.id].is_orphaned)
+    for dropped in shelves:
+        if name in dropped:  # A migration may have orphaned it since it was judged.
+            dropped[name] = evolve(item, is_orphaned=dropped[name].is_orphaned)
 
 
 # Jobs

@@ -248,6 +248,16 @@ PARTS = (
         is_empty=lambda state: not state.timers.dropped,
     ),
     Part(
+        noun="given-up effect",
+        fields="timers.given_up",
+        classes=effect_classes,
+        items=stored_messages.given_up_effects,
+        stake=Stake.SPARE,
+        give_up=stored_messages.give_up_dropped,
+        rewrite=stored_messages.rewrite_given_up,
+        is_empty=lambda state: not state.timers.given_up,
+    ),
+    Part(
         noun="leaving command",
         fields="wills",
         classes=_command_classes,

@@ -32,6 +32,10 @@ class Item:
 @effect
 class Ship(Effect[Item]):
     items: list[Item]
+
+@effect
+class Tell(Effect[None]):
+    items: list[Item]
 """ + account(
     body="""
     @command
@@ -50,6 +54,9 @@ class Ship(Effect[Item]):
 
     def ship(self):
         self.context.start(Ship([Item(1)]))
+
+    def tell(self):
+        self.context.start(Tell([Item(1)]))
 """
 )
 REMIND = "self.context.set_timer(Account.remind([Item(1)]), after=timedelta(1))"
@@ -74,6 +81,9 @@ def storing(module, noun, **options):
         if noun != "running job":
             with suppress(CommandFailed):
                 fold.run_jobs()
+    elif noun == "given-up effect":
+        act(fold, module, "a", "self.tell()")
+        fold.finish(fold.effects[0], module.GaveUp())
     elif noun == "leaving command":
         id, body = fold.app.encode(module.Account.settle([module.Item(1)]))
         will = EncodedCommand("str", b"a", id, 0, body)
@@ -129,7 +139,7 @@ def test_a_field_that_an_upcaster_passes_on_is_taken_out(strict):
     def versioned(field):
         ship = "class Ship(Effect[Item]):\n    items: list[Item]\n"
         source = with_field(field).replace(ship, ship + upcaster("pass"))
-        return source.replace("@effect", "@effect(version=1)")
+        return source.replace("@effect", "@effect(version=1)", 1)
 
     fold = storing(strict(with_field("discount: int = 50")), "pending effect")
     fold.upgrade(strict(versioned(""), options="removed=['Item.discount']").app)

@@ -8,7 +8,7 @@ import pytest
 from samples.accounts import account, act, errors, migration, started, try_again, upcaster
 from samples.releases import release  # noqa: F401 (a fixture)
 
-from leftfold import Rejected
+from leftfold import GaveUp, Rejected
 from leftfold.actors.machine.upgrade.converting import preparation
 from leftfold.actors.machine.upgrade.converting.stored_messages import UNREADABLE_VERSION
 from leftfold.actors.machine.upgrade.judging import inventory
@@ -159,6 +159,10 @@ class Closed:
 @effect
 class Ship(Effect[Status]):
     status: Status
+
+@effect
+class Tell(Effect[None]):
+    status: Status
 """ + account(
     body="""
     @command
@@ -178,6 +182,9 @@ class Ship(Effect[Status]):
 
     def close(self, status):
         self.context.emit(Closed(status))
+
+    def tell(self, status):
+        self.context.start(Tell(status))
 """
 )
 REMIND = "self.context.set_timer(Account.remind(Status.PAID), after=timedelta(1))"
@@ -195,6 +202,9 @@ def storing(noun, module, fold):
     elif noun == "dropped result":
         act(fold, module, "a", "self.context.start(Ship(Status.HELD))")
         fold.finish(fold.effects[0], module.Status.PAID)
+    elif noun == "given-up effect":
+        act(fold, module, "a", "self.tell(Status.PAID)")
+        fold.finish(fold.effects[0], GaveUp())
     elif "event" in noun:
         if noun == "unexported event":
             state.streams.holds["export"] = Hold((0, 0, 0), (0, 0, 0))

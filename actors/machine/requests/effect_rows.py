@@ -1,0 +1,78 @@
+"""Effects as operators see them: one row for each effect, or a count for each class.
+
+The counts take a constant time per class, however many effects are pending.
+"""
+
+from collections import Counter
+from collections.abc import Mapping
+
+from ...app import App
+from ...effect import is_effect, options_of, patience_ns
+from ...limits import SECOND_NS
+from ...machine_state.pending_effects import CANCELLED_NS, NEVER_NS, decode_effect
+from ...machine_state.state import State
+from ...machine_state.timers import Timer
+from ...protocol.failure import shortened
+from ...snapshot.writer import named
+from ...system_messages.effect_requests import EffectCount
+from ...system_messages.system_requests import EffectRow
+
+
+def class_names(app: App) -> dict[int, str]:
+    """The names of the effect classes, by message id. No two are the same."""
+    classes = {route.message_id: route.message for route in app.results.values()}
+    uses = Counter(cls.__name__ for cls in classes.values())
+    return {
+        id: cls.__name__ if uses[cls.__name__] == 1 else f"{cls.__name__}#{id}"
+        for id, cls in classes.items()
+    }
+
+
+def row_of(app: App, names: Mapping[int, str], timer: Timer) -> EffectRow:
+    """A later build may have removed the classes of an effect that was given up."""
+    effect, actor = decode_effect(timer.body), app.actor_types.get(timer.actor_type)
+    return EffectRow(
+        effect.key,
+        _name(names, effect.message_id),
+        "a removed actor" if actor is None else shortened(named(actor, timer.key)),
+        effect.phase.value,
+        effect.started_ns,
+        effect.attempts,
+        effect.last_error,
+    )
+
+
+def count_effects(app: App, state: State) -> list[EffectCount]:
+    """One for each effect class of the app, and for each former one that has effects left."""
+    names = class_names(app)
+    ids = {id for id in names if is_effect(app.messages[id])} | state.timers.given_up.keys()
+    return [_count(app, state, id, _name(names, id)) for id in sorted(ids)]
+
+
+def _name(names: Mapping[int, str], id: int) -> str:
+    return names.get(id) or f"message#{id}"
+
+
+def _count(app: App, state: State, id: int, name: str) -> EffectCount:
+    timers, cls = state.timers, app.messages.get(id)
+    given_up = len(timers.given_up.get(id, ()))
+    if cls is None or not is_effect(cls):
+        return EffectCount(id, name, given_up=given_up)
+    pending = timers.effects.by_class.get(id, ())
+    periods_ns, oldest_ns = [patience_ns(cls) or NEVER_NS], 0
+    if pending:
+        oldest = decode_effect(timers.by_id[timers.effects.by_key[next(iter(pending))]].body)
+        oldest_ns = oldest.started_ns
+        if oldest.give_up_ns not in (CANCELLED_NS, NEVER_NS):  # An earlier build may have set it.
+            periods_ns.append(max(1, oldest.give_up_ns - oldest_ns))
+    queues = timers.effects.ready.get(id, {}).values()
+    return EffectCount(
+        id,
+        name,
+        pending=len(pending),
+        next_ready=next((key for keys in queues for key in keys), ""),
+        oldest_ns=oldest_ns,
+        period_ns=0 if min(periods_ns) == NEVER_NS else min(periods_ns),
+        lease_ns=round(options_of(cls).lease_s * SECOND_NS),
+        given_up=given_up,
+    )

@@ -1,0 +1,83 @@
+"""An operator's requests about the effects that were given up, and that no @on_result method took.
+
+Nothing in the app knows that their work was not done, so they are kept like dropped results
+(parked_timers.py). A retry makes one pending again with its key, for a new retry period.
+"""
+
+from attrs import define, evolve
+
+from ...app import App
+from ...effect import patience_ns
+from ...errors import Rejected
+from ...machine_state.pending_effects import NEVER_NS, READY, decode_effect
+from ...machine_state.state import State
+from ...machine_state.timers import Dropped
+from ...schema.routes import encode_body
+from ...system_messages import effect_requests
+from ...system_messages import system_requests as requests
+from ..execution import Executor
+from .effect_rows import class_names, row_of
+from .pages import page_of
+
+
+@define(eq=False)
+class GivenUpEffects:
+    """Lists, retries and discards them."""
+
+    app: App
+    state: State
+    executor: Executor
+
+    def rows(self, request: effect_requests.ListGivenUp) -> requests.EffectRows:
+        """A page of one class."""
+        items = self.state.timers.given_up.get(request.message_id, {}).values()
+        names = class_names(self.app)
+        page = page_of(items, request.skip, request.count)
+        rows = [evolve(row_of(self.app, names, item.timer), phase="given up") for item in page]
+        return requests.EffectRows(rows, len(items))
+
+    def retry(self, request: effect_requests.RetryGivenUp) -> requests.Affected:
+        """Those that cannot run stay. If only one was asked for, that is rejected."""
+        count = 0
+        for key in request.keys:
+            if (item := self.state.timers.find_given_up(key)) is None:
+                continue
+            try:
+                self._revive(item)
+                count += 1
+            except Rejected:
+                if len(request.keys) == 1:
+                    raise
+        return requests.Affected(count)
+
+    def discard(self, request: effect_requests.DiscardGivenUp) -> requests.Affected:
+        """Forget them."""
+        return requests.Affected(sum(map(self.state.timers.forget_given_up, request.keys)))
+
+    def _revive(self, item: Dropped) -> None:
+        timer, timers, now_ns = item.timer, self.state.timers, self.state.time_ns
+        effect = decode_effect(timer.body)
+        if item.is_orphaned or timer.key not in self.state.actors.get(timer.actor_type, ()):
+            raise Rejected("its actor was deleted")
+        if effect.key in timers.effects.by_key:
+            raise Rejected("another effect with its key is pending")
+        if len(timers.by_id) >= self.executor.timers_max:
+            raise Rejected("the limit of timers and pending effects is reached")
+        try:
+            message, _ = self.app.decode_effect(timer.actor_type, effect)
+        except MemoryError:
+            raise
+        except Exception:  # noqa: BLE001 (a validator may raise anything)
+            raise Rejected("the active build cannot read this effect") from None
+        span_ns = patience_ns(self.app.messages[effect.message_id])
+        give_up_ns = NEVER_NS if span_ns is None else now_ns + span_ns
+        effect = evolve(
+            effect,
+            version=self.app.versions.get(effect.message_id, 0),
+            body=encode_body(message),
+            started_ns=now_ns,
+            give_up_ns=give_up_ns,
+            phase=READY,
+        )
+        timers.forget_given_up(effect.key)
+        timers.restore(evolve(timer, deadline_ns=give_up_ns, body=encode_body(effect)), effect)

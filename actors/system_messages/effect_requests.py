@@ -1,0 +1,90 @@
+"""An operator's requests about whole classes of effects, and about those that were given up.
+
+They are system requests like those of system_requests.py, which has the requests of workers.
+"""
+
+from typing import Annotated
+
+import attrs
+from msgspec import Meta
+
+from ..message import Command
+from .system_requests import Affected, Count, EffectRows, system_message
+
+EFFECT_KEYS_MAX = 500
+EffectKeys = Annotated[list[str], Meta(max_length=EFFECT_KEYS_MAX)]
+
+
+@attrs.frozen
+class EffectCount:
+    """The effects of one class."""
+
+    message_id: int
+    name: str
+    pending: int = 0
+    """Without those whose result only waits for its actor."""
+    next_ready: str = ""
+    """The key that a worker would take next, if there is one."""
+    oldest_ns: int = 0
+    """When the oldest pending one was started."""
+    period_ns: int = 0
+    """How long after its start that one, or a new one, is given up: the shorter time. 0: never."""
+    lease_ns: int = 0
+    given_up: int = 0
+    """How many are kept for a retry."""
+
+
+@system_message()
+class EffectCounts:
+    classes: list[EffectCount]
+
+
+@system_message(150, since=11)
+class CountEffects(Command[EffectCounts]):
+    """A query."""
+
+
+@system_message(151, since=11)
+class ListEffectsOf(Command[EffectRows]):
+    """A query: a page of the pending effects of one class, oldest first."""
+
+    message_id: int
+    skip: Count
+    count: Count
+
+
+@system_message(152, since=11)
+class ListGivenUp(Command[EffectRows]):
+    """A query: the same for those that were given up, and are kept."""
+
+    message_id: int
+    skip: Count
+    count: Count
+
+
+@system_message(153, since=11)
+class RetryEffects(Command[Affected]):
+    """End the pauses of these effects now."""
+
+    keys: EffectKeys
+
+
+@system_message(154, since=11)
+class GiveUpEffects(Command[Affected]):
+    """Allow no further attempts of these effects."""
+
+    keys: EffectKeys
+
+
+@system_message(155, since=11)
+class RetryGivenUp(Command[Affected]):
+    """Make these effects, which were given up, pending again."""
+
+    keys: EffectKeys
+
+
+@system_message(156, since=11)
+class DiscardGivenUp(Command[Affected]):
+    """Forget these effects, which were given up."""
+
+    keys: EffectKeys

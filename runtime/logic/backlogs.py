@@ -1,0 +1,131 @@
+"""Tells operators what waits for a worker, an exporter or themselves: effects, held events and dead
+letters.
+
+The report goes to `replica.json`, at most once a second and only if it has changed. It holds dates and
+not ages, so it stays true while the log is idle. Its cost depends on the number of effect classes,
+holds and sources, and not on how much waits. It holds none of the app's values.
+"""
+
+from collections import Counter
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from attrs import define, field
+
+from ...actors.limits import SECOND_NS
+from ...actors.machine.requests.effect_rows import count_effects
+from ...actors.machine_state.state import State
+from ...actors.machine_state.streams import Hold
+from ...actors.machine_state.timers import GIVEN_UP_MAX
+from ...actors.plain.contents import ignore_result
+from ...actors.protocol.slot_layout import EVENT
+from ...actors.system_messages.effect_requests import EffectCount
+from ..replica.reporting import reporting
+
+if TYPE_CHECKING:
+    from ...actors.machine.machine import Machine
+
+REPORT_NS = SECOND_NS
+WARNING_NS = 60 * SECOND_NS
+"""Each class is named in the output at most this often."""
+
+Fields = dict[str, Any]
+
+
+def _nothing() -> Fields:
+    return {"effects": {}, "holds": {}, "dead_letters": {}}
+
+
+@define(eq=False)
+class BacklogReports:
+    """Logic's side of the reports."""
+
+    report: Callable[[Fields], None]
+    clock_ns: Callable[[], int]
+    _reported: Fields = field(factory=_nothing, init=False)
+    _index: int = field(default=-1, init=False)
+    _due_ns: int = field(default=0, init=False)
+    _given_up: Counter[int] = field(factory=Counter[int], init=False)
+    """By message id, since this process started."""
+    _unannounced: Counter[int] = field(factory=Counter[int], init=False)
+    _warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
+
+    def ignore(self, machine: "Machine") -> None:
+        """Forget the effects that a replay has given up: they were reported when that happened."""
+        machine.state.timers.effects.newly_given_up.clear()
+
+    def poll(self, machine: "Machine") -> None:
+        """Call it between entries."""
+        state = machine.state
+        if newly_given_up := state.timers.effects.newly_given_up:
+            self._given_up += newly_given_up
+            self._unannounced += newly_given_up
+            newly_given_up.clear()
+        if state.index == self._index and not self._unannounced:
+            return
+        if (now_ns := self.clock_ns()) < self._due_ns:
+            return
+        self._index, self._due_ns = state.index, now_ns + REPORT_NS
+        with reporting("The report of what waits"):
+            self._send(machine, now_ns)
+
+    def _send(self, machine: "Machine", now_ns: int) -> None:
+        state, streams = machine.state, machine.state.streams
+        counts = count_effects(machine.app, state)
+        summary = {
+            "effects": {count.name: self._effect_fields(count) for count in counts},
+            "holds": {name: _hold_fields(state, hold) for name, hold in streams.holds.items()},
+            "dead_letters": {
+                name: source.set_aside - tracking.retried
+                for name, source in streams.sources.items()
+                if (tracking := streams.tracking_of(name))
+            },
+        }
+        if summary != self._reported:
+            self._reported = summary
+            self.report({"backlogs": summary})
+        unannounced, self._unannounced = self._unannounced, Counter()
+        for count in counts:
+            id = count.message_id
+            if not unannounced[id] or not _lacks_method(machine, id):
+                continue
+            if now_ns < self._warning_due_ns.get(id, 0):
+                self._unannounced[id] = unannounced[id]
+            else:
+                self._warning_due_ns[id] = now_ns + WARNING_NS
+                self.report({"warning": _given_up_text(count, unannounced[id])})
+
+    def _effect_fields(self, count: EffectCount) -> Fields:
+        return {
+            "pending": count.pending,
+            "oldest_s": count.oldest_ns / SECOND_NS if count.pending else None,
+            "retry_period_s": count.period_ns / SECOND_NS or None,
+            "lease_s": count.lease_ns / SECOND_NS,
+            "given_up": self._given_up[count.message_id],
+            "kept": count.given_up,
+        }
+
+
+def _hold_fields(state: State, hold: Hold) -> Fields:
+    oldest = state.events.read(hold.position, 1)
+    return {
+        "waiting_bytes": state.events.kept.bytes_after(hold.position),
+        "bytes_max": hold.bytes_max,
+        "oldest_s": EVENT.unpack_from(oldest)[-1] / SECOND_NS if oldest else None,
+        "age_max_s": hold.age_max_ns / SECOND_NS,
+        "is_dropped": bool(hold.dropped),
+    }
+
+
+def _lacks_method(machine: "Machine", id: int) -> bool:
+    """Whether some actor starts effects of this class, and never learns how they end."""
+    routes = (route for route in machine.app.results.values() if route.message_id == id)
+    return any(route.method.function is ignore_result for route in routes)
+
+
+def _given_up_text(count: EffectCount, new: int) -> str:
+    what = f"1 {count.name} effect was" if new == 1 else f"{new:,} {count.name} effects were"
+    if not count.given_up:
+        return f"{what} given up. None is kept for a retry."
+    limit = " That is the limit, so older ones are lost." if count.given_up >= GIVEN_UP_MAX else ""
+    return f"{what} given up. {count.given_up:,} can be retried: see `leftfold effects`.{limit}"

@@ -1,0 +1,38 @@
+"""When the certificates of a replica's web server and FIX acceptor expire, for `status` and the metrics.
+
+A replica names its directory to these servers, and each keeps replacing a small file there. The file
+of one that has stopped, or no longer uses TLS, goes stale and is ignored.
+"""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+DIRECTORY_VARIABLE = "LEFTFOLD_SIDECAR_RECORDS"
+SERVERS = ("web", "fix")
+RECORD_S, STALE_S = 10.0, 120.0
+
+
+def record_certificate_end(server: str, end_s: int, now_s: float) -> None:
+    """Call it every RECORD_S. It does nothing in a server that no replica has started."""
+    if directory := os.environ.get(DIRECTORY_VARIABLE):
+        path = _path(Path(directory), server)
+        with suppress(OSError):  # A full disk must not disconnect the server's clients.
+            path.with_suffix(".new").write_text(f"{end_s} {now_s:.0f}")
+            path.with_suffix(".new").replace(path)
+
+
+def certificate_ends(directory: Path, now_s: float) -> dict[str, int]:
+    """Unix timestamps, by server."""
+    ends: dict[str, int] = {}
+    for server in SERVERS:
+        with suppress(OSError, ValueError):
+            # The file system may have another clock, so the file holds its own date.
+            end_s, written_s = map(int, _path(directory, server).read_text().split())
+            if now_s - written_s < STALE_S:
+                ends[server] = end_s
+    return ends
+
+
+def _path(directory: Path, server: str) -> Path:
+    return directory / f"{server}-certificate-end"

@@ -1,0 +1,38 @@
+"""Warns of effects that no worker takes, and for which this one has no function.
+
+Other workers may have the function, so a class counts only if its queue has not moved between two
+checks. The cluster names the classes, which include those that this worker's code does not know.
+"""
+
+import asyncio
+from contextlib import suppress
+
+from ...actors.system_messages.effect_requests import CountEffects
+from ..errors import OperatorError
+from .process import Worker
+
+CHECK_S = 30.0
+CHECKS_PER_WARNING = 10
+
+
+async def warn_of_missing_functions(worker: Worker) -> None:
+    """Check until the task is cancelled."""
+    unmoved: dict[str, int] = {}  # By the key at the head of a queue: how many checks have seen it.
+    while True:
+        # An older cluster version does not know the request. Any other cause also ends the worker.
+        with suppress(OperatorError):
+            counts = (await worker.cluster.query(CountEffects())).classes
+            queues = {
+                count.next_ready: count
+                for count in counts
+                if count.next_ready and count.message_id not in worker.functions
+            }
+            unmoved = {key: unmoved.get(key, -1) + 1 for key in queues}
+            for key, count in queues.items():
+                if unmoved[key] % CHECKS_PER_WARNING == 1:
+                    worker.cluster.report(
+                        "warning",
+                        f"No worker takes {count.name} ({count.pending:,} pending), and this one has "
+                        "no function for it: start one with the module that has its @runs function.",
+                    )
+        await asyncio.sleep(CHECK_S)

@@ -1,0 +1,61 @@
+"""Effects that wait and are given up on a real replica, as its operator sees them."""
+
+import json
+
+import pytest
+from processes.command import leftfold
+from processes.replica import replica, wait_until
+from unheard import User
+
+from leftfold import BlockingClient
+from leftfold.tools.metrics.prometheus import Collector
+
+pytestmark = pytest.mark.campaign
+MAILS = 1_201
+"""More than a page."""
+
+
+def metric(directory, name):
+    samples = (each for family in Collector(directory).collect() for each in family.samples)
+    return next(
+        (s.value for s in samples if (s.name, s.labels) == (name, {"effect": "Mail"})), None
+    )
+
+
+def test_a_class_is_given_up_retried_and_discarded(tmp_path):
+    def effects(*options, code=0):
+        result = leftfold("effects", "--dir", directory, *options)
+        assert result.returncode == code, result.stdout + result.stderr
+        return result.stderr if code else result.stdout
+
+    def give_up_all():
+        changed = json.loads(effects("--give-up", "all", "--class", "Mail", "--json"))["given_up"]
+        wait_until(lambda: metric(directory, "leftfold_effects_kept") == MAILS, "all are kept")
+        return changed
+
+    directory = tmp_path / "data"
+    with replica(directory, "unheard:app") as running:
+        with BlockingClient.connect(f"127.0.0.1:{running.port}") as client:
+            first, *_ = client.ask_many((f"u{n}", User.mail()) for n in range(MAILS))
+            client.at(User, "u0").text()
+            wait_until(lambda: metric(directory, "leftfold_effects_pending") == MAILS, "a report")
+            assert "Mail: 1,201 pending, the oldest for" in leftfold("status", directory).stdout
+            assert "Choose from: Charge, Mail, Text." in effects("--give-up", "all", code=1)
+
+            assert give_up_all() == MAILS
+            wait_until(lambda: "effects were given up" in running.output(), "the warning")
+            assert "1,201 given-up effects can be retried" in leftfold("status", directory).stdout
+            client.at(User, "u0").leave()
+
+        listed = json.loads(effects("--json", "--limit", "2"))
+        assert listed["given_up_total"] == MAILS and listed["given_up"][0]["key"] == first
+        assert "its actor was deleted" in effects("--retry", first, code=1)
+        assert "may already have run" in effects("--retry", listed["given_up"][1]["key"])
+        retried = effects("--retry", "all", "--class", "Mail", "--given-up")
+        assert "1,199 Mail effects will be retried" in retried and "1 cannot be" in retried
+        wait_until(lambda: metric(directory, "leftfold_effects_kept") == 1, "the next report")
+
+        assert give_up_all() == MAILS - 1
+        assert metric(directory, "leftfold_effects_given_up_total") == 2 * MAILS - 1
+        assert "Discarded 1,201 Mail effects." in effects("--discard", "all", "--class", "Mail")
+        assert effects() == "No effects are pending.\n"

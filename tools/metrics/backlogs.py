@@ -1,0 +1,106 @@
+"""The metrics of what waits or expires: effects, held events, dead letters and certificates.
+
+Ages are computed at each scrape, so they grow while the log is idle. A replica that is not running has
+no samples, because its last report says nothing about the cluster.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from ...runtime.replica.certificate_records import certificate_ends
+from ...runtime.replica.topology import GATEWAY
+from .sample import Reading
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
+
+Fields = dict[str, Any]
+Gauge = tuple[str, str, Callable[[Fields], float | None]]
+"""Name, help text, and the value for one item; None if it has no sample."""
+
+EFFECT_GAUGES: tuple[Gauge, ...] = (
+    ("pending", "Effects that have no result yet.", lambda each: each["pending"]),
+    ("oldest_age_seconds", "Age of the oldest pending effect.", lambda each: each["age_s"]),
+    (
+        "retry_period_seconds",
+        "The age at which an effect is given up. No sample if it is retried forever.",
+        lambda each: each["retry_period_s"],
+    ),
+    ("lease_seconds", "The timeout for one attempt.", lambda each: each["lease_s"]),
+    (
+        "kept",
+        "Effects that were given up, have no @on_result method, and can be retried.",
+        lambda each: each["kept"],
+    ),
+)
+HOLD_GAUGES: tuple[Gauge, ...] = (
+    (
+        "waiting_bytes",
+        "Size of the events that wait for an exporter.",
+        lambda each: each["waiting_bytes"],
+    ),
+    ("limit_bytes", "The size at which the hold is dropped.", lambda each: each["bytes_max"]),
+    ("oldest_age_seconds", "Age of the oldest of those events.", lambda each: each["age_s"]),
+    ("limit_seconds", "The age at which the hold may be dropped.", lambda each: each["age_max_s"]),
+    (
+        "dropped",
+        "1 if the hold has exceeded a limit, and keeps no events.",
+        lambda each: each["is_dropped"],
+    ),
+)
+
+
+def backlog_metrics(reading: Reading, now_s: float) -> "Iterator[Metric]":
+    """Every effect class starts at zero, or `increase` would miss its first loss."""
+    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+
+    report: Fields = (reading.alive and reading.status.get("backlogs")) or {}
+    effects: dict[str, Fields] = report.get("effects", {})
+    yield from _gauges("leftfold_effects", "effect", EFFECT_GAUGES, effects, now_s)
+    given_up = CounterMetricFamily(
+        "leftfold_effects_given_up",
+        "Effects that were given up, with or without an @on_result method. Cancelled ones do not count.",
+        labels=["effect"],
+    )
+    for name, each in effects.items():
+        given_up.add_metric([name], each["given_up"])
+    yield given_up
+    yield from _gauges("leftfold_hold", "hold", HOLD_GAUGES, report.get("holds", {}), now_s)
+    letters = GaugeMetricFamily(
+        "leftfold_dead_letters", "Imported messages that wait for a retry.", labels=["source"]
+    )
+    for source, count in report.get("dead_letters", {}).items():
+        letters.add_metric([source], count)
+    yield letters
+    yield _certificates(reading, now_s)
+
+
+def _gauges(
+    prefix: str, label: str, gauges: tuple[Gauge, ...], items: dict[str, Fields], now_s: float
+) -> "Iterator[Metric]":
+    from prometheus_client.core import GaugeMetricFamily
+
+    for suffix, help_text, value_of in gauges:
+        family = GaugeMetricFamily(f"{prefix}_{suffix}", help_text, labels=[label])
+        for name, item in items.items():
+            age_s = max(0.0, now_s - (item["oldest_s"] or now_s))
+            if (value := value_of(item | {"age_s": age_s})) is not None:
+                family.add_metric([name], float(value))
+        yield family
+
+
+def _certificates(reading: Reading, now_s: float) -> "Metric":
+    from prometheus_client.core import GaugeMetricFamily
+
+    left = GaugeMetricFamily(
+        "leftfold_certificate_left_seconds",
+        "Time until the TLS certificate of the replica, its web server or its FIX acceptor expires.",
+        labels=["server"],
+    )
+    ends = certificate_ends(reading.directory, now_s)
+    end_s = reading.counter(GATEWAY, "certificate_end_s")
+    if reading.alive and (end_s or reading.counter(GATEWAY, "certificate_expired")):
+        ends["replica"] = end_s
+    for server, end_s in ends.items():
+        left.add_metric([server], max(0.0, end_s - now_s))
+    return left

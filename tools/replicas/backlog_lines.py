@@ -1,0 +1,49 @@
+"""What waits (runtime/logic/backlogs.py) and what expires, as lines for `status` and `top`."""
+
+from collections.abc import Iterator
+from typing import Any
+
+from ...runtime.gateway.tls_renewal import expiry_warning
+from ..terminal.plurals import counted
+
+
+def effect_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
+    """The classes that have effects pending or given up."""
+    for name, effects in report["effects"].items() if report else ():
+        if effects["pending"]:
+            age_s = max(0.0, now_s - effects["oldest_s"])
+            line = f"{name}: {effects['pending']:,} pending, the oldest for {_duration(age_s)}"
+            if period_s := effects["retry_period_s"]:
+                line += f"; given up after {_duration(period_s)}"
+            yield line
+        if effects["given_up"]:
+            yield f"{name}: {effects['given_up']:,} given up since this replica started"
+        if effects["kept"]:
+            kept = counted(effects["kept"], "given-up effect")
+            yield f"{name}: {kept} can be retried: see `leftfold effects`"
+
+
+def hold_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
+    """The holds whose exporters are a minute or more behind."""
+    for name, hold in report["holds"].items() if report else ():
+        if not hold["is_dropped"] and (age_s := now_s - (hold["oldest_s"] or now_s)) >= 60:
+            limit = _duration(hold["age_max_s"])
+            yield f"hold {name!r}: an event has waited for {_duration(age_s)}, of at most {limit}"
+
+
+def certificate_lines(status: dict[str, Any], now_s: float) -> Iterator[str]:
+    """The certificates in a report of `status` that expire soon, or have expired."""
+    if warning := expiry_warning(status["certificate_end_s"] or 0, now_s):
+        yield warning
+    elif status["counters"].get("gateway", {}).get("certificate_expired"):
+        yield "The certificate has expired: new connections are refused."
+    for server, end_s in status.get("server_certificates_end_s", {}).items():
+        if warning := expiry_warning(end_s, now_s):
+            yield f"{'The web server' if server == 'web' else 'The FIX acceptor'}: {warning}"
+
+
+def _duration(seconds: float) -> str:
+    for unit, size_s in ("days", 86_400), ("h", 3_600), ("min", 60):
+        if seconds >= 2 * size_s:
+            return f"{seconds / size_s:.0f} {unit}"
+    return f"{seconds:.0f} s"
