@@ -14,7 +14,7 @@ from attrs import frozen
 from .. import _native
 from .criteria import IN, Condition, Order, comparable
 from .domains import Domain
-from .index_paths import Path, Range
+from .index_paths import RANGES_MAX, Path, Range
 from .indexes import DeclaredIndex, IndexedField
 from .keys import KeyOrder
 from .sortable import END, PRESENT, prefix_end
@@ -155,7 +155,8 @@ class Plan:
         for name, field, operator, domain in self.terms:
             value = filters[name]
             if operator == IN:
-                if type(value) not in COLLECTIONS:
+                # With more values than that, `path_of` uses fewer fields of an index.
+                if type(value) not in COLLECTIONS or len(value) > RANGES_MAX:
                     return None
                 value = tuple(map(comparable, value))
                 if domain:

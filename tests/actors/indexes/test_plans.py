@@ -13,6 +13,8 @@ from campaign_length import rounds
 from harnesses.general_paths import general_paths
 
 from leftfold import Actor, App, Folded, Index, command, index
+from leftfold.actors.errors import LimitExceeded
+from leftfold.actors.indexes.index_paths import RANGES_MAX
 from leftfold.actors.indexes.indexes import kept
 from leftfold.actors.indexes.lookups import Lookup
 from leftfold.actors.protocol.rules import NEWEST, Rules
@@ -92,9 +94,8 @@ def results(seed, scan_max):
     def look(method, arguments, changes):
         for key, name, value in changes:
             setattr(Item.at(key), name, value)
-        lookup = fold.machine.context._lookup(Item)
         try:
-            with mock.patch.object(lookup, "scan_max", scan_max):
+            with mock.patch.object(fold.machine.context, "_scan_max", scan_max):
                 found = getattr(Item, method)(**arguments)
         except Exception as error:  # noqa: BLE001 - It is the result.
             return repr(error)
@@ -124,6 +125,32 @@ def test_random_lookups_equal_those_of_the_general_code(seed, scan_max):
     assert [pair for pair in zip(fast, general, strict=True) if pair[0][1] != pair[1][1]] == []
     assert single.call_count < len(fast) / 3, "most lookups have a plan"
     assert sum(isinstance(found, list) and len(found) > 1 for _, found in fast) > 50
+    assert any("would scan more" in str(found) for _, found in fast) == (scan_max < ROWS)
+
+
+class Seat(Actor[int], indexes=[Index("hall", "row", "is_sold")]):
+    hall: int = 0
+    row: int = 0
+    is_sold: bool = False
+
+    @command
+    def add(self) -> None:
+        pass
+
+
+def test_a_long_list_of_values_reaches_the_limit_as_it_does_without_a_plan():
+    """Beyond RANGES_MAX, the later fields do not narrow a path. Older logs have those failures."""
+    fold = Folded(App(actors=[Seat]))
+    for key in range(3):
+        fold.ask(key, Seat.add())
+
+    def sold_in(halls_count):
+        with mock.patch.object(fold.machine.context, "_scan_max", 2):
+            return Seat.count(hall__in=[*range(halls_count)], row=0, is_sold=True)
+
+    assert fold.machine.read(lambda: sold_in(RANGES_MAX)) == 0
+    with pytest.raises(LimitExceeded):
+        fold.machine.read(lambda: sold_in(RANGES_MAX + 1))
 
 
 class Stamp(
