@@ -100,6 +100,7 @@ def _digest(app: App, state: State, seed: int) -> bytes:
         fingerprints={},  # A difference in them is one in an actor.
         former_events=(),  # They follow from the events.
         former_keys=(),
+        history=None,  # It outlives a rollback to a cluster version whose releases do not keep it.
     )
     for record in Writer(app, bare, seed, False).records():
         hasher.add(record)

@@ -9,13 +9,14 @@ import pytest
 from counters import first
 from processes.replica import DEADLINE_S, replica
 
-from leftfold import BlockingClient
+from leftfold import BlockingClient, Folded
 from leftfold.actors.protocol.build_record import (
     BuildRecord,
     HistoryId,
     dropping_values,
     split_history_id,
 )
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.replica.identity import load_identity, open_identity
 from leftfold.tools.backups import schedule
 from leftfold.tools.backups.histories import Lineage
@@ -51,6 +52,18 @@ def test_the_id_is_no_part_of_the_build():
     assert split_history_id(plain) == (b"", plain)
     assert split_history_id(with_id) == (b"12345678", plain)
     assert split_history_id(dropping_values(with_id)) == (b"12345678", dropping_values(plain))
+
+
+def test_after_a_rollback_the_id_is_no_difference_from_a_replica_of_an_older_release():
+    fold = Folded(first, rules=10)
+    for record in BuildRecord("", 11, history_id=b"12345678"), BuildRecord("", 10):
+        fold.apply(EntryKind.UPGRADE, record.encode())
+    machine = fold.machine
+    digest = machine.comparable_digest()
+    assert machine.rules == 10 and machine.state.history
+
+    machine.state.history = None  # Release 0.5.0 ignores it in a snapshot.
+    assert machine.comparable_digest() == digest
 
 
 def test_backups_of_older_releases_belong_to_the_upgraded_history_and_not_to_the_empty_one():
