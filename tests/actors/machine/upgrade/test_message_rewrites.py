@@ -185,3 +185,17 @@ def test_an_event_that_does_not_fit_prevents_no_rollback(strict):
     act(fold, new, "a", "self.sell()")
     fold.roll_back()
     assert fold.machine.state.events
+
+
+@pytest.mark.parametrize(
+    "corrected",
+    [
+        selling("item: int | str"),
+        selling("item: str", "    def __attrs_post_init__(self): self.item.upper()"),
+        selling("item: str", upcaster("fields['item'] = fields['item'].upper()"), "(version=1)"),
+    ],
+)
+def test_an_old_event_with_a_wrong_value_blocks_no_release(strict, corrected):
+    fold = started(strict(selling("item: str")), rules=10, a="self.sell()")
+    fold.upgrade(strict(corrected).app)
+    assert fold.machine.state.events
