@@ -13,10 +13,11 @@ enum { BODY_BYTES = 4096, ENVELOPE_BYTES = 256, PENDING_BYTES = BODY_BYTES + ENV
 
 /* The fields of a `PendingEffect`, and then the other names that this file uses. */
 enum { KEY, MESSAGE_ID, VERSION, BODY, STARTED_NS, GIVE_UP_NS, PHASE, ATTEMPTS, LAST_ERROR, OUTCOME, PENDING_FIELDS,
-       IS_ALONE = PENDING_FIELDS, VALUE, KEY_OF_EFFECT, NOTE_ACTOR, END_RESULT, ADD, REMOVE, NAMES };
+       IS_ALONE = PENDING_FIELDS, VALUE, KEY_OF_EFFECT, NOTE_ACTOR, END_RESULT, ADD, REMOVE, GIVEN_UP,
+       FORGET_GIVEN_UP, NAMES };
 static const char *strings[NAMES] = {"key", "message_id", "version", "body", "started_ns", "give_up_ns", "phase",
                                      "attempts", "last_error", "outcome", "is_alone", "value", "_key_of_effect",
-                                     "note_actor", "end_result", "add", "remove"};
+                                     "note_actor", "end_result", "add", "remove", "given_up", "forget_given_up"};
 static PyObject *names[NAMES];
 
 /* One class of effects, as one actor type starts it. */
@@ -30,7 +31,7 @@ struct simple_effect {
     int is_boxed, may_return_none;
 };
 
-/* A field of one of our own records, which C has just decoded. It is borrowed from its slot. */
+/* A field of one of our own records, which is always set. It is borrowed from its slot. */
 static PyObject *field_of(PyObject *record, int name)
 {
     PyObject *new_value = PyObject_GetAttr(record, names[name]);
@@ -317,6 +318,14 @@ static int run_result(const struct step *step, PyObject *result)
     return done;
 }
 
+/* An earlier effect with the same named key may have been given up. Its work is done after all. */
+static int forget_given_up(const struct step *step)
+{
+    PyObject *timers = step->transaction->timers.all, *key = field_of(step->new_request, KEY);
+    return !PyDict_Size(field_of(timers, GIVEN_UP)) ||
+           has_succeeded(PyObject_CallMethodObjArgs(timers, names[FORGET_GIVEN_UP], key, NULL));
+}
+
 /* `Effects.finish` */
 static int finish(const struct step *step)
 {
@@ -327,7 +336,7 @@ static int finish(const struct step *step)
     PyObject *new_result = decode_result(step->simple, field_of(step->new_request, OUTCOME));
     if (!new_result)
         return LEFT_TO_PYTHON;
-    int done = begin_step(step, step->simple->id) &&
+    int done = begin_step(step, step->simple->id) && forget_given_up(step) &&
                take_timer(step->transaction, find_timer(timers_of(step), of_timer(step, TIMER_ID))) &&
                has_succeeded(PyObject_CallMethodObjArgs(effects->index, names[REMOVE], step->new_pending, NULL)) &&
                run_result(step, new_result) && answer_step(step, effects->done, Py_True);

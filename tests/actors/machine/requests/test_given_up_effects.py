@@ -99,6 +99,18 @@ def test_a_named_key_is_never_pending_twice_or_kept_twice():
     assert kept(fold) == [key]
 
 
+@pytest.mark.parametrize("strict", [True, False])  # Only a strict machine leaves it to Python.
+def test_a_named_key_that_succeeds_later_cannot_be_retried(strict):
+    fold = Folded(app, strict=strict)
+    key = fold.at(User, "ann").mail("welcome")
+    fold.advance(seconds=60)
+    fold.at(User, "ann").mail("welcome")
+
+    assert fold.ask_system(requests.FinishEffect(key, Outcome(0, 0, b""))).changed
+    assert kept(fold) == []
+    fold.check_replay()
+
+
 def test_each_class_has_its_own_limit(monkeypatch):
     monkeypatch.setattr(timers, "GIVEN_UP_MAX", 2)
     fold = Folded(app)
