@@ -222,25 +222,26 @@ class Exporter:
         self._is_synced = False
         overview = await self.cluster.query(ReadOverview())
         hold = overview.holds.get(self.hold_name)
-        self._end = await self._find_end(hold)
+        known = [end for end in (self._end, hold and hold.sink_end) if end is not None]
+        former_end = max(known, key=lambda end: end.position, default=None)
+        self._end = await self._find_end(former_end)
         is_new = hold is None and self._end is None and self.after == BEFORE_ALL
         self.position = max(self.after, await self._position_of(hold))
         await self._move_hold(accept_gap=is_new or self.accept_gap)
         self.accept_gap, self._is_synced = False, True
-        if self._end is None and hold is not None and hold.sink_end is not None:
+        if self._end is None and former_end is not None:
             self.cluster.report(
                 "warning",
                 f"{self.sink.location} is empty, although it had the events up to "
-                f"{position_text(hold.sink_end.position)}. It is refilled with those after "
+                f"{position_text(former_end.position)}. It is refilled with those after "
                 f"{position_text(self.position)}.",
             )
 
-    async def _find_end(self, hold: Hold | None) -> SinkEnd | None:
+    async def _find_end(self, former_end: SinkEnd | None) -> SinkEnd | None:
         """Where the sink ends, or where it ended before its last events were rotated away."""
         end = await self._watched(self.sink.end())
-        known = [end for end in (self._end, hold and hold.sink_end) if end is not None]
-        if end is None and known and isinstance(self.sink, Rotates):
-            return self.sink.assume_end(max(known, key=lambda end: end.position))
+        if end is None and former_end is not None and isinstance(self.sink, Rotates):
+            return self.sink.assume_end(former_end)
         return end
 
     async def _position_of(self, hold: Hold | None) -> Position:

@@ -52,6 +52,7 @@ def exported(cluster, module, path, format=None):
     ],
     ids=["event", "actor", "old version", "new classes", "new version"],
 )
+@pytest.mark.filterwarnings("ignore:Sold cannot be read")
 def test_it_writes_what_the_emitting_build_would(release, tmp_path, emitting, later, is_rollback):
     emitting = shop(release, **emitting)
     later = shop(release, **later)
