@@ -68,6 +68,14 @@ class EffectTrail:
         event.effect.command, event.effect.caller = command, caller
         yield event
 
+    def retried(self, keys: Iterable[str], at: Moment) -> Iterator[EffectEvent]:
+        """An operator has asked to run these effects, which were given up, again."""
+        timers = self.machine.state.timers
+        for key in keys:
+            id = timers.effects.by_key.get(key)
+            if id is not None and key not in self._followed and key not in self._ignored:
+                yield from self.started(timers.by_id[id], at, command=None, caller=None)
+
     def answered(self, effect: Effect) -> EffectEvent:
         """An actor has got a result."""
         followed = self._followed.pop(effect.effect_key, None)

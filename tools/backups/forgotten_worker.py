@@ -25,6 +25,7 @@ from ...actors.machine_state.timers import Timer
 from ...actors.post import KEY_TYPES, POST, Post, by_id, decode_post
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, Status, parse_event
 from ...actors.schema.routes import decode_key
+from ...actors.system_messages import effect_requests
 from ...actors.system_messages import system_requests as requests
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from ...runtime.streams.records import position_text
@@ -127,8 +128,11 @@ class OutsideWork(Steps):
             # A result comes before the effects of its method, which may use the same key again.
             if step is not None and step.via in ARRIVALS and step.status != DUPLICATE:
                 yield from self._arrival(step, slots[ordinal] if slots else None, own_posts, at)
-            elif step is not None and step.via == Via.INTERNAL:
-                self._touched += _effects_named_by(step)
+            elif step is not None and step.via == Via.INTERNAL and step.status == Status.OK.name:
+                request = DECODERS[step.version](step.body)
+                self._touched += _effects_named_by(request)
+                if isinstance(request, effect_requests.RetryGivenUp):
+                    yield from self._trail.retried(request.keys, at)
             if ordinal in self._commits:
                 yield from self._effects(self._commits[ordinal], step, at)
             yield from (self._sent(post, at) for post in own_posts if post.failure is None)
@@ -216,15 +220,15 @@ class OutsideWork(Steps):
         return step.actor, step.key_text
 
 
-def _effects_named_by(step: Step) -> Sequence[str]:
+def _effects_named_by(request: object) -> Sequence[str]:
     """The keys of the effects that a worker's or an operator's request has leased or stopped."""
-    if step.status != Status.OK.name:
-        return ()
-    match DECODERS[step.version](step.body):
+    match request:
         case requests.LeaseEffect(key=key) | requests.FinishEffect(key=key):
             return (key,)
         case requests.GiveUpEffect(key=key):
             return (key,)
+        case effect_requests.GiveUpEffects(keys=keys):
+            return keys
         case _:
             return ()
 

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import random
+import re
 import shutil
 import sys
 from collections import defaultdict
@@ -19,6 +20,7 @@ from leftfold import Folded, GaveUp
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.post import hold_name
 from leftfold.actors.protocol.slot_layout import EntryKind, padded
+from leftfold.actors.system_messages import effect_requests
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
@@ -191,6 +193,32 @@ def test_every_effect_that_a_restore_revives_is_listed_however_it_had_ended(caps
         "fields": {"cents": 7},
     }
     assert "4 pending effects STOPPED later" in capsys.readouterr().out
+
+
+def test_effects_that_an_operator_gives_up_or_retries_in_bulk_are_listed():
+    Path("unheard_payouts.py").write_text(re.sub(r"    @on_result\n.*\n.*\n", "", PAYOUTS))
+    identity = evolve(IDENTITY, app="unheard_payouts:app")
+    fold = Folded(load_app(identity.app))
+    seller = sys.modules["unheard_payouts"].Seller
+    keys = {name: fold.at(seller, name).pay_out(5) for name in ("ann", "bob", "kept", "untouched")}
+    fold.ask_system(effect_requests.GiveUpEffects([keys["kept"]]))
+    fold.apply(EntryKind.TIME, b"")
+    point = len(fold.log)
+
+    retry = effect_requests.RetryGivenUp([keys["kept"], keys["untouched"]])
+    assert fold.ask_system(retry) == requests.Affected(1)
+    # The log ends before these two get their results.
+    fold.ask_system(effect_requests.GiveUpEffects([keys["ann"], keys["bob"]]))
+    backup(store(fold, "data", identity=identity), "backup.tar")
+
+    lines = forgotten("backup.tar", to=str(point))
+
+    assert sorted((line["key"], line["fate"], line["outcome"]) for line in lines["effect"]) == [
+        ("ann", "runs_again", "abandoned"),
+        ("bob", "runs_again", "abandoned"),
+        ("kept", "same_key", "unknown"),
+    ]
+    assert lines["summary"][0]["effects_revived"] == 2
 
 
 def test_an_effect_that_goes_in_any_other_way_is_noticed():
