@@ -230,6 +230,12 @@ groups:
         annotations:
           summary: "The cluster {{ $labels.job }} has had no good backup for {{ $value | humanize }} intervals."
           runbook: docs/operations/monitoring.md#leftfoldbackupoverdue
+      - alert: LeftfoldBackupsOfAnotherHistory
+        expr: max by (job) (leftfold_backups_of_other_histories) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster {{ $labels.job }} may have started empty: {{ $value }} of its backups are of another history."
+          runbook: docs/operations/monitoring.md#leftfoldbackupsofanotherhistory
       - alert: LeftfoldForgettingOverdue
         expr: leftfold_oldest_copy_age_seconds > leftfold_oldest_copy_limit_seconds
         for: 15m

@@ -290,6 +290,11 @@ def _backups(directory: Path) -> "Iterator[Metric]":
         yield GaugeMetricFamily(
             "leftfold_backup_failures", "Consecutive failed backup attempts.", record.failures
         )
+        yield GaugeMetricFamily(
+            "leftfold_backups_of_other_histories",
+            "Backups with this cluster's id that are of another history. They never expire.",
+            record.of_other_histories,
+        )
 
 
 def _fix(directory: Path) -> "Iterator[Metric]":

@@ -26,6 +26,9 @@ tests:
       - {series: 'leftfold_gateway_limits_half_used{job="shop", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_build_refused{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_backup_failures{job="bank", instance="1"}', values: "3x40"}
+      - {series: 'leftfold_backups_of_other_histories{job="bank", instance="1"}', values: "35x40"}
+      - {series: 'leftfold_backups_of_other_histories{job="bank", instance="2"}', values: "0x40"}
+      - {series: 'leftfold_backups_of_other_histories{job="shop", instance="1"}', values: "0x40"}
       - {series: 'leftfold_backup_age_seconds{job="bank", instance="1"}', values: "9500+30x40"}
       - {series: 'leftfold_backup_interval_seconds{job="bank", instance="1"}', values: "3600x40"}
       - {series: 'leftfold_oldest_copy_age_seconds{job="bank", instance="1", kept_by="exporter"}', values: "90000+30x40"}
@@ -70,6 +73,7 @@ tests:
           - {labels: '{alertname="LeftfoldBuildRefused", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldBackupFailing", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldBackupOverdue", job="bank"}', value: 1}
+          - {labels: '{alertname="LeftfoldBackupsOfAnotherHistory", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldForgettingOverdue", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldDiskNearlyFull", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldNoMemoryToDouble", job="bank", instance="1"}', value: 1}

@@ -43,6 +43,13 @@ def test_alerts_and_dashboard_use_only_existing_metrics(directory: Path) -> None
     assert len(expressions) > 20
 
 
+def test_backups_of_other_histories_are_counted(directory: Path) -> None:
+    BackupRecord(3_600, 0, of_other_histories=35).save(directory)
+    samples = {family.name: family.samples for family in Collector(directory).collect()}
+
+    assert samples["leftfold_backups_of_other_histories"][0].value == 35
+
+
 def test_each_alert_has_its_heading_in_the_manual() -> None:
     names = re.findall(r"alert: (\w+)", ALERTS)
     headings = re.findall(
