@@ -29,7 +29,7 @@ globalThis.WebSocket = class {
   close() {}
 };
 const tell = message => socket.onmessage({ data: JSON.stringify(message) });
-const welcome = () => new Promise(done => { onSocket = done; })
+const welcome = () => new Promise(done => { onSocket = done; }).then(() => socket.onopen())
   .then(() => tell({ type: "welcome", cluster: "c", schema, caller: "", frame_bytes_max: 999, features: ["together"] }));
 function answer(number, index, count, status = 0) {
   const frame = new Uint8Array([...new Uint8Array(48), 0x81, 0xa5, ...Buffer.from("value"), count]);
