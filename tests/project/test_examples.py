@@ -68,6 +68,7 @@ ELSEWHERE = {
     r"corrections: select": "project/test_examples.py::test_repairs",
     r"upgrades: leftfold (diff|sql|set) ": "tools/commands/test_kept.py::test_the_values_go_back",
     r"deploy: # /etc/nginx": "system/test_systemd.py::test_an_effect_runs",
+    r"workers: leftfold effects": "system/test_effect_backlogs.py::test_a_class_is_given_up",
     r"forgetting: ": "system/test_forgetting.py::test_erasures_are_applied_again_by_the_manual",
     r"browsers: leftfold demo": "tools/commands/test_demo_web.py::test_",
     (
