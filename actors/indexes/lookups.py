@@ -122,7 +122,7 @@ class Lookup:
                     search = Search(self._conditions(filters), self.order(order_by), limit, None)
                     self._note_examined(len(keys), search)
                 return _native.reach_actors(self.actor.cls, keys)
-        plan = form and self._plan(form)
+        plan = self._plan(form) if form else None
         if plan and (applied := plan.applied_to(filters)):
             (conditions, candidates), order = applied, plan.order
         else:
