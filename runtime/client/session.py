@@ -750,11 +750,11 @@ class Session(SessionCore):
             return True
         # Repeating it would hold up the queries, which a full disk still serves.
         self.replies += 1
-        if is_probe:
-            self._confirm()  # The connection works, and the commands are refused in their turn.
-        else:
+        if not is_probe:
             self._fail_unopened(DiskFull(why(frame)))
-        return False
+        for request in [*self._backlog]:
+            request.settle(None, DiskFull(why(frame)))
+        return bool(self._unsent)
 
 
 def why(refusal: frames.Refused) -> str:

@@ -83,6 +83,11 @@ ALLOWED = {  # Random is seeded from the position.
     *((f"simulation/{name}.py", "datetime") for name in ("app_code", "run", "steps", "survey")),
     # A timer's delay is a timedelta.
     ("simulation/scenario.py", "datetime"),
+    # They compare stored values of these types.
+    ("indexes/criteria.py", "datetime"),
+    ("judging/value_changes.py", "datetime"),
+    # A `Folded` that recovers discards what its replay prints.
+    ("machine/interruptions.py", "io"),
 }
 
 

@@ -166,15 +166,28 @@ def test_a_client_outlasts_a_first_open_that_finds_no_room():
     assert sent(session) == [(COMMAND, 1)] and session.open_failure is None
 
 
-@pytest.mark.parametrize(("reason", "next_sent"), [(NOT_READY, PROBE), (DISK_FULL, 2)])
-def test_a_refused_probe_is_repeated_unless_the_disk_is_full(session, reason, next_sent):
+def test_a_refused_probe_is_repeated(session):
     session.is_unconfirmed = True
     submit(session)
     sent(session)
-    session.receive(frames.Refused(reason, COMMAND, session.id, PROBE, ""))
+    session.receive(frames.Refused(NOT_READY, COMMAND, session.id, PROBE, ""))
     session.retry()
 
-    assert sent(session) == [(COMMAND, next_sent)]
+    assert sent(session) == [(COMMAND, PROBE)]
+
+
+def test_a_probe_that_finds_the_disk_full_fails_the_commands_unsent(session):
+    """In a session that may be gone, a command would be in doubt if the connection broke."""
+    session.is_unconfirmed = True
+    command = submit(session)
+    sent(session)
+    session.receive(frames.Refused(DISK_FULL, COMMAND, session.id, PROBE, ""))
+
+    assert error_of(command) is DiskFull
+    submit(session, is_query=True)
+    assert sent(session) == [(QUERY, 1)]
+    submit(session)
+    assert sent(session) == [(COMMAND, PROBE)]
 
 
 def test_a_refusal_for_the_old_session_is_ignored(session):
