@@ -19,10 +19,14 @@ from pathlib import Path
 from attrs import define, evolve, field, frozen
 
 from ...actors.machine_state.forgetting import Forgetting
+from ..replica.config import NS_PER_S
 from .history_files import HistoryFiles, link_into_history, read_history_files
 from .journal import Owner
 
 FORGETTING_SHARE = 0.75
+FORGETTING_MARGIN_NS_MIN = 2 * NS_PER_S
+"""A file goes at least this much before `--forget-after` requires it: the journal looks only once a
+second, and the thread may be busy with a snapshot."""
 CLOSE_SNAPSHOTS_MAX = 32
 """How many snapshots may stay although they are close to their neighbors. A tool opens them all."""
 
@@ -91,7 +95,8 @@ class KeptHistory:
 
     def forget(self, forgetting: Forgetting, period_ns: int, now_ns: int) -> None:
         """Delete what `--forget-after` requires, which has this period."""
-        until_ns = now_ns - int(FORGETTING_SHARE * period_ns)
+        age_ns = min(int(FORGETTING_SHARE * period_ns), period_ns - FORGETTING_MARGIN_NS_MIN)
+        until_ns = now_ns - age_ns
         while self.size_bytes and self.oldest_ns(forgetting) <= until_ns:
             self._remove_start(0)
 

@@ -25,17 +25,14 @@ from ...actors.machine_state.forgetting import Forgetting
 from ...shm import Counters
 from ..protocol.kept_slots import KEPT_INDEXES_MAX, AppRelease, KeepingObstacle
 from ..replica.clock import Clock
-from ..replica.config import NS_PER_S
 from . import kept_files
 from .journal import Journal
 from .kept_files import KeptState
-from .kept_history import KeptHistory
+from .kept_history import FORGETTING_MARGIN_NS_MIN, KeptHistory
 from .snapshot_writer import SnapshotWriter
 
 FORGETTING_MARGIN_SHARE = 20
-FORGETTING_MARGIN_NS_MIN = 2 * NS_PER_S
-"""A state goes this much before `--forget-after` requires it: the journal looks only once a second,
-and the thread may be busy with a snapshot."""
+"""A state goes this fraction of the period before `--forget-after` requires it."""
 REPORTS_MAX = 64
 
 

@@ -1,5 +1,6 @@
 """A Folded goes on after Ctrl-C or a strict violation, as if that entry had never begun."""
 
+import gc
 import sys
 from datetime import timedelta
 from itertools import count
@@ -144,12 +145,14 @@ def test_an_interrupt_may_come_at_any_call():
     for last in count():
         fold, calls, outer = twins()[0], count(), sys.gettrace()
         try:
+            gc.disable()  # Python would swallow an interrupt in a finalizer or a collector's callback.
             sys.settrace(interrupt)
             fold.at(Tally, "a", caller="ann").add()
         except KeyboardInterrupt:
             pass
         finally:
             sys.settrace(outer)
+            gc.enable()
         if next(calls) <= last:
             break
         assert fold.at(Tally, "a", caller="ann").add() == len(fold.events), last

@@ -1,5 +1,6 @@
 """FIX sessions and field types that a release stored carry on in this one."""
 
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 
@@ -9,6 +10,8 @@ from fix_engines.peers import SocketPeer
 from fix_stores import BOOKINGS, HARBOR, ORDER, VENUE, accepting, read_harbor
 from harbor import Berth, TooHeavy
 from stores import ENDS, HERE, expected_answers, releases_with, serving, unpack
+
+from leftfold.actors.fx.terms import HOURS
 
 pytestmark = [pytest.mark.campaign, pytest.mark.parametrize("end", ENDS[:2])]
 
@@ -39,6 +42,9 @@ def test_the_members_of_a_stored_venue_trade_on(release: str, end: str, tmp_path
     whose day never ends, shows that those carry on."""
     wait_for_open_venue()
     unpack(HERE / release, "venue", end, tmp_path / "replica")
+    stored = datetime.fromtimestamp((tmp_path / "replica/identity.json").stat().st_mtime, UTC)
+    # It had confirmed neither report. A reset discards those of its own day, and gets the others.
+    missed = () if HOURS.day(stored) == HOURS.day(datetime.now(UTC)) else ("0", "2")
     with (
         serving("venue", tmp_path / "replica") as (_, client),
         accepting(VENUE, client) as port,
@@ -47,7 +53,7 @@ def test_the_members_of_a_stored_venue_trade_on(release: str, end: str, tmp_path
     ):
         for side, member in enumerate((ann, bob), 1):
             assert member.log_on("141=Y|")[34] == "1"
-            for status in "0", "2":  # It had confirmed neither report, so it gets both again.
+            for status in missed:
                 assert member.next(11, 39, 97) == ("first", status, "Y")
             member.send("D", ORDER.format(id="second", side=side))
             assert member.next(11, 39) == ("second", "0")
