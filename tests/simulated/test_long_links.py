@@ -58,6 +58,8 @@ def take_two_snapshots(cluster):
         cluster.ask(0, cluster.build.Blob.keep(b""))
         cluster.run(0.5)
         cluster.snapshot(replica)
+    leader = cluster.leader()
+    cluster.run_until(lambda: leader.counter("log_first_index") > 1, "a shorter log")
 
 
 def keep_querying(cluster):

@@ -125,7 +125,9 @@ def test_all_wait_for_little_more_than_the_election(fault):
             calls = [given_all.ask(0, add()), given_one.ask(0, add()), pages.ask()]
             began_s, calls = cluster.now_s, [*map(cluster.spawn, calls)]
             cluster.leader(other_than=leader)
-            cluster.run(0.02)
+            # A leader that has already stepped down refuses the calls, so the clients back off.
+            has_refused = fault == "cut off from its peers" and not leader.is_leader
+            cluster.run(0.05 if has_refused else 0.02)
             assert all(call.done() for call in calls)
             # A gateway that still answers pings gives its consensus a second.
             limit_s = 1.2 if fault == "consensus frozen" else 1.45 * ELECTION_S
