@@ -2,6 +2,7 @@
 support/processes/cluster_rounds.py does the same to real replicas."""
 
 import contextlib
+from unittest import mock
 
 import pytest
 from counting import Add, Read
@@ -15,7 +16,11 @@ from leftfold import Unknown
 @pytest.mark.parametrize("emptied_role", ["leader", "follower"])
 def test_a_deposed_leader_commits_nothing_with_a_member_that_lost_its_disk(emptied_role, removed):
     """The two are a majority, and the only member that knows of the newer term is paused."""
-    with Cluster("counting:app", election_ms=2000, heartbeat_ms=100) as cluster:
+    with (
+        Cluster("counting:app", election_ms=2000, heartbeat_ms=100) as cluster,
+        # The command itself must reach the deposed leader, rather than a probe of its session.
+        mock.patch("leftfold.runtime.client.session_renewal.QUIET_S", 300),
+    ):
         deposed, others = cluster.leader(), cluster.followers()
         misled = cluster.open_client(deposed)
         deposed.pause()
