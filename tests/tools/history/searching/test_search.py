@@ -172,7 +172,7 @@ def test_the_debugger_opens_in_the_handler_that_made_it_hold(directory: Path) ->
         (("--until", "1 +"), "is not a Python expression"),
         (("--until", "index > 99"), "holds at none of the"),
         (("--from", "3"), "only applies to --until"),
-        (("--until", "True", "--from", "x"), "is not a position in the log"),
+        (("--until", "True", "--from", "x"), "is neither a position in the log nor a time"),
     ],
 )
 def test_a_bad_search_is_a_one_line_error(
