@@ -181,7 +181,7 @@ def test_retention_cannot_remove_files_during_a_backup(
     """All files are removed after the log is opened, before the first byte is copied."""
     opened = open_history(log.directory)
 
-    def removed(directory: Path) -> Any:
+    def removed(directory: Path, *_: object) -> Any:
         for path in (*directory.glob("journal/*"), *directory.glob("snapshots/*")):
             path.unlink()
         return opened

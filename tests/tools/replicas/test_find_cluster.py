@@ -82,7 +82,7 @@ def choice(line, method):
     def stop(target, *arguments, **named):
         raise Chosen(original(target, *arguments, **named) or arguments[0])
 
-    def stop_at_the_log(directory):
+    def stop_at_the_log(directory, *_, **__):
         raise Chosen(directory)
 
     with pytest.MonkeyPatch.context() as patch:
