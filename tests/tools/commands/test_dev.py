@@ -410,7 +410,10 @@ def test_an_older_copy_that_replaces_the_project_is_left_intact(root: Path):
     with Dev(root, "--web=0", "--no-console") as dev:
         url = re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1]
         assert add(url, {"step": 1}) == "1"
+        # The replica goes on meanwhile, and this file must not be ahead of the copy's journal.
+        acknowledged = (root / "leftfold-data/acknowledged").read_bytes()
         copy = shutil.copytree(root, root.with_name("copy"))
+        (copy / "leftfold-data/acknowledged").write_bytes(acknowledged)
         assert add(url, {"step": 10}) == "11"
 
         root.rename(root.with_name("moved"))
