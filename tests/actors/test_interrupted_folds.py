@@ -137,7 +137,11 @@ def test_a_log_that_cannot_be_replayed_is_reported():
 
 
 @pytest.mark.campaign
-def test_an_interrupt_may_come_at_any_call():
+def test_an_interrupt_may_come_at_any_call(monkeypatch):
+    # Python would swallow an interrupt in a finalizer or a collector's callback, which other tests
+    # leave behind. So neither Python nor a strict Folded may collect garbage.
+    monkeypatch.setattr(gc, "collect", lambda *_: 0)
+
     def interrupt(frame, event, _):
         if event == "call" and next(calls) == last:
             raise KeyboardInterrupt
@@ -145,7 +149,7 @@ def test_an_interrupt_may_come_at_any_call():
     for last in count():
         fold, calls, outer = twins()[0], count(), sys.gettrace()
         try:
-            gc.disable()  # Python would swallow an interrupt in a finalizer or a collector's callback.
+            gc.disable()
             sys.settrace(interrupt)
             fold.at(Tally, "a", caller="ann").add()
         except KeyboardInterrupt:
