@@ -6,6 +6,7 @@ entry by the rules of its version. A new version takes effect at one entry, once
 
 To change a reply, the text of a rejection, a limit or a digest, add a `Rule` here and ask for it by
 name where the behavior differs: `if rules.unknown_fields_refused`. Older logs keep the old behavior.
+The rule's docstring is the record of the exact difference. CHANGELOG.md says what a user would notice.
 
 Which classes are accepted is not a rule. But a log may need classes that a later release refuses,
 so those refusals do not apply to code that is loaded from a log (`code_of_a_log`). That code's
@@ -64,10 +65,14 @@ class Rules:
     calls_checked = Rule(5)
     """A handler fails if it reaches the clock, randomness, threads, I/O or the environment
     (handler_calls.py), or leaves a wrong value where nested_values.py looks. The build with which a
-    cluster reaches this version is exempt."""
+    cluster reaches this version is exempt.
+
+    A field's values are checked on a sample of 32."""
     shared_limits_refused = Rule(5)
     """A command that finds no room for a timer or a hold is refused at any depth, and there is a
-    reserve (machine/legacy/shared_limits.py). Before, only for a timer that its own actor's class names."""
+    reserve (machine/legacy/shared_limits.py). Before, only for a timer that its own actor's class names.
+
+    That includes a command after a `send`, a helper function and `post`."""
     failed_state_kept = Rule(5)
     """An actor that fails with a value such as a tuple for a list keeps what survives serialization.
     Before, its state was lost."""
@@ -89,13 +94,26 @@ class Rules:
     """An event may be addressed to callers (private_events.py). Before, every subscriber received it."""
     transactions = Rule(6)
     """A handler that raises is rolled back, and its actors stay in service (machine/transaction_executor.py).
-    Before, they kept its changes and were quarantined (machine/legacy/quarantining.py)."""
+    Before, they kept its changes and were quarantined (machine/legacy/quarantining.py).
+
+    So `Rejected` after a change, a send, an event or a timer is a plain rejection. A timer, result
+    or returned post that fails is parked, a wrong value fails the command that wrote it, an object
+    in two places is copied when the command ends, and a query's writes are undone. A post that
+    returns to a deleted actor is parked if both clusters have this version; before, it went to
+    whichever actor had the key, or became a dead letter. When a cluster reaches this version,
+    quarantined actors keep their state until the next build, and an actor with a value that no
+    snapshot can hold loses that value and is quarantined (A106). If a build and this version took
+    effect together, a rollback undoes both."""
     old_data_forgotten = Rule(7)
     """A TIME entry may be a sweep, which removes old events and replies (machine/sweeps.py). Before,
     they were kept by size alone."""
     pythons_agree = Rule(7)
     """`sum` of floats and the order in which a set is read are the same on every Python. Before, they
-    were those of the Python that wrote the entry."""
+    were those of the Python that wrote the entry.
+
+    That needs the log to record its version. The snapshots of a cluster did not, nor did a new
+    leader whose app had settings, schedules, the cache or `App(build=...)`. Such entries get the
+    results of the running Python."""
     aliased_sets_sorted = Rule(7)
     """A set in the value of a generic alias, as in `type Tags[T] = set[T]`, makes an app's sets sorted.
     Before, it did not count as declared."""
@@ -106,10 +124,15 @@ class Rules:
     """An actor's events and effects are found in its code. Before, also through the annotations of
     classes, if the build ran on Python 3.14 or later."""
     wills_wait_for_last_page = Rule(7)
-    """A will does not run while another page of its caller has the same one. Before, it did."""
+    """A will does not run while another page of its caller has the same one. Before, it did.
+
+    From this version on, guests also have quotas of idempotency keys of their own, where they used
+    to share one caller's."""
     stack_allowance_fixed = Rule(7)
     """A handler may nest as many calls as the build's recursion limit. Before, the frames of the
-    replica itself counted too."""
+    replica itself counted too.
+
+    There were 13 of them on Python 3.11, and 11 on later versions."""
     caches_unchecked = Rule(7)
     """A function that fills a cache may make any call (determinism/caching.py). Before, its command
     failed unless a query had filled the cache."""
@@ -133,13 +156,21 @@ class Rules:
     class."""
     hooks_keep_writes = Rule(7)
     """`__post_init__` runs on inner objects first, keeps what a handler wrote to a field that it only
-    initializes, and does not run on a restore (fields/hooks.py). Before, it always had its way."""
+    initializes, and does not run on a restore (fields/hooks.py). Before, it always had its way.
+
+    A hook that adds to a container at each run, or an undeclared attribute on an object with a
+    hook, fails the command. A change inside a field that another field's validator reads is
+    validated, and an upgrade in which a hook leaves a wrong value is refused. Before, these could
+    stop snapshots. A rollback to a build of version 6 brings the old outcomes back, and so resets
+    `init=False` fields."""
     all_writes_undone = Rule(7)
     """A rollback covers finalizers, `vars(obj)`, a new deque, defaultdict or Counter, and what a new
     container gets from a call of its method that spans a savepoint. Before, these writes stayed."""
     typed_rejections = Rule(7)
     """A rejection's reply names the subclass of `Rejected` and holds its fields, with the values that
-    they had before the rollback (rejection.py). Before, it held only the reason."""
+    they had before the rollback (rejection.py). Before, it held only the reason.
+
+    Older clients and Redis clients still get the reason alone."""
     dropped_results_kept = Rule(7)
     """An effect's result or a returned post whose method rejects is kept for an operator to retry.
     Before, it was forgotten."""
@@ -152,7 +183,10 @@ class Rules:
     values_kept = Rule(8)
     """A build is refused if it would drop stored values without consent, if an upcaster invents a
     field, or if a migration would run twice (machine/legacy/releases/version_9.py). A build whose activation
-    was skipped waits for an operator. Before, all these builds were activated."""
+    was skipped waits for an operator. Before, all these builds were activated.
+
+    From this version on, a list or dict of over 4,096 items also survives an upgrade that gives its
+    class a hook or changes its type. Before, it could be emptied."""
     upcasters_isolated = Rule(8)
     """In an upgrade, an upcaster's changes to the `decimal` context end with the object that it
     converts. Before, they reached the next object, and the handlers."""
@@ -172,12 +206,16 @@ class Rules:
     lookups_paged = Rule(8)
     """Tuple keys are ordered part by part, a lookup may have conditions on the key, and a page in an
     index's order examines only its own actors (indexes/lookups.py). Before, tuples were ordered as
-    JSON, and mixed directions or the first fields of a compound index examined all ties."""
+    JSON, and mixed directions or the first fields of a compound index examined all ties.
+
+    Such an index takes more memory for it."""
     quarantined_unindexed = Rule(8)
     """A QUARANTINE entry takes its actor out of the indexes. Before, it left them only when a replica
     next rebuilt them, and until then a lookup that found it failed."""
     jobs = Rule(8)
-    """A handler can start a job, and a TIME entry may be a batch of jobs (machine_state/jobs.py)."""
+    """A handler can start a job, and a TIME entry may be a batch of jobs (machine_state/jobs.py).
+
+    A rollback to an older version is refused while a job runs."""
     dropped_timers_kept = Rule(8)
     """A timer whose method rejects is kept for an operator to retry. Before, it was forgotten."""
     dropped_orphans_refused = Rule(8)
@@ -200,32 +238,61 @@ class Rules:
     jobs_accounted = Rule(9)
     """A job keeps track of every actor, and is kept while it is a debt (machine_state/jobs.py). It
     waits for earlier backfills and for room among the timers, its final method ends with its actor,
-    and its effects keep their keys after a restore. Before, a cancellation forgot the actors."""
+    and its effects keep their keys after a restore. Before, a cancellation forgot the actors.
+
+    No job starts while there are 100,000 debts, and a rollback to an older version is refused if it
+    would lose one; before, the oldest of 1,000 ended jobs was forgotten. A job pauses near the
+    limit on jobs too, and the second visit that an operator skips cancels it. The jobs that a
+    backfill starts belong to its migration. A job of version 8 keeps its old keys, and cannot be
+    resumed if it was cancelled then. The error for `order_by`, `limit` or `after` in `for_each` no
+    longer calls them fields."""
     stored_values_checked = Rule(9)
     """A change of build checks the meaning of every stored value, consent is for one field, and a
     rollback is judged by the values (machine/legacy/releases/version_9.py). Each converted value has its
-    declared type. Before, the verdicts were those of machine/legacy/releases/version_8.py."""
+    declared type. Before, the verdicts were those of machine/legacy/releases/version_8.py.
+
+    The check covers effects, ended jobs, dropped timers and results, retained events with their
+    keys, wills and kept replies. A member of an enum must keep its name or leave an alias, and a
+    key that is a tuple or an enum must keep its meaning. An upcaster exempts only the values that
+    it changes or drops, not its whole class, and may keep no state between its calls. A rollback
+    can drop the actors of a new class. The entry that activates this version gives earlier defaults
+    their declared type, as in `fees: Decimal = 0`, in one pass over all actors."""
     migrations_reviewed = Rule(9)
     """A build is refused if a migration overtakes a backfill, or overlooks values or a schedule
-    (machine/legacy/releases/migration_review.py). Before, that went unnoticed."""
+    (machine/legacy/releases/migration_review.py). Before, that went unnoticed.
+
+    A migration satisfies `after=`, or allows a removal, only once its jobs are complete, and not
+    after its release was rolled back. Copying `User.city` to `Address.city` does not allow the
+    removal of `Address.city`. A migration is refused if it returns after a rollback or a release
+    has dropped what it wrote; it is still skipped if only the field that its own body copies from
+    was removed."""
     timer_causes_kept = Rule(9)
     """A timer's effects keep their keys when it is upcast, retried, or replaced by a migration, and
     when a restored cluster sets it again for the same time (machine_state/timer_causes.py). Before,
-    they got new ones, so a restore could repeat them."""
+    they got new ones, so a restore could repeat them.
+
+    So do the effects of a retried dead letter. After a rollback to version 8, a timer that was
+    changed no longer has its original keys."""
     refusals_remembered = Rule(9)
     """The state names a refused build, which then waits for an operator (machine/upgrade/activation.py).
-    Before, a restart or a new leader could try it again."""
+    Before, a restart or a new leader could try it again.
+
+    With 1,000 actors or more, it also took effect as soon as commands had corrected the data."""
     late_ids_packed = Rule(9)
     """Late in a log, the ids of timers and jobs are closer together (machine_state/timers.py). Before,
     they outgrew 64 bits at index 2**37, and snapshots failed from then on."""
     builds_in_parts = Rule(9)
     """The sources of a build may take several entries (build_parts.py). Before, the log did not keep
-    those that needed more than one."""
+    those that needed more than one.
+
+    The limit on the compressed sources rose from 192 KiB to 4 MiB."""
     effect_keys_named = Rule(10)
     """`context.start` takes the name of the effect's key. Before, that raised `TypeError`."""
     posts_returned_once = Rule(10)
     """A post comes back at most once, and not at all if a restore has forgotten that it was sent
-    (machine_state/returned_posts.py). Before, every return reached the sending actor."""
+    (machine_state/returned_posts.py). Before, every return reached the sending actor.
+
+    A rollback to version 9 forgets which posts have come back."""
     fields_before_operators = Rule(10)
     """In a lookup, a field with a name like `x__gt` means that field. Before, most lookups took it for
     a condition on `x` (indexes/former_shortcuts.py)."""
@@ -246,11 +313,17 @@ class Rules:
     remedy more plainly. Before, they had other texts."""
     given_up_effects_kept = Rule(11)
     """An effect that is given up, and has no @on_result method, is kept for an operator to retry
-    (machine/requests/given_up_effects.py). Before, it was forgotten."""
+    (machine/requests/given_up_effects.py). Before, it was forgotten.
+
+    A rollback to version 10 forgets those that are kept."""
     values_compared = Rule(11)
     """A strict build is refused if loading would change a stored value, or if a retained event no
     longer fits. Enums and NamedTuples are read by name, and a removed field leaves every pending
-    message (machine/upgrade/). Before, a value counted as kept if it could be decoded."""
+    message (machine/upgrade/). Before, a value counted as kept if it could be decoded.
+
+    A build is also refused if it renames a NamedTuple's field without `Was`, and a message may hold
+    a NamedTuple whose field has `Was`. A pending message keeps its defaults, and a rollback that
+    would change values needs `--drop-values`."""
     outgoing_values_checked = Rule(11)
     """A wrong value in an event, a timer or a reply of a message class fails the handler that produces
     it. Before, it took effect, and the receiver could not decode it."""

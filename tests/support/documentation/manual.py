@@ -316,5 +316,6 @@ class Reader:
 
 
 DOCS = sorted((ROOT / "docs").rglob("*.md"))
-PAGES = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", ROOT / "CONTRIBUTING.md", *DOCS]
+TOP_LEVEL = ("README", "ARCHITECTURE", "CONTRIBUTING", "CHANGELOG")
+PAGES = [*(ROOT / f"{name}.md" for name in TOP_LEVEL), *DOCS]
 PAGE = {page.stem: page for page in PAGES}
