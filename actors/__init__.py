@@ -18,8 +18,8 @@ unchecked  lets measurements read the clock within a handler
 Table      a dict for large state (table/)
 Returned, @on_returned  commands for other clusters (post.py)
 
-testing.py (`Folded`) runs an App in a test, without a replica. The example applications include
-ledger.py (accounts), tickets.py (timers), exchange/ (events), fx/ (FIX) and cache/ (Redis's commands).
+testing.py (`Folded`) runs an App in a test, without a replica. The example apps are in examples/.
+ledger.py, tickets.py, cache/, cards/, exchange/, fx/ and game/ only lead type checkers there.
 
 The modules at this level are public, and the sources that logs store may import them: limits.py,
 errors.py and float_functions.py, besides those above. lazy_imports.py carries out an app's lazy
@@ -188,3 +188,4 @@ class _LazyPackage(ModuleType):
 
 
 sys.modules[__name__].__class__ = _LazyPackage
+__path__.insert(0, f"{__path__[0]}/examples")  # examples/__init__.py says why.

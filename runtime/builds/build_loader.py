@@ -39,7 +39,7 @@ from ..protocol.build_names import Build
 from ..protocol.release import VERSION
 from .app_build import build_of
 from .archive_finder import ArchiveFinder
-from .code_hash import INSTALLED, Code, matches_first_release
+from .code_hash import INSTALLED, Code, matches_first_release, real_name
 from .data_files import DataFiles, files_read, name_within
 from .first_release.first_build import first_name
 from .import_effects import DjangoState, in_child
@@ -313,8 +313,10 @@ def _import_app(module: str, attribute: str) -> App:
 
 
 def _remove_modules(names: set[str]) -> dict[str, ModuleType]:
-    """Remove modules from those that `import` finds, and from the packages that stay."""
-    removed = {name: sys.modules.pop(name) for name in names if name in sys.modules}
+    """Remove modules and their aliases from those that `import` finds, and from the packages that
+    stay."""
+    found = [name for name in list(sys.modules) if real_name(name) in names]
+    removed = {name: sys.modules.pop(name) for name in found}
     for name in removed:
         package, _, last = name.rpartition(".")
         if package in sys.modules:

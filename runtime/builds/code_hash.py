@@ -57,6 +57,8 @@ change, even by a byte; 1 means as in the first release. When an app of that rel
 its original modules go into first_parts.json.xz: see first_release/rebuild.py."""
 LIBRARIES = {f"{OWN}.actors.cache": "lupa"}
 """Libraries that affect these apps' answers. Their presence and versions are hashed too."""
+EXAMPLES = f"{OWN}.actors.examples."
+"""The prefix of the aliases that the example apps' modules have."""
 INSTALLED = frozenset(("site-packages", "dist-packages"))
 
 
@@ -65,7 +67,7 @@ def code_hash(app: App, module: str | None = None, code: "Code | None" = None) -
     Afterwards `code` holds the modules that were hashed."""
     code = code or Code()
     digest = blake2b(app.schema_json(), digest_size=DIGEST_BYTES)
-    for name in dict.fromkeys((*((module,) if module else ()), *_modules_of(app))):
+    for name in dict.fromkeys((*((real_name(module),) if module else ()), *_modules_of(app))):
         shipped = _shipped(name)
         if shipped:
             digest.update(f"{_number(shipped)}\n".encode())
@@ -96,9 +98,15 @@ def _modules_of(app: App) -> Iterator[str]:
                 yield base.__module__
 
 
+def real_name(module: str) -> str:
+    """The name of the module that an alias stands for; any other name as it is."""
+    is_alias = module.startswith(EXAMPLES)
+    return f"{OWN}.actors.{module.removeprefix(EXAMPLES)}" if is_alias else module
+
+
 def _shipped(name: str) -> str | None:
     """The app of SHIPPED that a module belongs to."""
-    return next((app for app in SHIPPED if f"{name}.".startswith(f"{app}.")), None)
+    return next((app for app in SHIPPED if f"{real_name(name)}.".startswith(f"{app}.")), None)
 
 
 def _number(shipped: str) -> str:

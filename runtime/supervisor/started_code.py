@@ -38,7 +38,7 @@ def leftfold_checksum() -> int:
     change when the same release is installed again, and may not when another one is."""
     checksum = 0
     for package in PACKAGES:
-        for folder, _, names in os.walk(package.__path__[0]):
+        for folder, _, names in os.walk(os.path.dirname(package.__file__ or "")):
             for name in names:
                 if name.endswith((".py", ".so")):
                     with suppress(OSError), open(f"{folder}/{name}", "rb") as file:

@@ -118,7 +118,7 @@ def imports_of(path: Path) -> set[str]:
 
 def test_the_actors_import_no_clock_no_io_and_no_threads() -> None:
     """Invariant I3."""
-    files = [Path(p) for d in leftfold.actors.__path__ for p in Path(d).rglob("*.py")]
+    files = list(Path(leftfold.actors.__file__).parent.rglob("*.py"))
     bad = {
         (f"{path.parent.name}/{path.name}", name)
         for path in files

@@ -30,8 +30,8 @@ import msgspec
 from attrs import Factory
 
 from leftfold import App, Command, Context, actor, handler, message, on_timer, query, state
+from leftfold.actors._native import table_sets as plain_sets
 
-from .._native import table_sets as plain_sets
 from . import replies as resp
 from . import tables
 from .commands import COMMANDS as COMMANDS

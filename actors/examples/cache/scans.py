@@ -13,7 +13,8 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Any
 
-from .. import _native
+from leftfold.actors import _native
+
 from . import replies as resp
 from .execution import Execution
 from .glob import matcher

@@ -1,6 +1,7 @@
 """An app's build has one name for this release and one for the first release."""
 
 import platform
+import sys
 from hashlib import blake2b
 from pathlib import Path
 
@@ -9,6 +10,7 @@ from imported_modules import imports_undone
 from samples.app_sources import LOOSE, WITH_CACHE, write
 
 from leftfold.actors import App, DefinitionError, ledger
+from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.runtime.builds import code_hash
 from leftfold.runtime.builds.app_build import build_of
 from leftfold.runtime.builds.build_loader import BuildLoader
@@ -119,7 +121,7 @@ SHIPPED_CODE = {
     "ledger": "5f493d7a164d64a5",
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
-    "cache": "d1b7bc2bb3a34473",
+    "cache": "93035dcd447840a1",
     "fix": "52c6fbcbd4747f23",
     "fx": "f01fd2f16d7f7073",
 }
@@ -131,7 +133,7 @@ def test_a_change_to_a_bundled_app_must_declare_whether_it_is_compatible(
 ) -> None:
     """A bundled app's code is not part of its build, so that it can be rewritten. A version number
     is, and it must be raised by hand."""
-    path = Path(ledger.__file__).with_name(name)
+    path = Path(ledger.__file__).parents[name == "fix"] / name
     files = sorted(path.rglob("*.py")) or [path.with_suffix(".py")]
     digest = blake2b(digest_size=8)
     for words in sorted(
@@ -158,3 +160,26 @@ def test_a_named_build_changes_with_the_fix_sessions_that_it_uses() -> None:
     from leftfold import App
 
     assert build_of(App(actors=[Member], build="7")).names == ("7-fix3",)
+
+
+def test_an_example_has_one_build_under_both_of_its_paths() -> None:
+    released = build_of(ledger.app, "leftfold.actors.ledger")
+
+    assert build_of(ledger.app, "leftfold.actors.examples.ledger") == released
+
+
+def test_a_stored_build_gets_its_own_copy_of_an_example_through_an_alias(tmp_path) -> None:
+    (tmp_path / "aliased.py").write_text(
+        "from leftfold.actors.examples.exchange import app\n"
+        "from leftfold.actors.examples.exchange.order_book import Book\n"
+    )
+    with imports_undone():
+        loader = BuildLoader.of(load_app("aliased:app", tmp_path), "aliased:app", tmp_path)
+        offered = sys.modules["aliased"].Book
+
+        stored = loader.load(BuildRecord("another", loader.offered.rules, loader.offered.sources))
+        assert stored is not loader.app and sys.modules["aliased"].Book is not offered
+        assert sys.modules["aliased"].Book is sys.modules["leftfold.actors.exchange"].Book
+
+        assert loader.load(loader.offered) is loader.app
+        assert sys.modules["leftfold.actors.examples.exchange.order_book"].Book is offered

@@ -17,8 +17,8 @@ from leftfold.tools.commands.types import types
 ROOT = Path(__file__).parents[3]
 FOLDERS = "actors", "raft", "runtime", "shm", "tools"
 APPS = {
-    "actors/cards/pages/game.js": "leftfold.actors.cards:app",
-    "actors/game/pages/index.html.js": "leftfold.actors.game:app",
+    "actors/examples/cards/pages/game.js": "leftfold.actors.cards:app",
+    "actors/examples/game/pages/index.html.js": "leftfold.actors.game:app",
     "tools/commands/demo_fx.html.js": "leftfold.tools.orders.live_fx:app",
     "tools/commands/demo_web.html.js": "leftfold.tools.orders.live_exchange:app",
 }

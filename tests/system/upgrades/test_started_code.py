@@ -184,7 +184,7 @@ def test_under_another_leftfold_it_exits_and_has_lost_nothing(folder, tmp_path, 
     package = tmp_path / "site/leftfold"
     shutil.copytree(Path(leftfold.__file__).parent, package)
     for part in (leftfold.actors, leftfold.raft, leftfold.runtime, leftfold.shm):
-        source = Path(part.__path__[0])
+        source = Path(part.__file__).parent
         shutil.copytree(source, package / source.name, dirs_exist_ok=True)
     monkeypatch.setenv("PYTHONPATH", str(package.parent))
     monkeypatch.setattr(replicas, "can_fork", lambda: False)

@@ -1,0 +1,3 @@
+"""Leads type checkers to an example app: the code is in actors/examples/exchange/tables.py."""
+
+from ..examples.exchange.tables import *

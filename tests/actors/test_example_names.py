@@ -1,0 +1,53 @@
+"""The example apps live in actors/examples/, under the module names that releases have stored."""
+
+import re
+import subprocess
+import sys
+from importlib import import_module
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+from leftfold.actors import examples
+
+FOLDER = Path(examples.__file__).parent
+FILES = {
+    ".".join(file.relative_to(FOLDER).with_suffix("").parts).removesuffix(".__init__"): file
+    for file in sorted(FOLDER.rglob("*.py"))
+    if file != FOLDER / "__init__.py"
+}
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_both_paths_give_one_module_with_its_released_name(name):
+    if name.startswith("cache.lua") and not find_spec("lupa"):
+        assert Path(find_spec(f"leftfold.actors.{name}").origin) == FILES[name]
+        return
+    module = import_module(f"leftfold.actors.examples.{name}")
+
+    assert module is import_module(f"leftfold.actors.{name}")
+    assert module.__name__ == module.__spec__.name == f"leftfold.actors.{name}"
+    assert Path(module.__file__) == FILES[name]
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_type_checkers_are_led_to_each_module(name):
+    pointer = FOLDER.parent / FILES[name].relative_to(FOLDER)
+
+    assert f".examples.{name} import *" in pointer.read_text()
+
+
+def test_the_index_lists_every_app():
+    listed = re.findall(r"^(\w+)(?:\.py|/)  ", examples.__doc__, re.MULTILINE)
+
+    assert sorted(listed) == sorted(name for name in FILES if "." not in name)
+
+
+def test_the_framework_has_no_aliases():
+    with pytest.raises(ModuleNotFoundError):
+        import_module("leftfold.actors.examples.context")
+
+
+def test_an_example_runs_as_a_module():
+    subprocess.run([sys.executable, "-P", "-m", "leftfold.actors.ledger"], check=True)
