@@ -739,6 +739,12 @@ class Session(SessionCore):
     def _is_open_repeated(self, frame: frames.Refused) -> bool:
         """OPEN or a probe was refused: whether it is sent again after a pause."""
         is_probe = frame.request == PROBE
+        if not self.opened and frame.reason == DISK_FULL and self.resumption is None:
+            # Queries and subscriptions need no session. The next command asks for one again.
+            self.replies += 1
+            self._fail_unopened(DiskFull(why(frame)))
+            self._open()
+            return False
         if not self.opened:
             if is_due := not (self._probed if is_probe else self._open_confirmed):
                 self._request_open()

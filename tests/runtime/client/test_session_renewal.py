@@ -166,6 +166,22 @@ def test_a_client_outlasts_a_first_open_that_finds_no_room():
     assert sent(session) == [(COMMAND, 1)] and session.open_failure is None
 
 
+def test_a_new_client_can_read_while_the_disk_is_full():
+    session = Session()
+    command = submit(session)
+    submit(session, is_query=True)
+    session.connected(WELCOME)
+    sent(session)
+    session.receive(frames.Refused(DISK_FULL, OPEN, session.id, 0, ""))
+
+    assert session.opened and error_of(command) is DiskFull
+    assert sent(session) == [(QUERY, 1)]
+    submit(session)
+    assert sent(session) == [(OPEN, 0)]
+    answer(session, 0)
+    assert sent(session) == [(COMMAND, 1)]
+
+
 def test_a_refused_probe_is_repeated(session):
     session.is_unconfirmed = True
     submit(session)

@@ -494,16 +494,24 @@ def test_a_refused_connection_to_the_only_address_is_the_reason_in_the_error(kin
         )
 
 
-def test_a_full_disk_at_the_first_connection_is_reported_as_such(
+def test_a_client_connects_to_a_full_disk_and_only_its_commands_fail(
     cluster: ScriptedCluster, kind: str
 ) -> None:
     leader = cluster.replicas[0]
     leader.refuses = (3, "no room: 3 MB are left on /data; free some space")
+    with EitherClient(kind, leader.text) as client:
+        with pytest.raises(DiskFull, match="no room: 3 MB"):
+            client.ask(1)
+        leader.refuses = None
+        assert client.ask(1) == 1
+
+
+def test_a_refusal_at_the_first_connection_is_reported(cluster: ScriptedCluster, kind: str) -> None:
+    leader = cluster.replicas[0]
 
     def connect(connect_s: float) -> None:
         EitherClient(kind, leader.text, connect_s=connect_s)
 
-    assert_times_out(connect, DiskFull, f"No session was opened at {leader.text}: no room: 3 MB")
     leader.refuses = (2, "")
     assert_times_out(
         connect, Disconnected, f"No session .* {leader.text}: the replica is not ready"

@@ -22,6 +22,7 @@ from pathlib import Path
 
 import attrs
 import pytest
+from counting import Add, Read
 from processes.replica import (
     DEADLINE_S,
     RUNNER,
@@ -46,6 +47,7 @@ from processes.wire_clients import (
     total_of,
 )
 
+from leftfold import BlockingClient, DiskFull
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.config import TransportLimits
@@ -397,8 +399,8 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 @pytest.mark.campaign
 def test_a_replica_with_a_full_disk_refuses_commands_and_loses_nothing(small_disk: Path) -> None:
-    """Another program fills the disk: commands are refused, but queries are answered. Once there is
-    space again, commands are accepted."""
+    """Another program fills the disk: commands are refused, but queries are answered, also those
+    of a new client. Once there is space again, commands are accepted."""
     limits = attrs.evolve(TransportLimits.smallest(), segment_bytes=2 * 1024 * 1024)
     with checking_clients(lambda: port_of(small_disk)) as clients:
         with replica(small_disk, limits=limits) as running, connected(running) as client:
@@ -418,10 +420,16 @@ def test_a_replica_with_a_full_disk_refuses_commands_and_loses_nothing(small_dis
             )
             assert client.read(clients[0].key)["commands"] > 0
             assert running.status()["state"] == "ready"
+            newcomer = BlockingClient.connect(f"127.0.0.1:{running.port}", caller="ann")
+            assert newcomer.query(clients[0].key, Read()).commands > 0
+            with pytest.raises(DiskFull):
+                newcomer.ask("new", Add(1))
             warning = wait_until(lambda: running.events("warning"), "the warning")[0]["sentence"]
             assert "nearly full" in warning and "Free some space" in warning
             filler.unlink()
             make_progress(clients)
+            with newcomer:
+                assert newcomer.ask("new", Add(1)).commands == 1
             finish_all(clients)
             client.close()
             assert running.stop() == 0
