@@ -395,6 +395,7 @@ class Gateway:
             valid, now_s = self.certificates.valid, self.certificates.clock.wall_ns() / 1e9
             counters.counters["certificate_end_s"].set(valid.end_s)
             counters.counters["certificate_expired"].set(valid.has_expired(now_s))
+        counters.counters["token_file_unusable"].set(self.tokens.is_file_unusable)
         counters.counters["limits_half_used"].set(len(self._half_used))
         counters.counters["pauses"].set(self.pauses)
         counters.counters["turns"].set(self.turns)

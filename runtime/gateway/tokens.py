@@ -1,7 +1,8 @@
 """Gives authorization.c the tokens and their rights, and reloads their file when it changes.
 
 A changed file takes effect within two seconds, on open connections too: they get the new role of their
-token, or are closed if it is gone. A file that cannot be used changes nothing, and is reported.
+token, or are closed if it is gone. A file that cannot be used changes nothing, and is reported until it
+is repaired. That includes a missing file: a lost mount must not lock out all clients and operators.
 The supervisor keeps the last good tokens, so that a crash cannot bring back one that was removed.
 What authorization.c has noted becomes records for the audit log, which the supervisor writes.
 """
@@ -25,7 +26,7 @@ from ..protocol.client_frames import Proof, secret_frame
 from ..protocol.member_proof import MemberKeys
 from ..replica.durable_files import file_stamp
 from ..replica.reporting import reporting
-from ..replica.token_file import ROLES, Token, read_token_file
+from ..replica.token_file import PREVIOUS_TOKENS_STAY, ROLES, Token, read_token_file
 
 if TYPE_CHECKING:
     from .._native import CData
@@ -110,6 +111,8 @@ class Tokens:
     keys: MemberKeys = field(factory=MemberKeys.decode)
     keep: Callable[[tuple[Token, ...]], None] = lambda _: None
     """Is given the file's tokens after each reload."""
+    is_file_unusable: bool = field(default=False, init=False)
+    """Whether the file is missing or has an error, so that its earlier tokens are still valid."""
     _loaded: tuple[int, int, int] | None = field(default=None, init=False)
     _polled: tuple[int, int, int] | None = field(default=None, init=False)
     _poll_ns: int = field(default=0, init=False)
@@ -151,7 +154,10 @@ class Tokens:
         try:
             self.from_file = read_token_file(path, lambda text: self.report({"warning": text}))
         except OperatorError as error:
-            self.report({"warning": f"{error} The previous tokens stay valid."})
+            self.is_file_unusable = True
+            self.report({"warning": f"{error} {PREVIOUS_TOKENS_STAY}"})
+        else:
+            self.is_file_unusable = False
         self.keep(self.from_file)
         return self.from_file != before
 

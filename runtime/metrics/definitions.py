@@ -54,6 +54,7 @@ _SCHEMAS = {
             "tls_failed",
             "certificate_end_s",
             "certificate_expired",
+            "token_file_unusable",
             "limits_half_used",
             "pauses",
             "turns",

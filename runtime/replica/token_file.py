@@ -28,6 +28,9 @@ ROLES = {
     "read": "query and subscribe",
 }
 """What each role may do, the most powerful first."""
+PREVIOUS_TOKENS_STAY = (
+    "The previous tokens stay valid. To revoke them, write a file that has only new ones."
+)
 NAME = re.compile(r"[\w.@-]{1,32}", re.ASCII)
 HAS_FIELDS = re.compile(r"(^|\s)(name|role|token)\s*=\s*[^=\s]")
 COMMENT = re.compile(r"^\s*#.*|\s+#(\s.*|$)")

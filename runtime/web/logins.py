@@ -28,7 +28,7 @@ from ...actors.access.web_options import Guest
 from ..errors import OperatorError
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from ..replica.durable_files import file_stamp
-from ..replica.token_file import Token, read_token_file, unnamed
+from ..replica.token_file import PREVIOUS_TOKENS_STAY, Token, read_token_file, unnamed
 from .config import WebConfig
 
 THREADS_MAX = 256
@@ -151,7 +151,7 @@ class Logins:
         try:
             tokens = read_token_file(path, ignored_lines.append)
         except OperatorError as error:
-            self.warn(f"{error} The previous tokens stay valid.")
+            self.warn(f"{error} {PREVIOUS_TOKENS_STAY}")
             return
         if tokens != self._file_tokens:
             self._file_tokens = tokens

@@ -31,7 +31,7 @@ from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
 from ..history.history_status import history_status, past_lines
 from ..replicas.admin_client import AdminClient, address_of, is_running, recorded_address
-from ..replicas.backlog_lines import certificate_lines, effect_lines, hold_lines
+from ..replicas.backlog_lines import certificate_lines, effect_lines, hold_lines, token_lines
 from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.event_text import quarantine_lines
 from ..replicas.find_cluster import find_cluster
@@ -330,6 +330,7 @@ def _headline(report: dict[str, Any]) -> Text:
         offers = f"; this replica offers build {other}" if other else ""
         lines.append(f"build {report['build']} of the app is active{offers}")
     lines.extend(certificate_lines(report, time.time()))
+    lines.extend(token_lines(report))
     if report["unanswered"]:
         lines.append(f"its build, disk and clock are unknown: {report['unanswered']}")
     if leaderless := _leaderless_line(report, state):

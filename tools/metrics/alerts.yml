@@ -216,6 +216,13 @@ groups:
         annotations:
           summary: "The {{ $labels.server }} certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
           runbook: docs/operations/monitoring.md#leftfoldcertificatenearlyexpired
+      - alert: LeftfoldTokenFileUnusable
+        expr: leftfold_gateway_token_file_unusable == 1 and leftfold_up == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its token file, and still accepts the previous tokens."
+          runbook: docs/operations/monitoring.md#leftfoldtokenfileunusable
       - alert: LeftfoldBackupFailing
         expr: leftfold_backup_failures > 0
         for: 10m

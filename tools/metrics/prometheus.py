@@ -64,6 +64,7 @@ HELP = {
         "certificate_end_s": "When the TLS certificate expires, as a Unix timestamp; 0 without "
         "TLS.",
         "certificate_expired": "1 if the TLS certificate or its CA has expired, else 0.",
+        "token_file_unusable": "1 while the token file is missing or has an error, else 0.",
         "limits_half_used": "Warnings since the start that connections or subscriptions have passed "
         "half of their limit.",
         "pauses": "How often clients had to wait because the replica was busy.",
@@ -166,7 +167,7 @@ GAUGES = {
     "limits_half_used",
     *("jobs_running", "jobs_with_failures", "job_debts", "job_visits_left"),
     *("term", "role", "leader", "segments", "disk_bytes", "snapshot_written_bytes", "quarantined"),
-    *("certificate_end_s", "certificate_expired"),
+    *("certificate_end_s", "certificate_expired", "token_file_unusable"),
     *("election_timeout_ms", "snapshot_received_bytes", "snapshot_incoming_bytes"),
     *("logic_lag_ms", "logic_stalled"),
     *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),

@@ -42,6 +42,12 @@ def certificate_lines(status: dict[str, Any], now_s: float) -> Iterator[str]:
             yield f"{'The web server' if server == 'web' else 'The FIX acceptor'}: {warning}"
 
 
+def token_lines(status: dict[str, Any]) -> Iterator[str]:
+    """A token file that waits for its repair."""
+    if status["counters"].get("gateway", {}).get("token_file_unusable"):
+        yield "The token file is missing or has an error, so the previous tokens are still valid."
+
+
 def _duration(seconds: float) -> str:
     for unit, size_s in ("days", 86_400), ("h", 3_600), ("min", 60):
         if seconds >= 2 * size_s:

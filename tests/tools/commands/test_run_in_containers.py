@@ -102,6 +102,29 @@ def test_a_ready_replica_serves_browsers_prometheus_and_its_operator(capsys, mon
 
 
 @pytest.mark.campaign
+def test_a_deleted_token_file_is_reported_until_it_is_back(capsys) -> None:
+    def is_reported() -> bool:
+        call(["status", "data"])
+        is_in_status = "The token file is missing" in capsys.readouterr().out
+        assert "leftfold_gateway_token_file_unusable" in get(metrics)
+        return is_in_status
+
+    Path("bank.py").write_text(readme_file("bank.py"))
+    Path("tokens").write_text("old-secret\n")
+    with running("bank:app", "data", "--token-file tokens --metrics 0") as output:
+        metrics = printed(output, r"Metrics at (\S+/metrics)")
+        assert not is_reported()
+
+        Path("tokens").unlink()
+        printed(output, "(The previous tokens stay valid. To revoke them)")
+        wait_until(is_reported, "status reports the file", output.read_text)
+        assert "leftfold_gateway_token_file_unusable 1" in get(metrics)
+
+        Path("tokens").write_text("new-secret\n")
+        wait_until(lambda: not is_reported(), "the report ends", output.read_text)
+
+
+@pytest.mark.campaign
 def test_a_replicas_servers_get_a_new_token_only_when_theirs_is_removed() -> None:
     def rotate(*names: str) -> None:
         Path("tokens").write_text(tokens(*names))

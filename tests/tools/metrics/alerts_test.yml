@@ -162,6 +162,8 @@ tests:
       - {series: 'leftfold_logic_build_waiting{job="bad", instance="1"}', values: "1x70"}
       - {series: 'leftfold_certificate_left_seconds{job="bad", instance="1", server="web"}', values: "1000000x70"}
       - {series: 'leftfold_certificate_left_seconds{job="bad", instance="1", server="replica"}', values: "0x70"}
+      - {series: 'leftfold_gateway_token_file_unusable{job="bad", instance="1"}', values: "1x70"}
+      - {series: 'leftfold_gateway_token_file_unusable{job="good", instance="1"}', values: "0x64 1x5"}
       - {series: 'leftfold_up{job="good", instance="1"}', values: "1x70"}
       - {series: 'leftfold_leads{job="good", instance="1"}', values: "1x70"}
       - {series: 'leftfold_leads{job="good", instance="2"}', values: "0x70"}
@@ -186,3 +188,4 @@ tests:
           - {labels: '{alertname="LeftfoldBuildWaiting", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldCertificateExpiring", job="bad"}', value: 2}
           - {labels: '{alertname="LeftfoldCertificateNearlyExpired", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldTokenFileUnusable", job="bad"}', value: 1}
