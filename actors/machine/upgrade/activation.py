@@ -43,14 +43,14 @@ from .converting.build_change import Indexes, Takeover
 from .converting.former_state import FormerState, serving_former_state
 from .converting.preparation import Preparation, Prepared, is_worthwhile
 from .converting.timer_successors import TimerSuccessors
-from .judge_protocol import Judge, MigrationRun
-from .judges import attach_audit, compares_values, judge_for, try_upcasters
+from .judge_protocol import Judge, MigrationRun, Verdict
+from .judges import attach_audit, compares_values, transfer_for, try_upcasters
 from .judging.audit import Audit
 from .judging.build_pair import BuildPair
 from .judging.message_rewrites import MessageRewrites
 from .judging.refusals import fitting
-from .judging.strict_judge import StrictJudge
 from .report import ReleaseReport, counted
+from .transfer import Transfer
 
 ABORTED = "an operator has aborted its activation"
 REFUSAL_MAX = 4_000
@@ -182,8 +182,10 @@ class Activation:
     old_app: App
     old_state: State
     old_indexes: Indexes | None
-    judge: Judge | None = None
-    """The judge of lost values; None if nothing is converted, or under older rules."""
+    transfer: Transfer | None = None
+    """It has the judge. None if nothing is converted, or under rules that judge no values."""
+    verdict: Verdict | None = None
+    """None until that judge has accepted the build."""
     rewrites: MessageRewrites | None = None
     """None if there is no judge, or under older rules."""
     takeover: Takeover | None = None
@@ -213,7 +215,7 @@ class Activation:
         cluster_versions.adapt(switch, Stage.BEFORE_MIGRATIONS)
 
         # 3. Run the new migrations as one transaction. This is the last step that can fail.
-        if failure := migrate(machine, self.migrations, self.judge, indexes):
+        if failure := migrate(machine, self.migrations, self.transfer, indexes):
             restore_timers()
             self._return_to_old_build(switch)
             self._refuse(failure)
@@ -222,10 +224,10 @@ class Activation:
         # 4. Make the changes that could not have been undone.
         if self.rewrites is not None:
             self.rewrites.apply(machine.state)
-        if self.judge is not None:
-            self.judge.finish(machine.state)
-            machine.dropped_values = self.judge.dropped
-            machine.given_up = self.judge.given_up
+        if self.transfer is not None and self.verdict is not None:
+            self.transfer.finish(self.verdict, machine.state)
+            machine.dropped_values = [*self.verdict.dropped, *machine.dropped_values]
+            machine.given_up = self.verdict.given_up
         cluster_versions.adapt(switch, Stage.AFTER_MIGRATIONS)
         self._report_changes()
 
@@ -264,18 +266,10 @@ class Activation:
 
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
         try_upcasters(self.old_app, numbered, request.rules)
-        judge, audit = _judge(machine, numbered, request, self.old_state)
-        self.judge = judge
+        self.transfer, audit = _transfer(machine, numbered, request, self.old_state)
+        judge = self.transfer and self.transfer.judge
         prepared = self._finish_preparation(app)
-        state = self.old_state
-        if judge is not None:
-            try:
-                prepared.actors.update(judge.judge(prepared.findings))
-            finally:
-                judge.report_drops(machine.release)
-            judge.set_timers_aside()
-            self._plan_rewrites(judge)
-            state = judge.state_to_convert()
+        state = self._judge(self.transfer, prepared) if self.transfer else self.old_state
         self.takeover = build_change.take_over(
             self.old_app,
             app,
@@ -295,6 +289,19 @@ class Activation:
             self.migrations = judge.pending
         elif self.old_record is not None:  # The first build has no data to migrate.
             self.migrations = app.migrations_after(self.old_state.ids)
+
+    def _judge(self, transfer: Transfer, prepared: Prepared) -> State:
+        """Obtain the verdict, and return the state to convert. Raises ActorsError."""
+        judge = transfer.judge
+        transfer.drop_timers_of(self.request.dropped_classes)
+        try:
+            self.verdict = judge.judge(prepared.findings)
+        finally:
+            judge.report_drops(self.machine.release)
+        prepared.actors.update(self.verdict.converted)
+        state = transfer.begin(self.verdict.plan)
+        self._plan_rewrites(judge)
+        return state
 
     def _plan_rewrites(self, judge: Judge) -> None:
         rules = self.request.rules
@@ -373,7 +380,8 @@ class Activation:
 
     def _reason_for(self, refused: ActorsError) -> str:
         """A strict judge leaves some values to the decoder, which knows no remedy."""
-        if isinstance(refused, ActorDoesNotFit) and isinstance(self.judge, StrictJudge):
+        is_strict = self.transfer and self.transfer.judge.new.is_strict_under(self.request.rules)
+        if isinstance(refused, ActorDoesNotFit) and is_strict:
             goes_back = bool(self.request.withdrawn)
             return f"{refused}; {fitting(refused.actor, refused.version, is_rollback=goes_back)}"
         return str(refused)
@@ -385,14 +393,14 @@ class Activation:
     def _reload_old_build(self) -> None:
         machine = self.machine
         assert machine.load is not None, "only a build that was loaded can be refused"
-        if self.judge is not None:
-            self.judge.restore_timers()
+        if self.transfer is not None:
+            self.transfer.undo()
         # Handlers import from the modules of the build that was loaded last.
         machine.load(self.old_record or BuildRecord("", FIRST))
 
 
 def migrate(
-    machine: Upgradable, names: list[str], judge: Judge | None, indexes: Indexes | None
+    machine: Upgradable, names: list[str], transfer: Transfer | None, indexes: Indexes | None
 ) -> str:
     """Run these migrations of the machine's App, if any, and make the machine ready for commands.
     If a migration fails, nothing changes, and the reason is returned."""
@@ -402,14 +410,14 @@ def migrate(
         limits = evolve(machine.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX)
         executor = machine.renew_executor(limits, indexes)
         indexes = machine.indexes
-        failure = _run_migrations(machine, executor, names, judge)
+        failure = _run_migrations(machine, executor, names, transfer)
     machine.migrated = [] if failure else names
     machine.renew_executor(indexes=indexes)
     return failure
 
 
 def _run_migrations(
-    machine: Upgradable, executor: Executor, names: list[str], judge: Judge | None
+    machine: Upgradable, executor: Executor, names: list[str], transfer: Transfer | None
 ) -> str:
     if not isinstance(executor, TransactionExecutor):
         return f"the migration {names[0]} needs cluster version 6 or later"
@@ -421,11 +429,12 @@ def _run_migrations(
     on_timer_set = successors.note_set if keeps_causes else None
     former = None
     review = None
-    if judge is not None:
+    dropped: list[str] = []
+    if transfer is not None:
         is_strict = machine.app.is_strict_under(executor.rules)
         by_name = is_strict and executor.rules.values_compared
-        former = FormerState(judge, successors, is_strict, by_name)
-        review = partial(_review, judge, machine.state, former, successors)
+        former = FormerState(transfer.judge, transfer.timers, successors, is_strict, by_name)
+        review = partial(_review, transfer.judge, machine.state, former, successors, dropped)
     with serving_former_state(former):
         failure = executor.migrate(routes, review, on_timer_set)
     if failure and former is not None and former.lacked_a_field:
@@ -434,6 +443,7 @@ def _run_migrations(
         machine.release.warnings += _ended_schedules(machine, successors)
     if not failure and former is not None:
         machine.release.warnings += former.warnings
+        machine.dropped_values = dropped
     if keeps_causes and not failure:
         successors.pass_on_causes()
     machine.migration_error = executor.last_error
@@ -445,12 +455,14 @@ def _review(
     state: State,
     former: FormerState,
     successors: TimerSuccessors,
+    dropped: list[str],
     outputs: Iterable[Output],
 ) -> None:
-    """Raises BuildRefused if the migrations that have led to this state must be rolled back."""
+    """Add to `dropped` what the migrations that have led to this state lose. Raises BuildRefused if
+    they must be rolled back."""
     former.check_reads()
     replaced = successors.replaced_schedules()
-    judge.judge_migrations(MigrationRun(state, list(outputs), former.seen, replaced))
+    dropped += judge.judge_migrations(MigrationRun(state, list(outputs), former.seen, replaced))
 
 
 def _ended_schedules(machine: Upgradable, successors: TimerSuccessors) -> list[str]:
@@ -466,16 +478,16 @@ def _ended_schedules(machine: Upgradable, successors: TimerSuccessors) -> list[s
     ]
 
 
-def _judge(
+def _transfer(
     machine: Upgradable, new: App, request: Request, state: State
-) -> tuple[Judge | None, Audit | None]:
-    """Create the judge of whether this build may take over, and its audit. Older rules have none."""
+) -> tuple[Transfer | None, Audit | None]:
+    """Create the transfer to this build, and the audit of its judge. Older rules have neither."""
     record = request.record
     newer_rules = Rules(max(machine.active_rules.version, record.rules))
     if machine.build is None or not newer_rules.values_kept:
         return None, None
     goes_back = _goes_back(record, state)
-    judge = judge_for(
+    transfer = transfer_for(
         machine.app,
         new,
         state,
@@ -484,7 +496,7 @@ def _judge(
         may_drop=request.may_drop,
         dropped_classes=request.dropped_classes,
     )
-    return judge, attach_audit(judge, request.rules, is_rollback=goes_back)
+    return transfer, attach_audit(transfer.judge, request.rules, is_rollback=goes_back)
 
 
 def _goes_back(record: BuildRecord, state: State) -> bool:
@@ -509,7 +521,7 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
         classes = tuple(actor.name for actor in machine.app.actor_types.values() if may_drop)
         request = Request(record, build, "", may_drop, classes)
         # Timers are judged at the switch, since that may take a look at each of them.
-        judge, audit = _judge(machine, new, request, evolve(state, timers=Timers()))
+        transfer, audit = _transfer(machine, new, request, evolve(state, timers=Timers()))
         return Preparation(
             machine.app,
             new,
@@ -517,7 +529,7 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
             build,
             machine.limits,
             machine.indexes,
-            judge,
+            transfer and transfer.judge,
             machine.load,
             audit.watches if audit else {},
         )

@@ -1,9 +1,10 @@
 """What an activation, a preparation and a migration need of the judge of a release.
 
-judging/strict_judge.py and legacy/releases/version_9.py implement it, and share no rule.
+A judge changes nothing. It refuses the build or returns a verdict with a plan, which transfer.py carries
+out. judging/strict_judge.py and legacy/releases/version_9.py implement it, and share no rule.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import AbstractContextManager
 from functools import cached_property
 from typing import Any, Protocol
@@ -12,26 +13,53 @@ from attrs import frozen
 
 from ...app import App
 from ...context import Output
-from ...machine_state.state import State
-from ...machine_state.timers import Parked, Schedule, Timer
+from ...machine_state.state import AppliedMigration, FormerEventClass, FormerKeyType, State
+from ...machine_state.timers import Timer
+from ...schema.field_compatibility import Schema
 from ...versions import Fields
 from .converting.build_change import Actors
 from .converting.findings import Check, Instances
 from .report import Drop, ReleaseReport
 
+GiveUp = tuple[Callable[[State, Any], None], Any]
+"""A thing that the new build must not decode, after the function that sees to that."""
+
 
 @frozen
-class PendingTimer:
-    """A timer, with what the state holds besides it."""
+class Plan:
+    """What has to leave the state, so that the new build can load it."""
 
-    timer: Timer
-    parked: Parked | None
-    schedule: Schedule | None
+    unreadable_timers: list[Timer]
+    """A migration may take them. The others end with the old build."""
+    dropped_types: Collection[int]
+    """The actor types that end with the old build."""
+    schemas_to_strip: tuple[Schema, Schema] | None
+    """The arguments for converting/removed_fields.py, under the rules that call for it."""
 
-    @property
-    def due_ns(self) -> int:
-        """When the timer is due, or was due before it was parked."""
-        return (self.parked or self.timer).deadline_ns
+
+@frozen
+class Verdict:
+    """A judge's consent to a build. Its migrations can still have it refused."""
+
+    plan: Plan
+    converted: dict[int, Actors]
+    """The actors that the checks have converted, by type, so that no upcaster runs again."""
+    dropped: list[str]
+    """What is lost by the operator's consent."""
+    given_up: list[str]
+    """What can no longer be retried or read, and needs no consent."""
+    give_ups: list[GiveUp]
+    """The things of both kinds, apart from timers."""
+
+
+@frozen
+class Records:
+    """What the new state notes for the judges of later releases. `State` documents these names."""
+
+    fingerprints: dict[int, int]
+    former_events: tuple[FormerEventClass, ...]
+    former_keys: tuple[FormerKeyType, ...]
+    migrations: dict[str, AppliedMigration]
 
 
 @frozen
@@ -60,11 +88,7 @@ class Auditor(Protocol):
 
 
 class Judge(Protocol):
-    """Decides whether the App `new` may take over from `old`. Both have the ids of the log.
-
-    An activation calls `judge`, `report_drops`, `set_timers_aside`, `state_to_convert`, then
-    `judge_migrations` if any have run, and `finish`. After a refusal, it calls `restore_timers`.
-    """
+    """Decides whether the App `new` may take over from `old`. Both have the ids of the log."""
 
     old: App
     new: App
@@ -72,10 +96,6 @@ class Judge(Protocol):
     """The state as the old build has left it."""
     may_drop: bool
     """Whether an operator has consented to the loss of values."""
-    dropped: list[str]
-    """What is lost by that consent."""
-    given_up: list[str]
-    """What can no longer be retried or read, and needs no consent."""
 
     @property
     def pending(self) -> list[str]:
@@ -96,10 +116,13 @@ class Judge(Protocol):
         """Whether a field of a class that keeps its version is gone, or something within it is."""
         ...
 
-    def judge(self, prepared: Mapping[int, Any]) -> dict[int, Actors]:
-        """Raise an ActorsError if the build must not take over. Otherwise return the actors that the
-        checks have converted, by type. `prepared` has the findings of the checks that a preparation has
-        run; those types are not examined again."""
+    def converting(self) -> AbstractContextManager[None]:
+        """The setting in which the new build's upcasters and decoders run."""
+        ...
+
+    def judge(self, prepared: Mapping[int, Any]) -> Verdict:
+        """Raises an ActorsError if the build must not take over. `prepared` has the findings of the
+        checks that a preparation has run; those types are not examined again."""
         ...
 
     def judge_code(self) -> None:
@@ -108,33 +131,17 @@ class Judge(Protocol):
     def judge_actors(self) -> None:
         """The part of `judge` that follows from the findings of `checks`, once they are complete."""
 
-    def judge_migrations(self, run: MigrationRun) -> None:
-        """Raise BuildRefused if the migrations must be rolled back."""
+    def judge_migrations(self, run: MigrationRun) -> list[str]:
+        """Return what else is lost. Raises BuildRefused if the migrations must be rolled back."""
+        ...
+
+    def plan(self) -> Plan:
+        """The plan without a verdict, for a tool that loads the state whatever is lost."""
+        ...
+
+    def records(self, state: State) -> Records | None:
+        """What the new state has to note, once all else is done; None under rules that note nothing."""
+        ...
 
     def report_drops(self, report: ReleaseReport) -> None:
         """Fill in what the release drops, as far as `judge` has come."""
-
-    def converting(self) -> AbstractContextManager[None]:
-        """The setting in which the new build's upcasters and decoders run."""
-        ...
-
-    def set_timers_aside(self) -> None:
-        """Take the timers that the new build cannot read out of the state."""
-
-    def restore_timers(self) -> None:
-        """Undo `set_timers_aside`."""
-
-    def timers_with(self, messages: Collection[int]) -> list[Timer]:
-        """The old build's timers with these messages, including those that were set aside."""
-        ...
-
-    def with_details(self, timer: Timer) -> PendingTimer:
-        """One of those timers, with its schedule and its parking."""
-        ...
-
-    def state_to_convert(self) -> State:
-        """The state without the actors of the dropped classes."""
-        ...
-
-    def finish(self, state: State) -> None:
-        """Make the changes to the new state that could not have been undone."""

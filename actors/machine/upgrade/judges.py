@@ -19,17 +19,19 @@ from ..legacy.releases.auditing import GuardedAudit
 from ..legacy.releases.version_8 import Version8Handover
 from ..legacy.releases.version_9 import Handover
 from .converting.build_change import rules_of
+from .converting.former_timers import FormerTimers
 from .judge_protocol import Judge
 from .judging.audit import Audit
 from .judging.build_pair import BuildPair
 from .judging.class_traits import classes_with_code
 from .judging.stored_classes import changed_classes
 from .judging.strict_judge import StrictJudge
+from .transfer import Transfer
 
 NEWEST_RULES = Rules(NEWEST)
 
 
-def judge_for(
+def transfer_for(
     old: App,
     new: App,
     state: State,
@@ -38,15 +40,18 @@ def judge_for(
     is_rollback: bool = False,
     may_drop: bool = False,
     dropped_classes: Collection[str] = (),
-) -> Judge:
-    """The judge of whether `new` may take over under `rules`. Both Apps have the ids of the log."""
+) -> Transfer:
+    """A transfer, with the judge of whether `new` may take over under `rules`. Both Apps have the ids
+    of the log."""
+    timers = FormerTimers(state)
     if new.is_strict_under(rules):
         is_compared = compares_values(state, rules)
         builds = BuildPair(old, new, rules, is_rollback=is_rollback, compares_values=is_compared)
-        return StrictJudge(builds, state, may_drop, dropped_classes)
+        return Transfer(StrictJudge(builds, state, may_drop, dropped_classes), timers)
     checks_values = rules.stored_values_checked or rules_of(state.build).stored_values_checked
     frozen = Handover if checks_values else Version8Handover
-    return frozen(old, new, state, is_rollback, may_drop, dropped_classes, rules)
+    judge = frozen(old, new, state, timers, is_rollback, may_drop, dropped_classes, rules)
+    return Transfer(judge, timers)
 
 
 def compares_values(state: State, rules: Rules) -> bool:

@@ -52,8 +52,8 @@ from ....actors.machine.legacy.releases.upcaster_trials import check_upcasters
 from ....actors.machine.machine import Machine, Outputs
 from ....actors.machine.recording.change_log import OBSERVED_MAX
 from ....actors.machine.upgrade.converting.build_change import ids_with, rules_of, take_over
-from ....actors.machine.upgrade.judge_protocol import Judge
-from ....actors.machine.upgrade.judges import judge_for
+from ....actors.machine.upgrade.judges import transfer_for
+from ....actors.machine.upgrade.transfer import Transfer
 from ....actors.machine_state.jobs import Jobs
 from ....actors.machine_state.timers import Timers
 from ....actors.protocol.build_record import BuildRecord
@@ -337,11 +337,11 @@ def baseline(
         check_upcasters(machine.app, local or machine.app, may_refuse=True)
     except ActorsError as refused:
         raise OperatorError(f"{refused}.") from None
-    judge = judge_for(machine.app, local or builds.local_app, machine.state)
+    judge = transfer_for(machine.app, local or builds.local_app, machine.state).judge
     if judge.pending:  # They may read any actor.
-        machine, judge = _hand_over(machine, history, builds.local_app)
+        machine, transfer = _hand_over(machine, history, builds.local_app)
         machine.observe(changed=changed)
-        machine = _migrate(machine, history, judge)
+        machine = _migrate(machine, history, transfer)
         only = yield from _narrowed(changed)
     else:
         if (only := (yield from _narrowed(changed))) is not None:
@@ -355,14 +355,14 @@ def upgraded(
 ) -> Iterator[bytes]:
     """The answers and the final state of the app in `sources`, if it takes over at entry
     `first`."""
-    machine, judge = _hand_over(before, history, builds.local_app)
+    machine, transfer = _hand_over(before, history, builds.local_app)
     active = builds.record_at(history.last)
     if active.sources and active.rules < NEWEST:
         machine = _under_newest_rules(machine, active, history, first, last)
     if not builds.local_record.is_called(active.name):
         machine.check_calls(True)  # As they will be for a new build.
     changed = _observed(machine)
-    machine = _migrate(machine, history, judge)
+    machine = _migrate(machine, history, transfer)
     yield from _continue(machine, builds.local_record, history, first, last)
     only = yield from _narrowed(changed)
     yield from _wanted_actors(machine, only=only)
@@ -398,16 +398,17 @@ def listed_actors(machine: Machine, actors: Iterable[Actor]) -> Iterator[bytes]:
     return actors_of(machine, keys, names_members=True)
 
 
-def _migrate(machine: Machine, history: History, judge: Judge) -> Machine:
+def _migrate(machine: Machine, history: History, transfer: Transfer) -> Machine:
     """The machine after the pending migrations. Only the current state has to suit them, so a
     failure is not reported."""
-    if not judge.pending:
+    pending = transfer.judge.pending
+    if not pending:
         return machine
     if machine.build is not None and not machine.active_rules.transactions:
         machine = _under_newest_rules(
             machine, machine.build, history, history.last + 1, history.last
         )
-    machine.migrate(judge.pending, judge, machine.indexes)
+    machine.migrate(pending, transfer, machine.indexes)
     return machine
 
 
@@ -448,19 +449,19 @@ def _take_over(machine: Machine, history: History, app: App) -> Machine:
     return _hand_over(machine, history, app)[0]
 
 
-def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, Judge]:
+def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, Transfer]:
     """The same, and what its migrations need. It drops whatever the app has no place for."""
     limits, seed, state = machine.limits, machine.seed, machine.state
     indexes = machine.indexes if rules_of(state.build).version == machine.rules else None
     try:
         numbered = app.numbered(ids_with(app, machine.app, state))
-        judge = judge_for(machine.app, numbered, state, may_drop=True)
+        transfer = transfer_for(machine.app, numbered, state, may_drop=True)
         if app.written is not machine.app.written:
-            judge.set_timers_aside()
+            judge = transfer.judge
             taken = take_over(
                 machine.app,
                 app,
-                judge.state_to_convert(),
+                transfer.begin(judge.plan()),
                 limits,
                 seed,
                 b"",
@@ -475,7 +476,7 @@ def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, J
         raise OperatorError(f"it cannot load the state of entry {state.index}: {reason}.") from None
     for position in history.skips:
         successor.skip(*position)
-    return never_freed(successor), judge
+    return never_freed(successor), transfer
 
 
 def _exact(value: object) -> bytes:

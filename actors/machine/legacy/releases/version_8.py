@@ -21,6 +21,7 @@ from ....message import is_boxed
 from ....schema.routes import reply_types
 from ...upgrade.converting.findings import Instances
 from ...upgrade.converting.stored_messages import timers_with
+from ...upgrade.judge_protocol import Plan
 from .findings import Check, Findings
 from .lost_values import Losses, Lost
 from .meanings import Problem
@@ -76,8 +77,11 @@ class Version8Handover(Handover):
     def checks(self) -> dict[int, Check]:
         return {id: LossCheck(losses) for id, losses in self.losses.items()}
 
-    def finish(self, state: State) -> None:
-        """This version gives nothing up, and remembers nothing."""
+    def plan(self) -> Plan:
+        return Plan(self._unreadable_timers(), self._dropped_types, None)
+
+    def records(self, state: State) -> None:
+        """This version remembers nothing."""
 
     def _stored_actors(self, actor_type: int) -> Instances:
         return self.state.actors[actor_type]
@@ -91,7 +95,7 @@ class Version8Handover(Handover):
 
     def _timer_obstacles(self, outputs: Iterable[Output]) -> Iterator[Obstacle]:
         losses = self._losses("messages", self.old.timers.keys() - self.unreadable)
-        left = not_cancelled(self.timers_with({*losses, *self.unreadable}), outputs)
+        left = not_cancelled(self.timers.with_messages({*losses, *self.unreadable}), outputs)
         for id in sorted({timer.message_id for timer in left}):
             route = self.old.timers[id]
             bodies = [t.body for t in left if t.message_id == id]

@@ -17,7 +17,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from functools import cached_property
 from heapq import nsmallest
-from typing import Any
 
 import msgspec
 from attrs import Factory, define, evolve
@@ -35,10 +34,10 @@ from ....snapshot import reader, writer
 from ....versions import Fields
 from ...upgrade.converting.build_change import Actors, as_written, guesses_renames
 from ...upgrade.converting.findings import Instances, converting
-from ...upgrade.converting.removed_fields import strip_removed_fields
+from ...upgrade.converting.former_timers import FormerTimers
 from ...upgrade.converting.rewritten_fields import RewrittenFields
 from ...upgrade.converting.stored_messages import timers_with
-from ...upgrade.judge_protocol import MigrationRun, PendingTimer
+from ...upgrade.judge_protocol import GiveUp, MigrationRun, Plan, Records, Verdict
 from ...upgrade.report import ReleaseReport
 from .actor_check import ActorCheck
 from .auditing import GuardedAudit
@@ -69,6 +68,7 @@ class Handover:
     new: App
     state: State
     """The state as the old build has left it."""
+    timers: FormerTimers
     is_rollback: bool = False
     may_drop: bool = False
     """Whether an operator has consented to the loss of values."""
@@ -80,16 +80,14 @@ class Handover:
     """Counts what the release drops, from cluster version 10 on."""
     dropped: list[str] = Factory(list[str])
     """What is lost by the operator's consent, or because a migration has passed over its actor."""
-    given_up: list[str] = Factory(list[str])
+    _given_up: list[str] = Factory(list[str])
     """What can no longer be retried or read, and needs no consent."""
-    aside: dict[int, PendingTimer] = Factory(dict[int, PendingTimer])
-    """The timers that the new build cannot take, by id, while they are not in the state."""
-    _to_give_up: list[tuple[Part, Any]] = Factory(list[tuple[Part, Any]])
+    _give_ups: list[GiveUp] = Factory(list[GiveUp])
 
     # The steps
 
-    def judge(self, prepared: Mapping[int, Findings]) -> dict[int, Actors]:
-        """Check the stored values, and return the actors that the check has converted, by type.
+    def judge(self, prepared: Mapping[int, Findings]) -> Verdict:
+        """Check the stored values.
 
         Where a class has another version or a renamed field, checking an actor converts it. The
         caller keeps these results, so that no upcaster has to run again. `prepared` has the
@@ -97,7 +95,7 @@ class Handover:
 
         Raises BuildRefused or SnapshotRefused if the build must not take over.
         """
-        self._drop_classes()
+        self._count_dropped_classes()
         self.judge_code()
         converted: dict[int, Actors] = {}
         for id, check in self.checks.items():
@@ -114,7 +112,7 @@ class Handover:
         if not self.pending:
             obstacles += self._timer_obstacles(())
         self.judge_losses(obstacles)
-        return converted
+        return Verdict(self.plan(), converted, [*self.dropped], self._given_up, self._give_ups)
 
     def judge_code(self) -> None:
         """The part of `judge` that looks at no actor."""
@@ -125,9 +123,11 @@ class Handover:
         """The part of `judge` that follows from the findings of `checks`, once they are complete."""
         self._overcome(list(self._actor_obstacles()))
 
-    def judge_migrations(self, run: MigrationRun) -> None:
-        """Raises BuildRefused if the migrations must be rolled back."""
+    def judge_migrations(self, run: MigrationRun) -> list[str]:
+        """Return what else is lost. Raises BuildRefused if the migrations must be rolled back."""
+        known = len(self.dropped)
         MigrationReview(self, run).judge()
+        return self.dropped[known:]
 
     def report_drops(self, report: ReleaseReport) -> None:
         """Fill in what the audit has counted, as far as `judge` has come."""
@@ -143,60 +143,20 @@ class Handover:
         """Raises BuildRefused unless the operator's consent lifts these obstacles."""
         self.dropped += self._overcome(obstacles)
 
-    def set_timers_aside(self) -> None:
-        """Take the unreadable timers out of the state, before it is converted."""
-        self._set_aside(self._unreadable_timers())
+    def plan(self) -> Plan:
+        """What has to leave the state."""
+        return Plan(self._unreadable_timers(), self._dropped_types, self._schemas)
 
-    def state_to_convert(self) -> State:
-        """The state without the actors of the dropped classes."""
-        state = self.state
-        gone = self._dropped_types
-        return evolve(
-            state,
-            actors={id: each for id, each in state.actors.items() if id not in gone},
-            actors_count=state.actors_count - sum(len(state.actors.get(id, ())) for id in gone),
-            quarantined={who: why for who, why in state.quarantined.items() if who[0] not in gone},
-        )
-
-    def finish(self, state: State) -> None:
-        """Make the changes to the new state that could not have been undone."""
-        for part, thing in self._to_give_up:
-            if part.give_up is not None:
-                part.give_up(state, thing)
-        strip_removed_fields(state, *self._schemas)
-        if self._dropped_types:
-            for name in [name for name, _ in state.creations if name[0] in self._dropped_types]:
-                state.creations.remove(name)
-        state.fingerprints.update(self._fingerprints())
-        state.former_events = self._former_events.after_switch()
-        state.former_keys = key_types_to_remember(self.old, self.new, self.state)
+    def records(self, state: State) -> Records | None:
+        """What the new state has to note."""
+        fingerprints = dict(self._fingerprints())
+        former_events = self._former_events.after_switch()
+        former_keys = key_types_to_remember(self.old, self.new, self.state)
+        noted = evolve(state, migrations=dict(state.migrations))
         if self.rules.values_kept:
-            self.migrations.record(state)
-            self.migrations.record_removals(state, set(self._dropped_parts()))
-
-    def restore_timers(self) -> None:
-        """Undo `set_timers_aside`, since the build is refused."""
-        timers = self.state.timers
-        for id, pending in self.aside.items():
-            timers.restore(pending.timer)
-            if pending.parked is not None:
-                timers.parked[id] = pending.parked
-            if pending.schedule is not None:
-                timers.schedules[id] = pending.schedule
-        self.aside.clear()
-
-    def with_details(self, timer: Timer) -> PendingTimer:
-        """A timer of the old build, whether or not it was set aside."""
-        timers = self.state.timers
-        id = timer.id
-        return self.aside.get(id) or PendingTimer(
-            timer, timers.parked.get(id), timers.schedules.get(id)
-        )
-
-    def timers_with(self, messages: Collection[int]) -> list[Timer]:
-        """The old build's timers with these messages, including those that were set aside."""
-        aside = (pending.timer for pending in self.aside.values())
-        return [*timers_with(self.state, messages), *(t for t in aside if t.message_id in messages)]
+            self.migrations.record(noted)
+            self.migrations.record_removals(noted, set(self._dropped_parts()))
+        return Records(fingerprints, former_events, former_keys, noted.migrations)
 
     def converting(self) -> AbstractContextManager[None]:
         """The setting in which the new build's upcasters and decoders run."""
@@ -385,18 +345,14 @@ class Handover:
             if actor.name in self.dropped_classes and id not in self.new.actor_types
         }
 
-    def _drop_classes(self) -> None:
-        """Set aside the timers and effects of the actors that are dropped, which end with them."""
+    def _count_dropped_classes(self) -> None:
         for name in self.dropped_classes:
             if name not in self._dropped_types.values():
                 raise BuildRefused(
                     f"--drop-actors takes a class that only the active build has, and {name} is none"
                 )
-        timers = self.state.timers.by_id
         for id, name in self._dropped_types.items():
             self.dropped.append(counted(len(self.state.actors.get(id, ())), f"{name} actor"))
-            if any(actor_type == id for _, actor_type in timers.kinds()):
-                self._set_aside([timer for timer in timers.values() if timer.actor_type == id])
 
     def _stored_actors(self, actor_type: int) -> Instances:
         actor = self.old.actor_types[actor_type]
@@ -483,7 +439,7 @@ class Handover:
     def _event_key_obstacles(self, part: Part) -> Iterator[Obstacle]:
         harms = self._harms_to(part)
         harmed = list(events_with_harmed_keys(self.old, self.new, self.state, part, harms))
-        self._to_give_up += ((part, slot) for slot, _ in harmed)
+        self._give_up(part, harmed)
         remedy = f"keep the type of the key until no such {part.noun} is left"
         return self._obstacles_in(evolve(part, remedy=remedy), harmed)
 
@@ -496,12 +452,16 @@ class Handover:
                 yield from self._event_key_obstacles(part)
                 with self.converting():
                     harmed += self._former_events.misread(part, besides=harmed)
-            self._to_give_up += ((part, thing) for thing, _ in harmed)
+            self._give_up(part, harmed)
             obstacles = self._obstacles_in(part, harmed)
             if part.stake is Stake.SPARE:
-                self.given_up += (each.problem for each in obstacles)
+                self._given_up += (each.problem for each in obstacles)
             else:
                 yield from obstacles
+
+    def _give_up(self, part: Part, harmed: list[Harmed]) -> None:
+        if part.give_up is not None:
+            self._give_ups += ((part.give_up, thing) for thing, _ in harmed)
 
     def _obstacles_in(self, part: Part, harmed: Iterable[Harmed]) -> Iterator[Obstacle]:
         counts = Counter(problem for _, problems in harmed for problem in problems)
@@ -533,11 +493,6 @@ class Handover:
         left = {timer.id for timer in not_cancelled(timers, outputs)}
         harmed = [(timer, problems) for timer, problems in self._harmed_timers if timer.id in left]
         return self._obstacles_in(TIMERS, harmed)
-
-    def _set_aside(self, timers: list[Timer]) -> None:
-        for timer in timers:
-            self.aside[timer.id] = self.with_details(timer)
-            self.state.timers.take(timer.id)
 
     # The verdict
 

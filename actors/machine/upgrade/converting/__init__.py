@@ -9,6 +9,7 @@ preparation.py       converts the actors in slices before the switch
 findings.py          what that needs of a judge's checks
 stored_messages.py   finds the messages in each part of the state
 removed_fields.py    takes lost fields out of effects and wills, up to cluster version 10
+former_timers.py     sets aside the timers that the new build cannot read
 former_state.py      what a migration sees of the previous build
 namesakes.py         how it sees enums and NamedTuples
 rewritten_fields.py  which of those fields an upcaster has changed

@@ -37,7 +37,8 @@ from ....schema.routes import ActorType, encode_body
 from ....schema.schema import Description
 from ....snapshot.writer import named
 from ....table import Table
-from ..judge_protocol import Judge, PendingTimer
+from ..judge_protocol import Judge
+from .former_timers import FormerTimers, PendingTimer
 from .lost_fields import losing_fields
 from .namesakes import holder_of, namesake, new_field_names, would_misplace, would_misread
 from .timer_successors import TimerSuccessors
@@ -93,6 +94,7 @@ class FormerState:
     """Serves `former` and `take_timers` (migration.py) during one upgrade."""
 
     _judge: Judge
+    _former_timers: FormerTimers
     _successors: TimerSuccessors
     _is_strict: bool
     _by_name: bool
@@ -157,9 +159,9 @@ class FormerState:
             return []  # A cluster that has skipped releases may never have had the method.
         if id not in self._timers:
             by_key = self._timers[id] = {}
-            for timer in self._judge.timers_with({id}):
+            for timer in self._former_timers.with_messages({id}):
                 by_key.setdefault(timer.key, []).append(timer)
-        pending = map(self._judge.with_details, self._timers[id].pop(key, ()))
+        pending = map(self._former_timers.with_details, self._timers[id].pop(key, ()))
         taken = [self._successors.note_taken(each, self._describe(each)) for each in pending]
         for each in taken:
             actor.context.cancel_timer(each.id)

@@ -19,7 +19,7 @@ from ....context import hash_of
 from ....machine_state.timer_causes import cause_of, with_cause
 from ....machine_state.timers import Timer, Timers
 from ....migration import FormerTimer
-from ..judge_protocol import PendingTimer
+from .former_timers import PendingTimer
 
 Call = tuple[int, bytes, int, bytes, bool]
 """A timer's actor type, key, message id and body, and whether it recurs."""

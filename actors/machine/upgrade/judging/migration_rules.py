@@ -70,17 +70,19 @@ class MigrationRules:
             yield from self._overtaking(name, backfills)
             earlier.add(self._id_of(name))
 
-    def record(self, state: State) -> None:
-        """Note in the new state which migrations have returned, and which were rolled back."""
+    def recorded(self, known: dict[str, AppliedMigration]) -> dict[str, AppliedMigration]:
+        """`State.migrations`, once it notes which have returned, and which were rolled back."""
+        known = dict(known)
         for name in self._returning:
             for mark in MARKS:
-                state.migrations.pop(self._key(mark, name), None)
+                known.pop(self._key(mark, name), None)
         if not self._is_rollback:
-            return
+            return known
         for name, route in self._old.migrations.items():
             if route.message_id not in self._new.messages and name not in self._new.past_migrations:
                 for mark in OUTDATED, UNDONE:
-                    state.migrations[self._key(mark, name)] = AppliedMigration("", (), ())
+                    known[self._key(mark, name)] = AppliedMigration("", (), ())
+        return known
 
     def _runs(self, name: str) -> bool:
         if name in self._returning:

@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from functools import cached_property
-from typing import Any
 
 from attrs import evolve
 
@@ -19,14 +18,12 @@ from ....errors import BuildRefused
 from ....machine_state.jobs import StoredJob
 from ....machine_state.pending_effects import EFFECT, decode_effect
 from ....machine_state.state import UNKNOWN_FINGERPRINT, State
-from ....machine_state.timers import Timer
 from ..converting.build_change import Actors, as_written
 from ..converting.findings import Instances
 from ..converting.lost_fields import losing_fields
-from ..converting.removed_fields import strip_removed_fields
 from ..converting.rewritten_fields import RewrittenFields
 from ..converting.stored_messages import timers_with
-from ..judge_protocol import MigrationRun, PendingTimer
+from ..judge_protocol import GiveUp, MigrationRun, Plan, Records, Verdict
 from ..report import Drop, ReleaseReport, counted
 from .actor_check import ActorCheck
 from .audit import drops_of_actors, drops_of_messages
@@ -67,8 +64,6 @@ class StrictJudge:
         self.new = builds.new
         self.state = state
         self.may_drop = may_drop
-        self.dropped: list[str] = []
-        self.given_up: list[str] = []
         self._builds = builds
         self._is_rollback = builds.is_rollback
         self._dropped_classes = dropped_classes
@@ -80,9 +75,8 @@ class StrictJudge:
         self._migrations = MigrationRules(builds, state)
         self._messages = MessageCheck(builds, state)
         self._former_events = FormerEvents(builds.old_classes, builds.new_classes, self.new, state)
-        self._aside: dict[int, PendingTimer] = {}
-        """The timers that the new build cannot take, by id, while they are not in the state."""
-        self._to_give_up: list[tuple[Part, Any]] = []
+        self._given_up: list[str] = []
+        self._give_ups: list[GiveUp] = []
 
     @property
     def pending(self) -> list[str]:
@@ -130,8 +124,8 @@ class StrictJudge:
 
     # The steps
 
-    def judge(self, prepared: Mapping[int, Findings]) -> dict[int, Actors]:
-        self._drop_operators_classes()
+    def judge(self, prepared: Mapping[int, Findings]) -> Verdict:
+        dropped = list(self._operators_drops())
         faults = self._faults()
         if not self._builds.compares_values:
             _refuse_for(faults)
@@ -154,10 +148,10 @@ class StrictJudge:
         faults += self._faults_of_versions()
         if self._builds.compares_values and (faults or not self._can_overcome(obstacles)):
             faults += self._broken_indexes()
-        self.dropped += self._overcome(obstacles, faults)
-        if self.dropped:
-            self.dropped += self._not_restored
-        return converted
+        dropped += self._overcome(obstacles, faults)
+        if dropped:
+            dropped += self._not_restored
+        return Verdict(self.plan(), converted, dropped, self._given_up, self._give_ups)
 
     def judge_code(self) -> None:
         # A fault waits for the other reasons, unless a class cannot be converted at all.
@@ -184,36 +178,26 @@ class StrictJudge:
                     faults = list(broken_indexes(*actors, self.state, self._builds.rules))
                 yield from faults
 
-    def judge_migrations(self, run: MigrationRun) -> None:
+    def judge_migrations(self, run: MigrationRun) -> list[str]:
         started = [output for output in run.outputs if isinstance(output, StoredJob)]
         _refuse_for(list(self._migrations.faults_after(started)))
-        self.dropped += self._overcome(list(self._unconverted_timers(run.outputs)))
+        return self._overcome(list(self._unconverted_timers(run.outputs)))
 
-    def state_to_convert(self) -> State:
-        state = self.state
-        gone = self._missing_types
-        return evolve(
-            state,
-            actors={id: each for id, each in state.actors.items() if id not in gone},
-            actors_count=state.actors_count - sum(len(state.actors.get(id, ())) for id in gone),
-            quarantined={who: why for who, why in state.quarantined.items() if who[0] not in gone},
+    def plan(self) -> Plan:
+        builds = self._builds
+        harmed = self._messages.harmed(TIMERS)
+        unreadable = [timer for timer, problems in harmed if not self._can_run(problems)]
+        schemas = builds.old_classes.schema, builds.new_classes.schema
+        # Under the later rule, message_rewrites.py takes the lost fields out.
+        return Plan(unreadable, self._missing_types, None if builds.compares_values else schemas)
+
+    def records(self, state: State) -> Records:
+        return Records(
+            dict(self._fingerprints()),
+            self._former_events.after_switch(),
+            key_types_to_remember(self.old, self.new, self.state),
+            self._migrations.recorded(state.migrations),
         )
-
-    def finish(self, state: State) -> None:
-        assert state is not self.state, "a refusal must find the old state as it was"
-        for part, thing in self._to_give_up:
-            if part.give_up is not None:
-                part.give_up(state, thing)
-        if not self._builds.compares_values:  # Otherwise message_rewrites.py has done that.
-            schemas = self._builds.old_classes.schema, self._builds.new_classes.schema
-            strip_removed_fields(state, *schemas)
-        if self._missing_types:
-            for name in [name for name, _ in state.creations if name[0] in self._missing_types]:
-                state.creations.remove(name)
-        state.fingerprints.update(self._fingerprints())
-        state.former_events = self._former_events.after_switch()
-        state.former_keys = key_types_to_remember(self.old, self.new, self.state)
-        self._migrations.record(state)
 
     def report_drops(self, report: ReleaseReport) -> None:
         report.drops = sorted(self._drops())
@@ -253,19 +237,16 @@ class StrictJudge:
 
     # Classes
 
-    def _drop_operators_classes(self) -> None:
-        """Set aside the timers and effects of the actors that an operator drops."""
+    def _operators_drops(self) -> Iterator[str]:
+        """Count the actors that an operator drops."""
         ids = {actor.name: id for id, actor in self._missing_types.items()}
-        timers = self.state.timers.by_id
         for name in dict.fromkeys(self._dropped_classes):
             if name not in ids:
                 raise BuildRefused(
                     f"--drop-actors takes a class that only the active build has, and {name} is "
                     "not such a class"
                 )
-            self.dropped.append(counted(len(self.state.actors.get(ids[name], ())), f"{name} actor"))
-            if any(actor_type == ids[name] for _, actor_type in timers.kinds()):
-                self._set_aside([each for each in timers.values() if each.actor_type == ids[name]])
+            yield counted(len(self.state.actors.get(ids[name], ())), f"{name} actor")
 
     def _fault_of_class(self, id: int) -> str:
         actor = self.old.actor_types[id]
@@ -406,14 +387,16 @@ class StrictJudge:
                 yield from self._event_key_obstacles(part)
                 with self.converting():
                     harmed += self._former_events.misread(part, besides=harmed)
-            self._to_give_up += (
-                (part, thing) for thing, problems in harmed if self._gives_up(part, problems)
-            )
+            self._give_up(part, (each for each in harmed if self._gives_up(part, each[1])))
             obstacles = self._obstacles_in(part, harmed)
             if part.stake is Stake.SPARE:
-                self.given_up += (each.problem for each in obstacles)
+                self._given_up += (each.problem for each in obstacles)
             else:
                 yield from obstacles
+
+    def _give_up(self, part: Part, harmed: Iterable[Harmed]) -> None:
+        if part.give_up is not None:
+            self._give_ups += ((part.give_up, thing) for thing, _ in harmed)
 
     def _gives_up(self, part: Part, problems: set[Problem]) -> bool:
         """A rollback keeps what is owed, if it only changes values."""
@@ -429,7 +412,7 @@ class StrictJudge:
     def _event_key_obstacles(self, part: Part) -> Iterator[Obstacle]:
         harms = self._messages.harms_to(part)
         harmed = list(events_with_harmed_keys(self.old, self.new, self.state, part, harms))
-        self._to_give_up += ((part, slot) for slot, _ in harmed)
+        self._give_up(part, harmed)
         remedy = f"keep the type of the key until no such {part.noun} is left"
         return self._obstacles_in(evolve(part, remedy=remedy), harmed)
 
@@ -474,42 +457,11 @@ class StrictJudge:
         )
         return self._obstacles_in(TIMERS, left)
 
-    def set_timers_aside(self) -> None:
-        harmed = self._messages.harmed(TIMERS)
-        self._set_aside([timer for timer, problems in harmed if not self._can_run(problems)])
-
     def _can_run(self, problems: set[Problem]) -> bool:
         """Whether the new build can run a timer despite these problems."""
         return all(
             self._is_tolerable(each) or (each.is_named and each.change != GONE) for each in problems
         )
-
-    def _set_aside(self, timers: list[Timer]) -> None:
-        for timer in timers:
-            assert timer.id not in self._aside
-            self._aside[timer.id] = self.with_details(timer)
-            self.state.timers.take(timer.id)
-
-    def restore_timers(self) -> None:
-        timers = self.state.timers
-        for id, pending in self._aside.items():
-            timers.restore(pending.timer)
-            if pending.parked is not None:
-                timers.parked[id] = pending.parked
-            if pending.schedule is not None:
-                timers.schedules[id] = pending.schedule
-        self._aside.clear()
-
-    def with_details(self, timer: Timer) -> PendingTimer:
-        timers = self.state.timers
-        id = timer.id
-        return self._aside.get(id) or PendingTimer(
-            timer, timers.parked.get(id), timers.schedules.get(id)
-        )
-
-    def timers_with(self, messages: Collection[int]) -> list[Timer]:
-        aside = (pending.timer for pending in self._aside.values())
-        return [*timers_with(self.state, messages), *(t for t in aside if t.message_id in messages)]
 
 
 def _refuse_for(faults: list[str]) -> None:

@@ -3,6 +3,20 @@
 The result is a tree of the old class's fields and types, with a test for each risk. class_change.py
 walks it with a stored object. Values are plain, as msgpack gives them without a type.
 
+Say that an Order has `lines: list[Line]`, and that a release changes the fields of Line from
+`price: int | None` and `note: str` to `price: float | None` alone. These branches then have risks:
+
+    Record Order
+      Field lines
+        Choice list, whose items are
+          Choice Line, which is a Record
+            Field price
+              Choice int, with a Test that is true beyond 53 bits
+            Field note, with the Problem that it is gone
+
+A Record is a class, and a Choice is one alternative of a type. A Problem (declarations.py) names the
+field and the Harm, and says whether the build has declared it.
+
 Bounds, validators and hooks are left to the new class's decoder. It refuses a value loudly, or else
 load_check.py notices if it changes one.
 """
