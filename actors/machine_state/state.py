@@ -40,7 +40,7 @@ class Quarantine:
 
 @frozen
 class AppliedMigration:
-    """What the log remembers of a migration that has run (machine/legacy/releases/migration_code.py)."""
+    """What the log remembers of a migration that has run (machine/upgrade/inspecting/code_reading.py)."""
 
     code: str
     """A hash of its body; empty if that is unknown."""

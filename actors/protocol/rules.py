@@ -175,7 +175,7 @@ class Rules:
     """An effect's result or a returned post whose method rejects is kept for an operator to retry.
     Before, it was forgotten."""
     upcasters_tried = Rule(7)
-    """A build is refused if an upcaster computes with the text of a Decimal (machine/legacy/releases/upcaster_trials.py).
+    """A build is refused if an upcaster computes with the text of a Decimal (machine/upgrade/inspecting/upcaster_trials.py).
     Before, the result was stored."""
     lookups_planned = Rule(7)
     """A lookup chooses its index by counts, and has `count`, `__in` and several fields to order by

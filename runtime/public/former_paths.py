@@ -28,8 +28,11 @@ MOVED_IN_ACTORS = {
     ),
     ("machine.upgrade", "machine.legacy.releases"): (
         "actor_check copied_fields event_keys former_events item_origins key_check meanings "
-        "message_check migration_code migration_history migration_review obstacles upcaster_caches "
-        "upcaster_state version_8"
+        "message_check migration_code migration_history migration_review obstacles version_8"
+    ),
+    ("machine.upgrade", "machine.upgrade.inspecting"): "upcaster_caches upcaster_state",
+    ("machine.legacy.releases", "machine.upgrade.inspecting"): (
+        "upcaster_caches upcaster_state upcaster_trials"
     ),
     ("machine.upgrade", "machine.upgrade.converting"): (
         "build_change former_state kept_types preparation removed_fields timer_successors"
@@ -65,13 +68,13 @@ GROUPED = {
 """The modules that have moved into a subfolder of their former folder, by that subfolder."""
 RENAMED_IN_MACHINE = {
     "transactions": "transaction_executor",
-    "upgrade_checks": "legacy.releases.upcaster_trials",
+    "upgrade_checks": "upgrade.inspecting.upcaster_trials",
     "upgrade.dropped_values": "legacy.releases.lost_values",
     "upgrade.frozen_schema": "upgrade.predicting.schema_check",
     "upgrade.handover": "legacy.releases.version_9",
     "upgrade.inventory": "legacy.releases.inventory",
     "upgrade.stored_classes": "legacy.releases.stored_classes",
-    "upgrade.upgrade_checks": "legacy.releases.upcaster_trials",
+    "upgrade.upgrade_checks": "upgrade.inspecting.upcaster_trials",
     "upgrade.way_back": "upgrade.predicting.rollback_conditions",
 }
 BUILDS = (

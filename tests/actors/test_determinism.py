@@ -31,7 +31,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("indexes/sortable.py", "datetime"),  # Likewise.
     ("requests/cell_values.py", "datetime"),  # Likewise.
     ("transaction/conversion.py", "datetime"),  # Likewise.
-    ("releases/upcaster_trials.py", "datetime"),  # Likewise.
+    ("inspecting/upcaster_trials.py", "datetime"),  # Likewise.
     ("judging/type_changes.py", "datetime"),  # Likewise.
     ("releases/meanings.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
@@ -63,8 +63,8 @@ ALLOWED = {  # Random is seeded from the position.
     ("fields/required_fields.py", "datetime"),
     ("determinism/secure_random.py", "random"),  # Only the base class, with a replicated key.
     # It recognizes these modules' objects among an upcaster's variables.
-    ("releases/upcaster_state.py", "io"),
-    ("releases/upcaster_state.py", "random"),
+    ("inspecting/upcaster_state.py", "io"),
+    ("inspecting/upcaster_state.py", "random"),
     # It intercepts these modules' functions in handlers.
     *(
         ("determinism/handler_calls.py", name)

@@ -14,5 +14,6 @@ report.py            what an activation has done to the stored values
 
 judging/             the strict rules: whether a build may take over
 converting/          converts the state, and shows migrations the previous one
+inspecting/          reads the code of upcasters and migrations, and tries upcasters on samples
 predicting/          what can be said about a release outside the log
 """

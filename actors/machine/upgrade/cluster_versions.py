@@ -19,8 +19,8 @@ from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import Rules
 from .. import adoption, lifetimes, quarantines
-from ..legacy.releases.migration_code import applied_by
 from .converting.stored_messages import UNREADABLE_VERSION
+from .inspecting.code_reading import applied_by
 
 
 @frozen

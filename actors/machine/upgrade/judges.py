@@ -14,12 +14,12 @@ from ...app import App
 from ...machine_state.state import State
 from ...protocol.rules import NEWEST, Rules
 from ..legacy.releases import stored_classes as frozen_classes
-from ..legacy.releases import upcaster_trials
 from ..legacy.releases.auditing import GuardedAudit
 from ..legacy.releases.version_8 import Version8Handover
 from ..legacy.releases.version_9 import Handover
 from .converting.build_change import rules_of
 from .converting.former_timers import FormerTimers
+from .inspecting import upcaster_trials
 from .judge_protocol import Judge
 from .judging.audit import Audit
 from .judging.build_pair import BuildPair

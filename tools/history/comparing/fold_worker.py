@@ -48,10 +48,10 @@ import msgspec
 from ....actors import ActorsError, App
 from ....actors.codec.json_values import STATE, to_plain
 from ....actors.machine.adoption import adopt_all
-from ....actors.machine.legacy.releases.upcaster_trials import check_upcasters
 from ....actors.machine.machine import Machine, Outputs
 from ....actors.machine.recording.change_log import OBSERVED_MAX
 from ....actors.machine.upgrade.converting.build_change import ids_with, rules_of, take_over
+from ....actors.machine.upgrade.inspecting.upcaster_trials import check_upcasters
 from ....actors.machine.upgrade.judges import transfer_for
 from ....actors.machine.upgrade.transfer import Transfer
 from ....actors.machine_state.jobs import Jobs

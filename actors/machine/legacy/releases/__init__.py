@@ -4,10 +4,10 @@ still give for an app without `strict_releases`.
 They infer the author's consent from source, bytecode and samples. A log does not record that a build
 was accepted, so each replay computes the verdict again: change nothing here that could alter one.
 
-So this package owns all that decides a verdict, even where upgrade/judging/ has the same code today.
-The two share only what carries a verdict out: upgrade/converting/, which has to follow the layout of
-the state, the description of the decoder in actors/schema/, and the plain data that a judge is given
-and reports. An import contract lists the modules of upgrade/ that it may use.
+So this package has its own rules, even where upgrade/judging/ has the same code today. The two share
+only what carries a verdict out: upgrade/converting/, which has to follow the layout of the state, the
+description of the decoder in actors/schema/, and the plain data that a judge is given and returns.
+This one reads code with upgrade/inspecting/. An import contract lists what it may use of upgrade/.
 
 version_9.py          refuses a build that would misread data, or lose it without consent
 version_8.py          the weaker verdicts of cluster version 8
@@ -26,10 +26,7 @@ former_events.py      applies it to the events that only an earlier build descri
 obstacles.py          the wording of a refusal
 migration_history.py  which migrations count as having run
 migration_review.py   judges what they have done, before it is committed
-migration_code.py     what the code of a migration or an upcaster reads
+migration_code.py     what follows from the code of a migration or an upcaster
 copied_fields.py      tells the source of a migration's copy from its target
 frozen_schema.py      predicts the verdict from a saved schema
-upcaster_trials.py    tries upcasters on samples, from cluster version 7 on
-upcaster_state.py     finds what an upcaster keeps between its calls
-upcaster_caches.py    tries whether that is only a cache
 """

@@ -16,7 +16,8 @@ from attrs import frozen
 
 from ....app import App
 from ....schema.routes import Route
-from .migration_code import mark_of, names_used_by_callees, parsed, strings_used_by
+from ...upgrade.inspecting.code_reading import mark_of, parsed
+from .migration_code import names_used_by_callees, strings_used_by
 
 LOOKUPS = ("all", "at", "find", "get")
 

@@ -12,23 +12,21 @@ from attrs import evolve
 
 from ....app import App
 from ....machine_state.state import AppliedMigration
-from ....message import message_versions
 from ....schema.compatibility import Incompatibility, compare
 from ....schema.field_compatibility import Schema
 from ....versions import Versions
+from ...upgrade.inspecting.code_reading import described, repeated_migration
+from ...upgrade.inspecting.upcaster_trials import (
+    classes_of,
+    impure_upcasters,
+    invented_fields,
+    upcast_samples,
+)
 from .inventory import TIMERS, Harm, effect_classes
 from .meanings import Meanings, Problem
-from .migration_code import (
-    dependencies,
-    described,
-    intent_of,
-    is_read,
-    repeated_migration,
-    unmet_dependency,
-)
+from .migration_code import dependencies, intent_of, is_read, unmet_dependency
 from .obstacles import remedy_for
 from .stored_classes import StoredClass, StoredClasses
-from .upcaster_trials import impure_upcasters, invented_fields, upcast_samples
 
 
 def findings_for(old: Schema, app: App) -> list[Incompatibility]:
@@ -79,14 +77,6 @@ def _weighed(
         return evolve(finding, breaks=False, sentence=sentence)
     is_effect = finding.id in effect_classes(old)
     return evolve(finding, breaks=True) if drops and is_effect else finding
-
-
-def classes_of(app: App) -> Iterator[tuple[str, int, Versions]]:
-    """Yield the kind, the id and the versions of each actor and message class."""
-    for id, actor in sorted(app.actor_types.items()):
-        yield "actor", id, actor.versions
-    for id, cls in sorted(app.messages.items()):
-        yield "message", id, message_versions(cls)
 
 
 def _unmet_dependencies(old: Schema, app: App) -> Iterator[Incompatibility]:

@@ -24,16 +24,18 @@ from ....app import App
 from ....machine_state.state import AppliedMigration, State
 from ....message import message_names, message_versions
 from ....versions import Versions
-from .copied_fields import is_only_copied, targets_of
-from .migration_code import (
+from ...upgrade.inspecting.code_reading import (
     applied_by,
-    dependencies,
     described,
-    has_loop,
     mark_of,
-    names_changed_by,
     names_used_by,
     repeated_migration,
+)
+from .copied_fields import is_only_copied, targets_of
+from .migration_code import (
+    dependencies,
+    has_loop,
+    names_changed_by,
     strings_used_by,
     types_used_by,
     unmet_dependency,

@@ -21,6 +21,7 @@ from ....machine_state.jobs import StoredJob
 from ....schema.routes import Route
 from ....schema.schema import split_type
 from ...upgrade.converting.findings import Instances
+from ...upgrade.inspecting.code_reading import names_used_by
 from ...upgrade.judge_protocol import MigrationRun
 from .meanings import Problem
 from .migration_code import (
@@ -28,7 +29,6 @@ from .migration_code import (
     is_read,
     names_changed_by,
     names_used_at_once_by,
-    names_used_by,
     only_adds_to,
     strings_used_by,
     types_used_by,

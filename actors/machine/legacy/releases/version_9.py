@@ -37,6 +37,11 @@ from ...upgrade.converting.findings import Instances, converting
 from ...upgrade.converting.former_timers import FormerTimers
 from ...upgrade.converting.rewritten_fields import RewrittenFields
 from ...upgrade.converting.stored_messages import timers_with
+from ...upgrade.inspecting.upcaster_trials import (
+    SAMPLE_BYTES_MAX,
+    impure_upcasters,
+    invented_fields,
+)
 from ...upgrade.judge_protocol import GiveUp, MigrationRun, Plan, Records, Verdict
 from ...upgrade.report import ReleaseReport
 from .actor_check import ActorCheck
@@ -54,10 +59,6 @@ from .migration_history import DroppedPart, MigrationHistory
 from .migration_review import MigrationReview
 from .obstacles import Obstacle, counted, holding, refusal_for, remedy_for, some_keys
 from .stored_classes import StoredClasses, changed_classes
-from .upcaster_trials import impure_upcasters, invented_fields
-
-SAMPLE_BYTES_MAX = 1 << 14
-"""A larger actor is not used as a sample, since a trial converts it about a hundred times."""
 
 
 @define(eq=False, slots=False)

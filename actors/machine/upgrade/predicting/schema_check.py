@@ -17,9 +17,9 @@ from ....message import message_names
 from ....schema.compatibility import Incompatibility, about, compare, kept
 from ....schema.field_compatibility import Schema
 from ...legacy.releases import frozen_schema
-from ...legacy.releases.frozen_schema import applied_migrations, classes_of
-from ...legacy.releases.migration_code import described, mark_of, names_used_by
-from ...legacy.releases.upcaster_trials import upcast_samples
+from ...legacy.releases.frozen_schema import applied_migrations
+from ..inspecting.code_reading import described, mark_of, names_used_by
+from ..inspecting.upcaster_trials import classes_of, upcast_samples
 from ..judging.class_change import ClassChange
 from ..judging.declarations import UNKNOWN, Declarations, Problem, removal_of
 from ..judging.inventory import EFFECTS, EVENTS, TIMERS, Harm, effect_classes

@@ -17,13 +17,11 @@ from ....protocol.rules import Rules
 from ....schema.compatibility import Incompatibility
 from ....schema.field_compatibility import Schema
 from ....versions import Fields
-from ...legacy.releases import upcaster_trials
-from ...legacy.releases.frozen_schema import classes_of
-from ...legacy.releases.migration_code import applied_by, described, repeated_migration
-from ...legacy.releases.version_9 import SAMPLE_BYTES_MAX
 from ..activation import Upgradable
 from ..converting.build_change import ids_with
 from ..converting.findings import converting
+from ..inspecting import upcaster_trials
+from ..inspecting.code_reading import applied_by, described, repeated_migration
 from ..judging.declarations import Declarations
 
 
@@ -58,7 +56,7 @@ def faulty_upcasters(
 ) -> Iterator[Incompatibility]:
     """Yield the upcasters that keep state or invent a field."""
     named = set(new.removed)
-    for _, _, versions in classes_of(new):
+    for _, _, versions in upcaster_trials.classes_of(new):
         named |= Declarations.of(new.removed, versions, 0).drops
     field_names = {name.rpartition(".")[2] for name in named}
     yield from upcaster_trials.impure_upcasters(old, new, stored_actors)
@@ -81,4 +79,4 @@ def _some_actors(app: App, state: State, rules: Rules, actor_type: int) -> list[
     keys = [key for key in islice(instances, 2) if (actor_type, key) not in state.quarantined]
     with converting(app.shared_schema(), rules, sorts_sets=app.sorts_sets(rules)):
         bodies = [encode(instances[key]) for key in keys]
-    return [decode_any(body) for body in bodies if len(body) <= SAMPLE_BYTES_MAX]
+    return [decode_any(body) for body in bodies if len(body) <= upcaster_trials.SAMPLE_BYTES_MAX]

@@ -7,7 +7,7 @@ from samples.accounts import account, act, errors, migration, refusal, started, 
 from samples.releases import release, strict  # noqa: F401 (fixtures)
 
 from leftfold import DefinitionError
-from leftfold.actors.machine.legacy.releases import migration_code
+from leftfold.actors.machine.upgrade.inspecting import code_reading
 from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.testing import AppWarning, ReleaseWarning, UpgradeRefused
 
@@ -396,8 +396,8 @@ def test_the_entry_reads_no_code_and_tries_no_sample(strict, monkeypatch):
     watched = upcast_account("", "ACTIONS[fields['cents']] = None")
     new = strict(watched + migration("second", "each.cents += 1"))
     monkeypatch.setattr("leftfold.actors.testing.objection_to", lambda *_: "")
-    monkeypatch.delattr(migration_code, "dis")
-    monkeypatch.delattr(migration_code, "ast")
+    monkeypatch.delattr(code_reading, "dis")
+    monkeypatch.delattr(code_reading, "ast")
     fold.upgrade(new.app)
     assert [*new.ACTIONS] == [7]
 

@@ -24,7 +24,7 @@ from ....schema.compatibility import Incompatibility
 from ....schema.field_compatibility import Schema, alternatives, names_of
 from ....schema.schema import split_type
 from ....versions import Fields, Versions
-from .migration_code import strings_in
+from .code_reading import strings_in
 from .upcaster_caches import CacheTrial
 from .upcaster_state import caches_of, state_of
 
@@ -59,6 +59,8 @@ OTHER_SCALARS: dict[object, object] = {
 VARIANTS = 8
 """Samples of each class. They differ in their booleans, enums and unions, to reach more branches."""
 DEPTH_MAX = 6
+SAMPLE_BYTES_MAX = 1 << 14
+"""A larger actor is not used as a sample, since a trial converts it about a hundred times."""
 _TRIAL_NUMBERS = count()
 
 
@@ -253,6 +255,14 @@ def upcast_samples(old: Schema, was: Schema, now: Versions) -> Iterator[tuple[An
         except UpcastFailed:  # It need not cope with a sample.
             continue
         yield _record(old, was, variant, 0), upcast
+
+
+def classes_of(app: App) -> Iterator[tuple[str, int, Versions]]:
+    """Yield the kind, the id and the versions of each actor and message class."""
+    for id, actor in sorted(app.actor_types.items()):
+        yield "actor", id, actor.versions
+    for id, cls in sorted(app.messages.items()):
+        yield "message", id, message_versions(cls)
 
 
 def _versioned(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versions]]:

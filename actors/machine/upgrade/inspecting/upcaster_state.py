@@ -24,7 +24,7 @@ from typing import Any, NamedTuple, cast
 
 from attrs import frozen
 
-from .migration_code import (
+from .code_reading import (
     EXCHANGING_METHODS,
     ITEM_STORES,
     LOADS,
