@@ -38,6 +38,7 @@ from .plain.contents import Contents
 from .plain.mentions import classes_named_by
 from .plain.stray_migrations import mark_picked_up, stray_migrations
 from .post import KEY_TYPES, Returned, decode_post
+from .protocol import wordings
 from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.entry_rules import RUNNING_ENTRY
 from .protocol.rules import Definitions, Rules
@@ -360,16 +361,12 @@ class App:
 
     def _unawaited(self, actor_type: int, message_id: int) -> TypeError:
         actor, message = self.actor_types.get(actor_type), self.messages.get(message_id)
-        if actor and RUNNING_ENTRY.rules.errors_reworded:
-            name = message.__qualname__ if message else f"a removed class (message {message_id})"
-            return TypeError(
-                f"{actor.name} waits for the result of {name}, and has no method for it: keep the "
-                "class and the method until `leftfold effects` lists none"
-            )
-        return TypeError(
-            f"actor type {actor_type} waits for the result of message {message_id}, and has no "
-            "method for it: keep the class and the method until `leftfold effects` lists none"
-        )
+        ids = {"actor_type": actor_type, "message_id": message_id}
+        if actor is None:  # Only ids are left, as in the older text.
+            return TypeError(wordings.RESULT_UNAWAITED.before.format_map(ids))
+        name = message.__qualname__ if message else f"a removed class (message {message_id})"
+        wording = wordings.RESULT_UNAWAITED
+        return TypeError(wording.text(RUNNING_ENTRY.rules, actor=actor.name, effect=name, **ids))
 
     def lift(self, id: int, version: int, body: bytes) -> bytes:
         """Upcast the body of an older message version to the current version's encoding."""

@@ -65,6 +65,7 @@ from .post import (
     by_name,
     hold_name,
 )
+from .protocol import wordings
 from .protocol.failure import Undecodable, WrongValue
 from .protocol.rules import FIRST, Rules
 from .schema.routes import ActorType, Route, encode_body, encode_key
@@ -713,9 +714,7 @@ class Context:
 
     def _check_handler(self, operation: str) -> None:
         if self._mode == "query":
-            if self._rules.errors_reworded:
-                raise ContextMisuse(f"a query may not use {operation}: do that in a command")
-            raise ContextMisuse(f"a query may not use {operation}: it must leave no trace")
+            raise ContextMisuse(wordings.WRITE_IN_QUERY.text(self._rules, operation=operation))
 
     def _check_key(self, encoded: bytes) -> bytes:
         if len(encoded) > (limit := self._limits.key_bytes_max) // 2:

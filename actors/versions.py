@@ -46,6 +46,7 @@ from .codec.records import field_names, is_record
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
 from .fields.field_rules import check_types
 from .fields.hooks import DataOrigin, Decoding
+from .protocol import wordings
 from .protocol.entry_rules import RUNNING_ENTRY
 from .protocol.failure import describe_error
 
@@ -164,27 +165,13 @@ class Versions:
         """Why data of this version cannot be read; None if it can."""
         if self.oldest <= version <= self.current:
             return None
-        if not RUNNING_ENTRY.rules.errors_reworded:
-            return self._refusal_up_to_version_9(version)
-        if version > self.current:
-            return (
-                f"this {self.name} was written in version {version}, but the code reads only up to "
-                f"version {self.current}: run the newer code"
-            )
-        return (
-            f"this {self.name} was written in version {version}, but the oldest that the code reads "
-            f"is {self.oldest}: convert it with code that still has its upcasters"
-        )
-
-    def _refusal_up_to_version_9(self, version: int) -> str:
-        if version > self.current:
-            return (
-                f"{self.name} has version {self.current} here and this is of version {version}: "
-                "run the newer code"
-            )
-        return (
-            f"{self.name} is read from version {self.oldest} on and this is of version "
-            f"{version}: lift it with code that still can"
+        wording = wordings.VERSION_TOO_NEW if version > self.current else wordings.VERSION_TOO_OLD
+        return wording.text(
+            RUNNING_ENTRY.rules,
+            name=self.name,
+            version=version,
+            oldest=self.oldest,
+            current=self.current,
         )
 
     def lift(

@@ -22,6 +22,7 @@ from typing import Any, TypeVar
 
 from ..class_scope import signature_of
 from ..errors import ContextMisuse, DefinitionError
+from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from . import NAMES, OWNER, Guard, class_guard
 
@@ -93,11 +94,7 @@ def _allowed_callers(guard: Guard | None) -> DefaultAudience | None:
 
     def callers(actors: Mapping[bytes, Any], key: bytes, _: object) -> list[Any]:
         if guard.takes_actor and key not in actors:
-            if RUNNING_ENTRY.rules.errors_reworded:
-                raise ContextMisuse(
-                    "the actor is deleted, so `allow` cannot say who may receive this event: emit before `delete`"
-                )
-            raise ContextMisuse("`allow` needs the actor to name an audience: emit before `delete`")
+            raise ContextMisuse(wordings.AUDIENCE_OF_DELETED.text(RUNNING_ENTRY.rules))
         names = guard.names(actors.get(key))
         return [str(name) if isinstance(name, NAMES) else name for name in names]
 

@@ -18,6 +18,7 @@ from ..codec.containers import is_named_tuple
 from ..codec.field_types import scalar_class
 from ..codec.unions import expanded
 from ..errors import DefinitionError
+from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 
 Key = str | int | bytes | UUID
@@ -59,9 +60,8 @@ class TextKey:
         try:
             key = self._parse(text)
         except ValueError:
-            if RUNNING_ENTRY.rules.errors_reworded:
-                raise ValueError(f"the key must be a {self.name}, not {text}") from None
-            raise ValueError(f"the key must be a {self.name}, and {text} is not") from None
+            problem = wordings.KEY_MALFORMED.text(RUNNING_ENTRY.rules, kind=self.name, key=text)
+            raise ValueError(problem) from None
         if (spelled := text_of_key(key)) != text:
             raise ValueError(f"the key {text} must be written {spelled}")
         return key

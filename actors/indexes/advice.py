@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from ..protocol import wordings
 from ..protocol.rules import Rules
 from .criteria import Search
 from .indexes import KEY, DeclaredIndex
@@ -28,9 +29,4 @@ def advice_for(
         steps.append(
             f"lower `limit` to {most:,} or less and continue with `after`, or use context.for_each"
         )
-    if not steps and rules.errors_reworded:
-        return (
-            "narrow the search, since an index helps with a range only if that is on the field "
-            "in `order_by`"
-        )
-    return ", and ".join(steps) or "narrow it, since an index serves a range only on its order"
+    return ", and ".join(steps) or wordings.NARROW_THE_SEARCH.text(rules)

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from .. import _native
 from ..errors import ContextMisuse
 from ..fields.text_keys import text_of_key
+from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from .sortable import is_nan
@@ -180,14 +181,8 @@ def incomparable(field: str, value: object, error: Exception) -> ContextMisuse:
 def check_has_order(field: str, value: object) -> None:
     """Python compares NaN and sets without an error, but not in a total order."""
     if is_nan(value) or issubclass(type(value), set | frozenset):
-        if RUNNING_ENTRY.rules.errors_reworded:
-            raise ContextMisuse(
-                f"find: cannot sort or compare by {field}, since {shown(value)} has no order: use "
-                "another field, or store None for an unknown number"
-            )
         raise ContextMisuse(
-            f"find: {shown(value)} has no place in an order by {field}: use another field, or store "
-            "None for an unknown number"
+            wordings.NO_ORDER.text(RUNNING_ENTRY.rules, field=field, value=shown(value))
         )
 
 

@@ -18,6 +18,7 @@ from ..codec.message_codec import CLASSES_MAX
 from ..codec.unions import expanded
 from ..fields.text_keys import text_key_of, text_of_key
 from ..limits import Limits
+from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType
@@ -83,11 +84,7 @@ class KeyOrder(NamedTuple):
             self._check_parts(value)
             return self.rank(value)
         if self.actor.key not in (str, bytes) or type(value) is not self.actor.key:
-            if RUNNING_ENTRY.rules.errors_reworded:
-                raise TypeError(
-                    "the keys must be tuples, str or bytes, and the prefix must have their type"
-                )
-            raise TypeError("only a tuple, a str or bytes has a beginning, which has the same type")
+            raise TypeError(wordings.WRONG_PREFIX.text(RUNNING_ENTRY.rules))
         return value.encode() if isinstance(value, str) else value
 
     def _check_parts(self, value: Any) -> None:

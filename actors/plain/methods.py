@@ -39,6 +39,7 @@ from ..errors import DefinitionError, Rejected
 from ..fields.constraints import are_enforced, checker
 from ..fields.default_values import can_change
 from ..message import Command, former_names, is_boxed, make_message, note_key
+from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import WrongReply
 from ..schema.routes import reply_types
@@ -425,9 +426,7 @@ def _boxing(box: type, shape: _native.Shape) -> Callable[[object], object]:
         try:
             shape.check(boxed)
         except TypeError as error:
-            if RUNNING_ENTRY.rules.errors_reworded:
-                raise WrongReply(f"the reply does not match the return type: {error}") from None
-            raise WrongReply(f"its reply is not of the type that it declares: {error}") from None
+            raise WrongReply(wordings.WRONG_REPLY.text(RUNNING_ENTRY.rules, error=error)) from None
         return boxed
 
     return checked

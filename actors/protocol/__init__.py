@@ -5,6 +5,7 @@ build_parts.py       a build whose sources take several entries
 build_record.py      which build of the app is active as of an entry
 rules.py             which of leftfold's behaviors are active as of an entry
 entry_rules.py       those of the entry that is being applied
+wordings.py          the errors that version 10 has reworded, with both texts
 failure.py           the codes and the text of failures
 error_texts.py       recognizes the errors that have only a text
 rejection.py         the reason and the details in a REJECTED reply

@@ -27,6 +27,7 @@ from ..fields.aliases import without_alias
 from ..fields.required_fields import UNSET, blank_actor, required_fields
 from ..fields.text_keys import Key, TextKey, text_key_of, text_of_key
 from ..message import Command, box_of, is_message, message_id, message_names
+from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..versions import Versions
 
@@ -45,14 +46,7 @@ def key_and_message(first: Any, second: Any) -> tuple[Key, Any]:
     if second is not None:
         return first, second
     if not getattr(first, "__is_keyless__", False):
-        if RUNNING_ENTRY.rules.errors_reworded:
-            raise TypeError(
-                f"give a key and a message, not only {first!r}: the key can be left out only for "
-                "a function"
-            )
-        raise TypeError(
-            f"give a key and a message; only a function's message needs no key, and {first!r} is none"
-        )
+        raise TypeError(wordings.KEY_MISSING.text(RUNNING_ENTRY.rules, given=first))
     return NO_KEY, first
 
 
@@ -283,14 +277,10 @@ def known_fields_only(message: type, decode: Decode) -> Decode:
         decoded = decode(body)
         if body[:1] != full_head and not names.issuperset(sent := _decode_names(body)):
             unknown = sent.keys() - names
-            if RUNNING_ENTRY.rules.errors_reworded:
-                raise UnreadableVersion(
-                    f"{message.__qualname__} has no field {min(unknown)} in the cluster's code: "
-                    "the sender has newer code, or another name for this field"
-                )
             raise UnreadableVersion(
-                f"{message.__qualname__} has no field {min(unknown)} here: the sender's class is "
-                "newer, or names it otherwise"
+                wordings.UNKNOWN_FIELD.text(
+                    RUNNING_ENTRY.rules, message=message.__qualname__, field=min(unknown)
+                )
             )
         return decoded
 

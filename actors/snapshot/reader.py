@@ -23,6 +23,7 @@ from ..fields.hooks import decoding_other_build
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT, decode_effect
 from ..machine_state.state import State
+from ..protocol import wordings
 from ..protocol.assigned_ids import FIRST_ASSIGNED
 from ..protocol.build_record import BuildRecord
 from ..protocol.entry_rules import RUNNING_ENTRY
@@ -291,16 +292,15 @@ class Reader:
     def _unreadable_parts(
         self, actor: ActorType, key: bytes, path: str, version: int
     ) -> SnapshotRefused:
-        if self._rules.errors_reworded:
-            return SnapshotRefused(
-                f"the field {path} of {named(actor, key)} is so large that it is stored in parts, "
-                f"which a class with a new hook or type cannot read: give {actor.name} "
-                f"version={version + 1} and an @upcast(from_version={version})"
-            )
         return SnapshotRefused(
-            f"the snapshot holds {path} of {named(actor, key)} in parts, which a class with a new "
-            f"hook or type cannot read: give {actor.name} version={version + 1} and an "
-            f"@upcast(from_version={version})"
+            wordings.UNREADABLE_PARTS.text(
+                self._rules,
+                path=path,
+                owner=named(actor, key),
+                actor=actor.name,
+                version=version,
+                following=version + 1,
+            )
         )
 
     def _quarantines(self, payload: memoryview) -> None:

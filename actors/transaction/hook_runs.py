@@ -17,6 +17,7 @@ from ..codec.integers import encode
 from ..codec.message_codec import KINDS
 from ..codec.records import HOOKS, field_names
 from ..fields.hooks import Hook, hook_of
+from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 
 PASSES_MAX = 8
@@ -184,12 +185,7 @@ def _check_attributes(hook: Hook, instance: object) -> None:
 
 def _never_settles(hook: Hook) -> TypeError:
     name = hook.function.__qualname__
-    if RUNNING_ENTRY.rules.errors_reworded:
-        return TypeError(
-            f"{name} changes the object each time that it runs, and it runs after every change: "
-            "make it leave its own result as it is"
-        )
-    return TypeError(f"{name} changes the object each time that it is decoded")
+    return TypeError(wordings.HOOK_NEVER_SETTLES.text(RUNNING_ENTRY.rules, hook=name))
 
 
 def _rerun_up_to_version_6(hook: Hook, instance: object) -> None:

@@ -30,7 +30,11 @@ C_COMMENT_OR_STRING = re.compile(
 
 def strings_in(file: Path) -> Iterator[str]:
     """The string literals of a Python or C file, and `class NAME` for each class."""
-    if file.suffix == ".py":
+    if file.name == "wordings.py":  # Its templates lose the names of their fields, like f-strings.
+        yield from (
+            re.sub(r"{\w+", "{", text) for text in _python_strings(ast.parse(file.read_text()))
+        )
+    elif file.suffix == ".py":
         yield from _python_strings(ast.parse(file.read_text()))
     else:
         for literals in filter(None, C_COMMENT_OR_STRING.findall(file.read_text())):

@@ -16,6 +16,7 @@ from ...limits import DEBTS_MAX, JOBS_MAX
 from ...machine_state.jobs import MISSES_SHOWN, RUN_KEYS, Miss, StoredCall, StoredJob, runs_of
 from ...machine_state.state import State
 from ...message import as_inherited
+from ...protocol import wordings
 from ...protocol.error_texts import problem_of_lookup
 from ...protocol.failure import Undecodable
 from ...protocol.rules import Rules
@@ -164,9 +165,7 @@ def check_debts(state: State, rules: Rules) -> None:
     """Refuse a new job while too many debts wait for an operator, since none may be forgotten."""
     debts = len(state.jobs.debts)
     if debts >= DEBTS_MAX and rules.jobs_accounted:
-        if rules.errors_reworded:
-            raise Rejected(f"{debts:,} jobs have ended with work undone: {DEBTS_REMEDY}")
-        raise Rejected(f"{debts:,} jobs are debts: {DEBTS_REMEDY}")
+        raise Rejected(wordings.TOO_MANY_DEBTS.text(rules, debts=debts, remedy=DEBTS_REMEDY))
     if debts > DEBTS_MAX // 2:
         near_limit("jobs that have ended with work undone", debts, DEBTS_MAX, DEBTS_REMEDY)
 
@@ -195,11 +194,7 @@ def _count_quarantined(job: StoredJob, state: State, rules: Rules) -> None:
     job.unexamined = len(actors)
     job.failed = len(actors)
     job.total += len(actors)
-    reason = "it was quarantined, so the filters could not be applied and no retry visits it"
-    if rules.errors_reworded:
-        reason = (
-            "it was quarantined, so it could not be checked against the filters; retries skip it"
-        )
+    reason = wordings.QUARANTINED_UNEXAMINED.text(rules)
     job.misses = [Miss(key, reason, numbers[id]) for id, key in actors[:MISSES_SHOWN]]
     if rules.jobs_accounted:
         job.unexamined_keys = [job.write_run(numbers[id], [key]) for id, key in actors]

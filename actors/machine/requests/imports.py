@@ -31,6 +31,7 @@ from ...machine_state.state import State
 from ...machine_state.streams import RETRY_MARK, DeadLetter, Source, Tracking
 from ...machine_state.timers import Timer
 from ...post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post, by_id
+from ...protocol import wordings
 from ...protocol.failure import Code, describe_error, shortened
 from ...protocol.plain_text import shown
 from ...protocol.rejection import reason_in
@@ -89,9 +90,11 @@ class Imports:
         if not CLUSTER_NAME.fullmatch(request.name):
             raise Rejected(CLUSTER_NAME_RULE)
         if before not in ("", request.name) and not request.rename:
-            if self.executor.rules.errors_reworded:
-                raise Rejected(f"this cluster is called {before}, not {request.name}{RENAME}")
-            raise Rejected(f"it is called {before}, and not {request.name}{RENAME}")
+            raise Rejected(
+                wordings.WRONG_CLUSTER_NAME.text(
+                    self.executor.rules, name=before, given=request.name, remedy=RENAME
+                )
+            )
         self.state.streams.cluster_name = request.name
         return Done(before != request.name)
 
@@ -199,12 +202,7 @@ class Imports:
             source.repeated += 1
             return None
         elif post.failure is None:  # A returned post is counted before it can become a dead letter.
-            if self.executor.rules.errors_reworded:
-                return (
-                    "this post may be a duplicate, since a later one from the same cluster has "
-                    "already arrived"
-                )
-            return "a later post of its sender was taken, so this one may have been applied"
+            return wordings.POST_OVERTAKEN.text(self.executor.rules)
         cause = request.sender, post.stamp
         post = evolve(post, to=request.sender)
         if post.failure is not None:

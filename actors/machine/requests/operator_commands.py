@@ -14,6 +14,7 @@ from ...errors import Rejected
 from ...machine_state.state import State
 from ...machine_state.wills import OnBehalf
 from ...post import EncodedCommand, by_id
+from ...protocol import wordings
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...protocol.slot_layout import Status
 from ...schema.routes import Route, encode_body
@@ -30,9 +31,7 @@ FORBIDDEN_BY_THE_APP = "this app forbids corrections and calls of internal comma
 def check_action(attribution: requests.Attribution, action: str) -> None:
     """The audit log shows what the attribution says, so that must be true."""
     if attribution.action != action:
-        if RUNNING_ENTRY.rules.errors_reworded:
-            raise Rejected(f"the request must describe itself to the audit log as `{action}`")
-        raise Rejected(f"the audit log would not show that this is `{action}`")
+        raise Rejected(wordings.WRONG_ATTRIBUTION.text(RUNNING_ENTRY.rules, action=action))
 
 
 @define(eq=False)
@@ -123,6 +122,4 @@ def _checked(instance: object, change: requests.Change) -> tuple[list[Place], An
     except places.NoSuchPlace:
         raise Rejected("the value has changed in the meantime, so nothing was set") from None
     except Exception:  # noqa: BLE001 (a validator may raise anything)
-        if RUNNING_ENTRY.rules.errors_reworded:
-            raise Rejected("a new value has the wrong type, so nothing was set") from None
-        raise Rejected("a value does not have the type of its place") from None
+        raise Rejected(wordings.WRONG_CORRECTION.text(RUNNING_ENTRY.rules)) from None
