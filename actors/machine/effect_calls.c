@@ -35,6 +35,8 @@ struct simple_effect {
 static PyObject *field_of(PyObject *record, int name)
 {
     PyObject *new_value = PyObject_GetAttr(record, names[name]);
+    if (!new_value)
+        Py_FatalError("a record of an effect lacks one of its fields");
     Py_DECREF(new_value);
     return new_value;
 }

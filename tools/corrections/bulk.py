@@ -207,7 +207,7 @@ class BulkCorrection:
             self.examples[outcome].append(example)
 
     def _note_problem(self, number: int, problem: str, *, is_repeated: bool = False) -> None:
-        where = self.file.where(number) + " and others" * is_repeated
+        where = self.file.where(number) + (" and others" if is_repeated else "")
         if len(self.problems) < PROBLEMS_MAX:
             self.problems.append(one_line(f"{where}: {problem.rstrip('.')}."))
 
