@@ -116,22 +116,7 @@ class HandlerTimes:
     ) -> Any: ...
 
 class CommandLoop:
-    def __init__(
-        self,
-        executor: object,
-        sessions: Sessions,
-        events: RetainedEvents,
-        slots: Slots,
-        targets: Mapping[int, dict[str, Any]],
-        versions: Mapping[int, int],
-        position: memoryview,
-        refusals: Mapping[Any, bytes],
-        control: Callable[[int, bytes, int, bytes], None],
-        window: int,
-        replies_bytes_max: int,
-        reply_bytes_max: int,
-        slow: bool,
-    ) -> None: ...
+    def __init__(self, executor: object, cursor: object, sessions: object, /) -> None: ...
     def apply_entries(
         self,
         source: int,

@@ -1,6 +1,8 @@
 """How a command changes the state: from the bytes of a log entry to replies and events.
 
 machine.py        `Machine`: applies entries, answers queries, takes and restores snapshots
+program.py        what it runs: the App, under the rules and limits of the active build
+cursor.py         where it is within an entry
 execution.py      one command, timer or query, in every case       execution.c     the common case
 transaction_executor.py  runs each as a transaction; transaction.c has its steps
 transaction_context.py  the context of their handlers; context_calls.c has its common cases

@@ -313,6 +313,70 @@ static int read_size(PyObject *owner, const char *name, Py_ssize_t *size)
     return !PyErr_Occurred();
 }
 
+/* Returns a new reference to an attribute, which must be of this type. */
+static void *read_typed(PyObject *owner, const char *name, PyTypeObject *type)
+{
+    PyObject *new_value = PyObject_GetAttrString(owner, name);
+    if (new_value && !PyObject_TypeCheck(new_value, type)) {
+        PyErr_Format(PyExc_TypeError, "%s is a %R", name, type);
+        Py_CLEAR(new_value);
+    }
+    return new_value;
+}
+
+/* Call `add` with an attribute that is a dict. */
+static int add_dict(struct command_loop *self, PyObject *owner, const char *name, int (*add)(struct command_loop *, PyObject *))
+{
+    PyObject *new_dict = read_typed(owner, name, &PyDict_Type);
+    int done = new_dict && add(self, new_dict);
+    Py_XDECREF(new_dict);
+    return done;
+}
+
+static int read_limit(PyObject *owner, const char *name, uint64_t *limit)
+{
+    PyObject *new_limit = PyObject_GetAttrString(owner, name);
+    *limit = new_limit ? PyLong_AsUnsignedLongLongMask(new_limit) : 0;
+    Py_XDECREF(new_limit);
+    return !PyErr_Occurred();
+}
+
+/* The `Cursor` of cursor.py. */
+static int add_cursor(struct command_loop *self, PyObject *cursor)
+{
+    PyObject *new_position = PyObject_GetAttrString(cursor, "position");
+    int done = new_position && add_position(self, new_position) && (self->slots = read_typed(cursor, "slots", slots_type));
+    Py_XDECREF(new_position);
+    return done;
+}
+
+/* The `SessionSlots` of session_slots.py. */
+static int add_sessions(struct command_loop *self, PyObject *sessions)
+{
+    return (self->sessions = read_typed(sessions, "table", sessions_type)) &&
+           (self->control = PyObject_GetAttrString(sessions, "take")) && read_limit(sessions, "window", &self->window) &&
+           read_limit(sessions, "replies_bytes_max", &self->replies_bytes_max) &&
+           add_dict(self, sessions, "refusals", add_refusals);
+}
+
+/* What the executor lets C run, and where its events are kept. */
+static int add_fast_path(struct command_loop *self, PyObject *executor)
+{
+    PyObject *new_is_slow = read_typed(executor, "is_slow", &PyBool_Type);
+    if (!new_is_slow)
+        return 0;
+    self->slow = new_is_slow == Py_True;
+    Py_DECREF(new_is_slow);
+    if (!read_limit(executor, "reply_bytes_max", &self->reply_bytes_max))
+        return 0;
+    if (self->reply_bytes_max > UINT32_MAX / 2) {
+        PyErr_SetString(PyExc_ValueError, "reply_bytes_max is more than a slot can hold");
+        return 0;
+    }
+    return (self->events = read_typed(executor, "events", retained_events_type)) &&
+           add_dict(self, executor, "targets_in_c", add_targets) && add_dict(self, executor, "versions", add_versions);
+}
+
 static int add_executor(struct command_loop *self, PyObject *executor)
 {
     const struct {
@@ -361,37 +425,15 @@ static int introduce_to_executor(struct command_loop *self)
 
 static PyObject *loop_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
 {
-    static char *names[] = {"executor", "sessions", "events", "slots", "targets", "versions", "position", "refusals",
-                            "control", "window", "replies_bytes_max", "reply_bytes_max", "slow", NULL};
-    PyObject *executor, *sessions, *events, *slots, *targets, *versions, *position, *refusals, *control;
-    unsigned long long window, replies_bytes_max, reply_bytes_max;
-    int slow;
-    if (!PyArg_ParseTupleAndKeywords(arguments, named, "OO!O!O!O!O!OO!OKKKp", names, &executor, sessions_type, &sessions,
-                                     retained_events_type, &events, slots_type, &slots, &PyDict_Type, &targets,
-                                     &PyDict_Type, &versions, &position, &PyDict_Type, &refusals, &control, &window,
-                                     &replies_bytes_max, &reply_bytes_max, &slow))
+    static char *names[] = {"", "", "", NULL};
+    PyObject *executor, *cursor, *sessions;
+    if (!PyArg_ParseTupleAndKeywords(arguments, named, "OOO", names, &executor, &cursor, &sessions))
         return NULL;
-    if (reply_bytes_max > UINT32_MAX / 2) {
-        PyErr_SetString(PyExc_ValueError, "reply_bytes_max is more than a slot can hold");
-        return NULL;
-    }
     struct command_loop *self = new_instance(type);
     if (!self)
         return NULL;
-    Py_INCREF(sessions);
-    Py_INCREF(events);
-    Py_INCREF(slots);
-    Py_INCREF(control);
-    self->sessions = (struct sessions_object *)sessions;
-    self->events = (struct retained_events *)events;
-    self->slots = (struct slots *)slots;
-    self->control = control;
-    self->window = window;
-    self->replies_bytes_max = replies_bytes_max;
-    self->reply_bytes_max = reply_bytes_max;
-    self->slow = slow;
-    if (!add_executor(self, executor) || !add_targets(self, targets) || !add_versions(self, versions) ||
-        !add_refusals(self, refusals) || !add_position(self, position) || !introduce_to_executor(self)) {
+    if (!add_executor(self, executor) || !add_fast_path(self, executor) || !add_cursor(self, cursor) ||
+        !add_sessions(self, sessions) || !introduce_to_executor(self)) {
         Py_DECREF((PyObject *)self);
         return NULL;
     }
@@ -511,8 +553,7 @@ static PyMemberDef members[] = {
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "(executor, sessions, events, slots, targets, versions, position, refusals, control, window, "
-                "replies_bytes_max, reply_bytes_max, slow): the loop over an entry's commands."},
+    {Py_tp_doc, "(executor, cursor, sessions): the loop over an entry's commands."},
     {Py_tp_new, loop_new},
     {Py_tp_dealloc, loop_end},
     {Py_tp_traverse, loop_traverse},

@@ -52,11 +52,11 @@ class DueTimers:
             executor.begin(ordinal, EFFECT)
             Effects(self.app, state, executor).fire(timer)
             return
-        executor.witness.timer(position, timer, timer.id in state.timers.schedules)
+        executor.observers.witness.timer(position, timer, timer.id in state.timers.schedules)
         take_run(state, timer, self.rules)
         if timer.id in state.timers.schedules:
             warn_of_missed_runs(self.app, state, timer.id, self.rules)
         if is_skipped:
-            executor.witness.failed(position, Status.SKIPPED, SKIPPED_TEXT.decode())
+            executor.observers.witness.failed(position, Status.SKIPPED, SKIPPED_TEXT.decode())
         else:
             executor.run_timer(ordinal, timer)

@@ -14,7 +14,7 @@ import gc
 import sys
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
@@ -27,7 +27,7 @@ from ..access import OWNER, USERS, Guard, is_among
 from ..app import App
 from ..codec.message_codec import codec_for
 from ..context import CancelJob, CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
-from ..determinism import address_hashes, handler_calls, python_versions, stack_allowance
+from ..determinism import handler_calls
 from ..errors import Rejected, StrictViolation
 from ..indexes.tracked_lookups import Reads
 from ..limit_warnings import (
@@ -38,7 +38,7 @@ from ..limit_warnings import (
     near_limit,
     near_size_limit,
 )
-from ..limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
+from ..limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX
 from ..machine_state.jobs import StoredJob
 from ..machine_state.pending_effects import EFFECT, PendingEffect
 from ..machine_state.state import State
@@ -46,8 +46,7 @@ from ..machine_state.streams import Hold
 from ..machine_state.timers import Dropped, Timer
 from ..message import is_boxed
 from ..post import POST, EncodedCommand, Post, hold_name
-from ..protocol.build_record import environment_of
-from ..protocol.entry_rules import RUNNING_ENTRY, EntryRules
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import (
     Code,
     RefusedCall,
@@ -66,9 +65,12 @@ from ..schema.routes import ActorType, Route, decode_key, encode_body
 from ..system_messages.system_requests import SYSTEM
 from ..table import Table
 from . import lifetimes
+from .cursor import Cursor
 from .explanations import explanation_of
-from .failures import Failure, Failures, frames_of_the_app, stack_of
+from .failures import Failure, frames_of_the_app, stack_of
+from .program import Program
 from .recording.change_log import ChangeLog
+from .recording.observers import Observers
 from .recording.witness import Witness
 from .self_test import check_interpreter
 from .targets import Target, Targets, from_clients
@@ -85,7 +87,6 @@ SKIPPED_TEXT = b"an operator had this command skipped"
 
 # status, id of the reply's message, body
 Answer = tuple[int, int, bytes]
-Watch = Callable[[int], None]
 AnswerSystem = Callable[..., Answer]
 """`answer` of requests/system.py."""
 
@@ -99,71 +100,70 @@ class Executor(ABC):
 
     def __init__(
         self,
-        app: App,
+        program: Program,
         state: State,
-        limits: Limits,
-        seed: int,
-        *,
-        rules: Rules,
-        strict: bool,
-        position: memoryview,
-        slots: _native.Slots,
-        watch: Watch | None,
-        metrics: memoryview | None,
-        system: AnswerSystem | None,
-        skips: Container[tuple[int, int]],
-        checks_calls: bool,
-        failures: Failures,
-        drops: Failures,
+        cursor: Cursor,
+        observers: Observers,
+        system: AnswerSystem,
         indexes: dict[int, dict[str, _native.Index]] | None = None,
     ) -> None:
-        """`system` answers the commands that are for the machine itself. Of those in `skips`, only
-        the application's method is left out: their senders would repeat them forever.
+        """`system` answers the commands that are for the machine itself.
 
         `indexes`: those of the actors, by type and name, if these are indexed and tracked already.
         """
+        app, rules, limits = program.app, program.rules, program.limits
         self.indexes: dict[int, dict[str, _native.Index]] | None = indexes
-        self._skips = skips
-        self.indirect = deque[tuple[tuple[int, int], Route, bytes]](maxlen=INDIRECT_MAX)
-        """Position, route and key of the last executions whose slots do not name their actor."""
-        self._system = system
-        self._app = app
+        self.observers = observers
+        self._app, self._rules, self._limits = app, rules, limits
+        self._strict, self._entry_rules = program.is_strict, program.entry_rules
+        self._call_mode = program.call_mode
         self._state = state
-        self._limits = limits
-        self._strict = strict
-        self._position = position
-        self._slots = slots
-        self._watch: Watch | None = watch
-        self.witness = Witness()
-        self._rules = rules
-        self._failures, self._drops = failures, drops
-        self.quarantined = state.quarantined
-        self._sorts_sets = app.sorts_sets(rules)
-        query_mode = _native.PORTABLE_FLOATS if rules.floats_portable else 0
-        query_mode |= _native.TRACKED_WRITES if rules.transactions else 0
-        query_mode |= _native.SORTED_SETS if self._sorts_sets else address_hashes.call_mode()
-        query_mode |= _native.BREAKPOINTS if rules.breakpoints_skipped else 0
-        query_mode |= python_versions.call_mode(rules, state.writer_python)
-        self._call_mode = query_mode | (_native.CHECKED_CALLS if checks_calls else 0)
-        self.context = self._new_context(seed)
+        self._position, self._slots, self._skips = cursor.position, cursor.slots, cursor.skips
+        self._system = system if rules.system_requests else None
+        self._watch = observers.watch_under(rules)
+        self.context = self._new_context(program.seed)
         self.outputs: list[Output] = self.context._outputs
         self.encode = _reply_encoder(app, self.context)
         if self._call_mode:
             check_interpreter(with_sets=app.has_sets)
             handler_calls.install(actor.cls for actor in app.actor_types.values())
-        recursion_limit = environment_of(state.build).recursion_limit or app.recursion_limit
-        calls_max = stack_allowance.calls_max(recursion_limit, state.writer_python, rules)
+        metrics, calls_max = observers.metrics, program.calls_max
         self.handlers = _native.HandlerTimes(metrics, self._call_mode, calls_max)
-        self._query_handlers = _native.HandlerTimes(metrics, query_mode, calls_max)
+        self._query_handlers = _native.HandlerTimes(metrics, program.query_mode, calls_max)
         self._with_stack = partial(_native.call_with_stack, calls_max)
         """Decodes or encodes a message, which may be nested as deeply as in execution.c."""
+        self.indirect = deque[tuple[tuple[int, int], Route, bytes]](maxlen=INDIRECT_MAX)
+        """Position, route and key of the last executions whose slots do not name their actor."""
         self.refused_lines = deque[tuple[tuple[int, int], str]](maxlen=REFUSED_LINES_MAX)
         """Position and line of the last refused calls."""
         self.last_error: BaseException | None = None
         """In strict mode: the exception of the last handler that failed."""
         # Strict mode checks the whole actor, and a transaction checks every write.
-        checks_nested = checks_calls and not strict and not rules.transactions
-        targets = Targets(app, state, rules, metrics, checks_nested)
+        checks_nested = program.checks_calls and not self._strict and not rules.transactions
+        self._add_targets(Targets(app, state, rules, metrics, checks_nested))
+        # What command_loop.c reads.
+        self.quarantined = state.quarantined
+        self.events, self.versions = state.events.kept, app.versions
+        self.timers = state.timers.by_id
+        self.timers_max = limits.timers_max if rules.timers_refused else sys.maxsize
+        self.holds: dict[str, Hold] | None = None
+        """None: execution.c need not care whether there is room for a hold."""
+        self.holds_max = HOLDS_MAX
+        self.rejected, self.reason_bytes_max = Rejected, limits.reason_bytes_max
+        self.reply_bytes_max = limits.reply_bytes_max
+        self.is_slow = self._strict or self._watch is not None
+        """Whether all commands and queries must run in Python."""
+        RUNNING_ENTRY.encodes_deques = self._entry_rules.encodes_deques
+        RUNNING_ENTRY.encodes_object_keys = rules.object_keys_encoded
+        self.change_log = ChangeLog()
+        self.live_reads = Reads()
+        self.transaction: _native.Transaction | None = None
+        self._prepare()
+        self.observe(observers.reads, observers.changed)
+        self.report_to(observers.witness)
+
+    def _add_targets(self, targets: Targets) -> None:
+        app, rules = self._app, self._rules
         self._sends = targets.of(app.commands)
         # What clients may send.
         self.commands = targets.of(
@@ -194,22 +194,6 @@ class Executor(ABC):
             for (actor_type, id), route in app.results.items()
         }
         self._corrections = targets.for_corrections(app)
-        self.timers = state.timers.by_id
-        self.timers_max = limits.timers_max if rules.timers_refused else sys.maxsize
-        self.holds: dict[str, Hold] | None = None
-        """None: execution.c need not care whether there is room for a hold."""
-        self.holds_max = HOLDS_MAX
-        self.rejected, self.reason_bytes_max = Rejected, limits.reason_bytes_max
-        encodes_deques = rules.deques_encoded or app.has_deques
-        self._entry_rules = EntryRules(
-            rules, self._sorts_sets, encodes_deques, rules.object_keys_encoded
-        )
-        RUNNING_ENTRY.encodes_deques = encodes_deques
-        RUNNING_ENTRY.encodes_object_keys = rules.object_keys_encoded
-        self.change_log = ChangeLog()
-        self.live_reads = Reads()
-        self.transaction: _native.Transaction | None = None
-        self._prepare()
 
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:  # noqa: B027
         """See `Machine.observe`."""
@@ -217,15 +201,11 @@ class Executor(ABC):
     def observe_ranges(self, observes: bool) -> None:  # noqa: B027
         """Have lookups add the ranges that they read to `live_reads`, in place of whole types."""
 
-    def follow_changes(self, on_change: Callable[[], None]) -> None:
-        """See `Machine.follow_changes`. Without commits, an execution ends where the next begins."""
-        self._watch = lambda _: on_change()
-
     def report_to(self, witness: Witness) -> None:
         """See `Machine.report_to`."""
-        self.witness = witness
+        self.observers.witness = witness
         if self.transaction is not None:
-            self.transaction.set_witnessed(type(witness) is not Witness)
+            self.transaction.set_witnessed(self.observers.has_witness)
 
     @property
     def rules(self) -> Rules:
@@ -235,8 +215,7 @@ class Executor(ABC):
     @property
     def is_observed(self) -> bool:
         """Whether Python must see each execution, which rules out the C loops of timers and jobs."""
-        has_witness = type(self.witness) is not Witness
-        return has_witness or self._strict or self._watch is not None or bool(self._skips)
+        return self.is_slow or self.observers.has_witness or bool(self._skips)
 
     def is_skipped(self, position: tuple[int, int]) -> bool:
         """Whether an operator has had the execution at this position skipped."""
@@ -295,6 +274,7 @@ class Executor(ABC):
         """The ids that the log has assigned, for named_callers.c; None under rules without AskAs."""
         return None
 
+    @property
     def targets_in_c(self) -> dict[int, dict[str, Any]]:
         """What command_loop.c may run, by message id. Up to cluster version 6 a command's result can
         depend on its path (see `run_creation`), so guards and leaving stay in Python there."""
@@ -323,7 +303,7 @@ class Executor(ABC):
         delivered it. An operator's may be internal."""
         targets = self._sends if is_operator else self._imports
         answer = self._run_imported(command, cause, is_trusted, targets)
-        self.witness.command(self.context.position, command, cause, answer)
+        self.observers.witness.command(self.context.position, command, cause, answer)
         return answer
 
     def _run_imported(
@@ -348,7 +328,7 @@ class Executor(ABC):
 
     def note_failure(self, status: Status, reason: object) -> None:
         """Tell the witness why the running timer, result or imported message has no effect."""
-        self.witness.failed(self.context.position, status, reason)
+        self.observers.witness.failed(self.context.position, status, reason)
 
     def note_actor(self, route: Route, key: bytes) -> None:
         """Record the actor that is running, which is blamed if replicas diverge here."""
@@ -398,7 +378,9 @@ class Executor(ABC):
         """Run the method of a timer that was removed, and park the timer if that fails."""
         quarantined = self.quarantined
         if quarantined and (quarantine := quarantined.get((timer.actor_type, timer.key))):
-            self.witness.failed((self._state.index, ordinal), Status.QUARANTINED, quarantine)
+            self.observers.witness.failed(
+                (self._state.index, ordinal), Status.QUARANTINED, quarantine
+            )
         else:
             self.begin(ordinal, timer.message_id)
             target = self._timers[timer.message_id]
@@ -432,7 +414,7 @@ class Executor(ABC):
         self, actor_type: int, key: bytes, message: object, result: object, effect_key: str
     ) -> Failure | None:
         """Run an @on_result or @on_returned method. The caller parks what has failed."""
-        self.witness.result(self.context.position, actor_type, key, message, result)
+        self.observers.witness.result(self.context.position, actor_type, key, message, result)
         if self.context.position in self._skips:
             self.note_failure(Status.SKIPPED, SKIPPED_TEXT.decode())
             return None
@@ -456,12 +438,12 @@ class Executor(ABC):
 
     def note_orphan(self, actor_type: int, key: bytes, message: object, result: object) -> None:
         """Report that a post has returned to an actor that was deleted."""
-        self.witness.result(self.context.position, actor_type, key, message, result)
+        self.observers.witness.result(self.context.position, actor_type, key, message, result)
         self.note_failure(Status.FAILED, lifetimes.ORPHANED)
         route = self._app.results[actor_type, self._app.id_of(type(message)) or 0]
         error = LookupError(lifetimes.ORPHANED.removeprefix(f"{Code.ORPHANED} "))
         where = self.context.position, Code.ORPHANED, route.method.name, route.actor, key
-        self._failures.add(*where, error, is_parked=True)
+        self.observers.failures.add(*where, error, is_parked=True)
 
     def run_query(
         self,
@@ -622,9 +604,9 @@ class Executor(ABC):
 
     def commit(self) -> None:
         """Emit the events and posts of a command that has succeeded, and set its timers."""
-        outputs, state = self.outputs, self._state
-        if type(self.witness) is not Witness:
-            self.witness.committing(self.context.position, outputs)
+        outputs, state, witness = self.outputs, self._state, self.observers.witness
+        if type(witness) is not Witness:
+            witness.committing(self.context.position, outputs)
         number = 0
         for output in outputs:
             if type(output) is Timer:

@@ -9,6 +9,9 @@ end.
 A machine that replays the log outputs the same replies again, and the logic process drops them: a
 client that got no answer asks again under the same request number, and gets the kept reply.
 
+The machine orders the work, and an executor does it. Each executor serves one `Program`, and is
+replaced along with it. The `Cursor` and the `Observers` last as long as the machine.
+
 An entry may hand the state to another build of the application (upgrade/activation.py). The logic
 process reads the log, waits for time, and sends the outputs.
 """
@@ -40,11 +43,13 @@ from ..snapshot.reader import LoadBuild
 from ..system_messages.system_requests import SYSTEM
 from ..system_messages.web_requests import WebLoad
 from . import adoption, quarantines, sweeps
+from .cursor import Cursor
 from .due_timers import DueTimers
-from .execution import Executor, Watch
-from .failures import Failures
+from .execution import Executor
 from .jobs.visits import RecentSteps, Visits
 from .legacy.quarantining import QuarantiningExecutor
+from .program import Program
+from .recording.observers import Observers, Watch
 from .recording.witness import Witness
 from .requests import inspection, system
 from .requests.web_requests import WebRequests
@@ -70,6 +75,13 @@ class Outputs:
 
 class Machine:
     """The state of one App, and what changes it."""
+
+    build: BuildRecord | None
+    """The active build, or None if the log has not named one."""
+    active_rules: Rules
+    active_limits: Limits
+    """With those that the active build has raised."""
+    _executor: Executor
 
     def __init__(
         self,
@@ -112,9 +124,6 @@ class Machine:
         """The steps that jobs have taken in the last batch."""
         self.dropped_holds: dict[str, str] = {}
         """Why holds were dropped, by name. Each is removed once it is reported."""
-        self.failures = Failures(self.limits.reason_bytes_max)
-        self.drops = Failures(self.limits.reason_bytes_max)
-        """The timers, results and returned posts whose methods have raised `Rejected`."""
         self.migration_error: BaseException | None = None
         """In strict mode: the exception of a migration that has just failed."""
         self.migrated: list[str] = []
@@ -128,20 +137,14 @@ class Machine:
         """Called before migrations run, with their names by message id."""
         self.has_failed_reply = False
         """Whether the outputs of the last entry need `failures.explain` on their way to clients."""
-        self._reads: set[Any] | None = None
-        self._changed: set[Any] | None = None
-        self._on_change: Callable[[], None] | None = None
-        self._skips: set[tuple[int, int]] = set()
-        self._slots = _native.Slots()
-        self._position = memoryview(bytearray(24)).cast("Q") if position is None else position
-        self._strict = strict
-        self._watch = watch
-        self._witness = Witness()
+        self._cursor = Cursor(position)
+        self._observers = Observers(figures, watch, self.limits.reason_bytes_max)
+        self.failures, self.drops = self._observers.failures, self._observers.drops
         self._counts = SharedCounts()
         self._job_steps = RecentSteps()
-        self._metrics = figures
-        self.load = load
+        self._strict = strict
         self._checks_calls: bool | None = None
+        self.load = load
         self.renew_executor(indexes=indexes)
 
     def renew_executor(
@@ -155,58 +158,18 @@ class Machine:
         if state.build and self.app.ids and not self.app.ids.keys() <= state.ids.keys():
             state.ids = assign(state.ids, self.app.claims)
         self.app = self.app.numbered(state.ids)
-        self.build = BuildRecord.read(state.build)
-        """The active build, or None if the log has not named one."""
-        self.active_rules = rules = Rules(self.rules)
-        if rules.limits_adjustable:
-            limits = limits.raised(self.app.raised_limits)
-        self.active_limits = limits
-        """With those that the active build has raised."""
-        warn_about_declarations(self.app, state, rules)
-        is_spared = self.build is not None and self.build.is_called(state.unchecked_build)
-        checks_calls = rules.calls_checked and not is_spared
-        self._executor: Executor = (
-            TransactionExecutor if rules.transactions else QuarantiningExecutor
-        )(
-            self.app,
-            state,
-            limits,
-            self.seed,
-            rules=rules,
-            strict=self._strict,
-            position=self._position,
-            slots=self._slots,
-            watch=self._watch,
-            metrics=self._metrics,
-            system=system.answer if rules.system_requests else None,
-            skips=self._skips,
-            checks_calls=checks_calls if self._checks_calls is None else self._checks_calls,
-            failures=self.failures,
-            drops=self.drops,
-            indexes=indexes,
+        program = Program.of(
+            self.app, state, limits, self.seed, strict=self._strict, checks_calls=self._checks_calls
         )
-        self._executor.observe(self._reads, self._changed)
-        self._executor.report_to(self._witness)
-        is_watched = self._watch is not None
-        if self._on_change is not None:
-            self._executor.follow_changes(self._on_change)
-            is_watched |= not rules.transactions
+        self.build, self.active_rules = program.build, program.rules
+        self.active_limits = program.limits
+        warn_about_declarations(self.app, state, program.rules)
+        cls = TransactionExecutor if program.rules.transactions else QuarantiningExecutor
+        cursor = self._cursor
+        self._executor = cls(program, state, cursor, self._observers, system.answer, indexes)
         self._executor.begin_entry(state.index, state.time_ns)
-        self._commands = _native.CommandLoop(
-            executor=self._executor,
-            sessions=state.sessions.table,
-            events=state.events.kept,
-            slots=self._slots,
-            targets=self._executor.targets_in_c(),
-            versions=self.app.versions,
-            position=self._position,
-            refusals=REFUSALS,
-            control=SessionSlots(state, self._slots, REFUSALS, rules).take,
-            window=limits.session_window,
-            replies_bytes_max=limits.session_replies_bytes_max,
-            reply_bytes_max=limits.reply_bytes_max,
-            slow=self._strict or is_watched,
-        )
+        sessions = SessionSlots(program, state, cursor)
+        self._commands = _native.CommandLoop(self._executor, cursor, sessions)
         return self._executor
 
     @property
@@ -231,12 +194,12 @@ class Machine:
             state.jumps_ns += time_ns - state.time_ns
         state.index = index
         state.time_ns = time_ns
-        self._slots.clear()
+        self._cursor.slots.clear()
         self.has_failed_reply = False
         self._executor.begin_entry(index, time_ns)
         if kind == EntryKind.COMMANDS:
             clock_ns = time_ns - state.jumps_ns
-            skips = self._skips or None
+            skips = self._cursor.skips or None
             self.has_failed_reply = self._commands.apply(body, index, time_ns, clock_ns, skips)
         elif kind == EntryKind.TIME and (batch := self.batch_in(body)):
             executor = self._executor
@@ -265,16 +228,17 @@ class Machine:
         state = self.state  # An upgrade replaces it.
         if state.streams.holds:
             self.drop_holds()
-        run = self._slots.run()
+        run = self._cursor.slots.run()
         if run:
             # One call suffices: the CRC-32 of a run equals the chained CRC-32 of its slots.
             state.digest = crc32(run, state.digest)
         return run
 
     def _change_build(self, kind: int, body: bytes) -> None:
-        self._position[1] = self._position[2] = 0  # No command runs, whatever ends this process.
+        self._cursor.leave_commands()
         body = self.state.take_build_entry(body)
-        activation.change_build(self, kind, body, is_skipped=(self.state.index, 0) in self._skips)
+        is_skipped = (self.state.index, 0) in self._cursor.skips
+        activation.change_build(self, kind, body, is_skipped=is_skipped)
         # A rollback names no build, and has the same leader as the entries before it.
         if not is_rollback(body) or kind == EntryKind.TERM_START:
             self._note_writer(body)
@@ -295,7 +259,7 @@ class Machine:
         numbers = state.index, state.time_ns, state.jumps_ns, state.digest
         holds, jobs = state.streams.holds, state.jobs.running
         self._commands.apply_entries(
-            source, self, state, holds, jobs, self._skips or None, kept, numbers
+            source, self, state, holds, jobs, self._cursor.skips or None, kept, numbers
         )
 
     def drop_holds(self) -> bool:
@@ -455,19 +419,18 @@ class Machine:
         to `changed` for each that a command, timer or result may have changed. The caller empties the
         sets. In strict mode, `reads` also gets the actors that commands reach. Under older rules
         `reads` stays empty, and `changed` is complete only in a machine that has a `watch`."""
-        self._reads, self._changed = reads, changed
+        self._observers.reads, self._observers.changed = reads, changed
         self._executor.observe(reads, changed)
 
     def follow_changes(self, changed: set[Any], on_change: Callable[[], None]) -> None:
         """Like `observe`, and call `on_change` between an execution that has added to `changed` and
         the next one, while `position` still has its ordinal. Under older rules, it is not called
         after an entry's last execution. It replaces a `watch`, but leaves commands on the fast path."""
-        self._changed, self._on_change = changed, on_change
+        self._observers.changed, self._observers.on_change = changed, on_change
         self.renew_executor()
 
     def report_to(self, witness: Witness) -> None:
         """Tell this witness what runs from now on (witness.py)."""
-        self._witness = witness
         self._executor.report_to(witness)
 
     @property
@@ -505,7 +468,7 @@ class Machine:
     def skip(self, index: int, ordinal: int) -> None:
         """Do not run this command or timer when its entry is applied, or do not change the build if
         the entry does that. An operator decides this before the log is replayed."""
-        self._skips.add((index, ordinal))
+        self._cursor.skips.add((index, ordinal))
 
     @property
     def digest(self) -> int:
@@ -515,7 +478,7 @@ class Machine:
     @property
     def unfinished(self) -> list[bytes]:
         """The outputs so far of the entry that is being applied, or was applied last."""
-        return self._slots.list()
+        return self._cursor.slots.list()
 
     @property
     def next_deadline_ns(self) -> int | None:

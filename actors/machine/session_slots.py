@@ -5,13 +5,11 @@ object that refers back to it would wait for a garbage collection, which never v
 objects.
 """
 
-from attrs import define
-
-from .. import _native
 from ..machine_state.state import State
-from ..protocol.rules import Rules
 from ..protocol.slot_layout import LAST_REQUEST, SlotType, Status, reply_slot
+from .cursor import Cursor
 from .execution import SKIPPED_TEXT
+from .program import Program
 
 NO_SESSION = bytes(16)
 REFUSALS = {
@@ -26,22 +24,26 @@ REFUSALS = {
 """The bodies of the replies that no handler has a part in."""
 
 
-@define(eq=False)
 class SessionSlots:
-    """What command_loop.c calls for each slot that is not a command."""
+    """The sessions as command_loop.c uses them. It checks each command against `table` and the
+    limits, and calls `take` for each slot that is not a command."""
 
-    state: State
-    slots: _native.Slots
-    refusals: dict[Status, bytes]
-    rules: Rules
+    def __init__(self, program: Program, state: State, cursor: Cursor) -> None:
+        self.table = state.sessions.table
+        self.window = program.limits.session_window
+        self.replies_bytes_max = program.limits.session_replies_bytes_max
+        self.refusals = REFUSALS
+        self._state = state
+        self._slots = cursor.slots
+        self._rules = program.rules
 
     def take(self, type_: int, id: bytes, ordinal: int, caller: bytes) -> None:
         """Open or close a session, and answer. A slot of any other type is ignored."""
-        state = self.state
+        state = self._state
         body, status = b"", Status.OK
         if type_ == SlotType.OPEN and id != NO_SESSION:
             last = -1
-            if not self.rules.callers_known:
+            if not self._rules.callers_known:
                 last = state.sessions.open(id, state.clock_ns)
             elif _is_text(caller):
                 last = state.sessions.open(id, state.clock_ns, caller)
@@ -60,7 +62,7 @@ class SessionSlots:
         if status != Status.OK:
             body = self.refusals[status]
         position = (state.index, ordinal)
-        self.slots.append(reply_slot(SlotType.REPLY, 0, id, 0, position, status, body))
+        self._slots.append(reply_slot(SlotType.REPLY, 0, id, 0, position, status, body))
 
 
 def _is_text(caller: bytes) -> bool:

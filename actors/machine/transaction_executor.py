@@ -98,6 +98,7 @@ class TransactionExecutor(Executor):
             if self.indexes is None:
                 app.shapes.classes[actor.cls].track(state.actors[id], True)
         self.indexes = self.context._indexes
+        self.context._on_change = self.observers.on_change
         actors = list(app.actor_types.values())
         called = [*self._sends.values(), *self._all_queries.values()]
         self._routes = [*called, *self._timers.values(), *self._results.values()]
@@ -210,9 +211,6 @@ class TransactionExecutor(Executor):
     def observe_ranges(self, observes: bool) -> None:
         self.context._live_reads = self.live_reads if observes else None
 
-    def follow_changes(self, on_change: Callable[[], None]) -> None:
-        self.context._on_change = on_change
-
     def _run_guard(self, guard: Guard, target: Target, key: bytes, caller: str) -> bool | Answer:
         """It runs in a transaction of its own, which is always rolled back. A missing actor is
         created in it, so the function sees the defaults."""
@@ -297,7 +295,7 @@ class TransactionExecutor(Executor):
         method, position = target.route.method, self.context.position
         rules, is_timer = self._rules, method.kind == "on_timer"
         is_kept = rules.dropped_timers_kept if is_timer else rules.dropped_results_kept
-        drop = self._drops.add(
+        drop = self.observers.drops.add(
             position, Code.DROPPED, method.name, target.actor, key, error, is_kept
         )
         return drop if is_kept else None
@@ -359,7 +357,7 @@ class TransactionExecutor(Executor):
                 clues.append(f"while visiting {' and '.join(reached)}")
             where = f" ({', '.join(clues)})" if clues else ""
             return f"the migration {name} failed: {describe_error(error).removesuffix(': ')}{where}"
-        self.witness.migrated(self.context.position, routes)
+        self.observers.witness.migrated(self.context.position, routes)
         return ""
 
     def _transact(
@@ -420,7 +418,7 @@ class TransactionExecutor(Executor):
 
     def _note_rollback(self, error: BaseException) -> None:
         if isinstance(error, FATAL):
-            self._failures.interruption = error
+            self.observers.failures.interruption = error
 
     def _end(self, error: BaseException, target: Target, key: bytes) -> Answer:
         """The answer to a command that was rolled back."""
@@ -445,7 +443,8 @@ class TransactionExecutor(Executor):
         route = (target if delivering is None else self._routes[delivering]).route
         code = CODES.get(type(error), Code.RAISED)
         where = position, code, route.method.name, target.actor, key
-        return self._failures.add(*where, error, is_parked, explanation_of(error, self._app, route))
+        explanation = explanation_of(error, self._app, route)
+        return self.observers.failures.add(*where, error, is_parked, explanation)
 
     # The steps of jobs (jobs/visits.py)
 

@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 from attrs import define, field
 
-from ...actors.machine.execution import Watch
 from ...actors.machine.machine import Machine
+from ...actors.machine.recording.observers import Watch
 from ...actors.machine_state.pending_effects import EFFECT, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.protocol.slot_layout import EntryKind

@@ -14,8 +14,8 @@ from attrs import astuple
 
 from ...actors import App
 from ...actors.limits import Limits
-from ...actors.machine.execution import Watch
 from ...actors.machine.machine import Machine, Outputs
+from ...actors.machine.recording.observers import Watch
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.reader import LoadBuild
 from ...actors.snapshot.writer import empty

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from ...actors import ActorsError, App
 from ...actors.limits import Limits
-from ...actors.machine.execution import Watch
+from ...actors.machine.recording.observers import Watch
 from ...actors.snapshot.reader import LoadBuild
 from ...runtime.errors import CorruptSnapshot, OperatorError
 from ...runtime.protocol.snapshot_file import contents, read_header

@@ -222,7 +222,7 @@ class Visits:
         executor = self.executor
         executor.begin(self.next_ordinal, call.message_id)
         position = self.state.index, self.next_ordinal
-        executor.witness.job_step(position, job.id, target.route, key, call.body)
+        executor.observers.witness.job_step(position, job.id, target.route, key, call.body)
         if executor.is_skipped(position):
             return self._not_run(Status.SKIPPED, SKIPPED_TEXT.decode())
         if quarantine := self.state.quarantined.get((call.actor_type, key)):

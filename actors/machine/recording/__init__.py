@@ -1,5 +1,6 @@
 """What web servers and tools observe of the machine. None of it is replicated.
 
+observers.py     the metrics, the failures and the tools that are attached to a machine
 change_log.py    which actors recent entries have changed
 creation_log.py  how many actors recent handlers have created, by caller
 witness.py       tells tools about timers, results and commands inside system requests

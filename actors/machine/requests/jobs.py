@@ -41,7 +41,7 @@ class JobRequests:
             key=lambda job: (job.id in self.state.jobs.running, job.is_debt, job.id),
             reverse=True,
         )
-        recent = self.executor._failures.recent.values()  # pyright: ignore[reportPrivateUsage]
+        recent = self.executor.observers.failures.recent.values()
         explained = {failure.replicated: shortened(str(failure)) for failure in recent}
         page = jobs[request.skip :][:ROWS_MAX]
         waits = Waits(self.state, self.executor.timers_max)

@@ -46,7 +46,7 @@ class ParkedTimers:
             (evolve(timers.by_id[parked.timer_id], deadline_ns=parked.deadline_ns), parked.failure)
             for parked in page_of(timers.parked.values(), request.skip, request.count or PAGE_ROWS)
         )
-        rows = self._rows(items, self.executor._failures)  # pyright: ignore[reportPrivateUsage]
+        rows = self._rows(items, self.executor.observers.failures)
         return requests.ParkedRows(rows, len(timers.parked))
 
     def dropped_rows(
@@ -56,7 +56,7 @@ class ParkedTimers:
         dropped = self._dropped(request)
         page = page_of(dropped.values(), request.skip)
         items = ((item.timer, item.failure) for item in page)
-        rows = self._rows(items, self.executor._drops)  # pyright: ignore[reportPrivateUsage]
+        rows = self._rows(items, self.executor.observers.drops)
         return requests.ParkedRows(rows, len(dropped))
 
     def retry(self, request: requests.RetryParked) -> requests.Affected:

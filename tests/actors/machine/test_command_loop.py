@@ -11,7 +11,9 @@ import sys
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise
+from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import attrs
 import pytest
@@ -482,23 +484,37 @@ def test_an_unreferenced_machine_is_collected() -> None:
 def test_a_failed_constructor_leaks_nothing() -> None:
     machine = Machine(app, sample_bank.LIMITS, 7)
     executor = vars(machine)["_executor"]
-    table, events, slots = machine.state.sessions.table, machine.state.events.kept, _native.Slots()
-    good: list[Any] = [
-        executor, table, events, slots, executor.targets(), {}, memoryview(bytearray(24)), {},
-        print, 1, 1, 1, False,
-    ]  # fmt: skip
-    bad: list[tuple[int, Any]] = [
-        (0, object()), (4, {1: (1, 2)}), (4, {1: None}), (4, {-1: ()}), (5, {1: 256}),
-        (5, {1 << 16: 1}), (5, {None: 1}), (6, memoryview(bytearray(16))), (6, b"x" * 24),
-        (6, None), (7, {99: b""}), (7, {1: ""}), (11, 1 << 40),
-    ]  # fmt: skip
-    counts = [sys.getrefcount(item) for item in (executor, table, events, slots, print)]
-    for position, value in bad:
-        for _ in range(10):
-            with pytest.raises((TypeError, ValueError, AttributeError, OverflowError, BufferError)):
-                _native.CommandLoop(*good[:position], value, *good[position + 1 :])
+    cursor = SimpleNamespace(position=memoryview(bytearray(24)), slots=_native.Slots())
+    table, events = machine.state.sessions.table, machine.state.events.kept
+    sessions = SimpleNamespace(table=table, take=print, window=1, replies_bytes_max=1, refusals={})
+    copied = {name: getattr(executor, name) for name in dir(executor) if name[0] != "_"}
+    executor = SimpleNamespace(**copied)
+    _native.CommandLoop(executor, cursor, sessions)
+    bad: list[tuple[object, str, list[Any]]] = [
+        (executor, "outputs", [None]),
+        (executor, "is_slow", [None]),
+        (executor, "events", [None]),
+        (executor, "reply_bytes_max", [1 << 40, None]),
+        (executor, "targets_in_c", [None, {1: (1, 2)}, {1: None}, {-1: ()}]),
+        (executor, "versions", [{1: 256}, {1 << 16: 1}, {None: 1}]),
+        (cursor, "position", [memoryview(bytearray(16)), b"x" * 24, None]),
+        (cursor, "slots", [None]),
+        (sessions, "table", [None]),
+        (sessions, "window", [None]),
+        (sessions, "refusals", [{99: b""}, {1: ""}]),
+    ]
+    watched = executor, table, events, cursor.slots, cursor.position, sessions.refusals, print
+    errors = TypeError, ValueError, AttributeError, OverflowError, BufferError
+
+    def construct_with(owner: object, name: str, value: object) -> None:
+        with mock.patch.object(owner, name, value), pytest.raises(errors):
+            _native.CommandLoop(executor, cursor, sessions)
+
+    counts = [sys.getrefcount(item) for item in watched]
+    for case in ((owner, name, value) for owner, name, values in bad for value in values):
+        construct_with(*case)
     gc.collect()
-    after = [sys.getrefcount(item) for item in (executor, table, events, slots, print)]
+    after = [sys.getrefcount(item) for item in watched]
 
     assert all(now <= then for then, now in zip(counts, after, strict=True)), (
         "a CommandLoop that failed to initialize leaks references to its arguments"

@@ -1,0 +1,45 @@
+"""What metrics, operators and tools learn about a machine's executions.
+
+None of it is replicated. It outlives executors, so no count restarts and no tool is detached when
+the build changes.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from ...protocol.rules import Rules
+from ..failures import Failures
+from .witness import Witness
+
+Watch = Callable[[int], None]
+
+
+class Observers:
+    """Those of one machine. The methods of `Machine` that attach them say what each is told."""
+
+    def __init__(
+        self, metrics: memoryview | None, watch: Watch | None, reason_bytes_max: int
+    ) -> None:
+        self.metrics = metrics
+        """Rows of four words, in which calls of handlers are counted (handler_times.c)."""
+        self.failures = Failures(reason_bytes_max)
+        self.drops = Failures(reason_bytes_max)
+        """The timers, results and returned posts whose methods have raised `Rejected`."""
+        self.witness = Witness()
+        self.reads: set[Any] | None = None
+        self.changed: set[Any] | None = None
+        self.on_change: Callable[[], None] | None = None
+        self._watch = watch
+
+    @property
+    def has_witness(self) -> bool:
+        """Whether a tool takes notes. The witness of a replica ignores everything."""
+        return type(self.witness) is not Witness
+
+    def watch_under(self, rules: Rules) -> Watch | None:
+        """What to call before each execution, which keeps it off the fast path."""
+        on_change = self.on_change
+        if on_change is None or rules.transactions:
+            return self._watch
+        # Without commits, an execution ends where the next begins.
+        return lambda _: on_change()
