@@ -49,8 +49,10 @@ ELSEWHERE = {
     r"(determinism|field-types): ": "project/test_examples.py::test_the_sample_errors",
     r"fix: \[DEFAULT": "system/protocols/test_fix_engines.py::test_quickfix_trades_with_the_settings_of",
     r"security: # The shop": "project/test_examples.py::test_the_sample_token_file",
-    r"browsers: (<!--|const |await |lamp\.)": "system/web/test_browsers_guide.py::test_",
-    r"shipping-pages: ": "runtime/web/script/test_npm_package.py::test_the_help_desk_of_the_guide",
+    r"(browsers|access-control): (<!--|const |await |lamp\.)": (
+        "system/web/test_browsers_guide.py::test_"
+    ),
+    r"react-app: ": "runtime/web/script/test_npm_package.py::test_the_help_desk_of_the_guide",
     r"browsers: import ": "runtime/web/script/test_npm_package.py::test_the_component_of_the_guide",
     r"(README|deploy): pip install": "project/test_installation.py::test_an_installation",
     r"containers: (?!leftfold deploy)": "system/test_containers.py::test_",
@@ -80,7 +82,7 @@ ELSEWHERE = {
 NOT_RUN = {
     r"ARCHITECTURE: ": "a diagram and a list, not code",
     r"inspection: The median of": "sample output, which is made of timings",
-    r"inspection: A replica does not stop": "sample output of a replica with a breakpoint",
+    r"debugging: A replica does not stop": "sample output of a replica with a breakpoint",
     r"README: make test": "it is this suite",
     r"CONTRIBUTING: make (sanitize|fuzz)": "each compiles all of the C; .ci/run runs the first",
     r"CONTRIBUTING: make long": "it runs this suite's slowest tests, for an hour or more",
@@ -242,7 +244,7 @@ def test_the_tutorial(reader: Reader):
     reader.follow()
 
 
-@follows("actors", "testing", "schedules")
+@follows("actors", "testing", "modeling")
 def test_plain_actors(reader: Reader):
     reader.follow(until="# test_release.py")
     shutil.copy("market.py", "market_before.py")
@@ -254,6 +256,11 @@ def test_an_app_in_production(reader: Reader):
     reader.follow()
 
     assert state(reader, "Bet", "1")["pick"] == "away"
+
+
+@follows("jobs")
+def test_jobs_and_backfills(reader: Reader):
+    reader.follow()
 
     class User(Actor[str]):
         city: str = ""
@@ -531,8 +538,29 @@ def test_effects(reader: Reader):
 
 
 @pytest.mark.campaign
-@follows("model")
-def test_parked_timers(reader: Reader):
+@follows("events-and-timers")
+def test_events_and_timers(reader: Reader):
+    reader.follow()
+
+
+@pytest.mark.campaign
+@follows("access-control")
+def test_access_control(reader: Reader):
+    reader.follow()
+
+
+@pytest.mark.campaign
+@follows("debugging")
+def test_debugging(reader: Reader):
+    reader.follow(until="Tab.pay_share failed")
+    (replica,) = reader.servers
+    replica.wait_for("To debug it")
+    without_times = re.sub(r"(?m)^\S+Z ", "", replica.log.read_text())
+    assert_same(f"...{reader.steps.popleft().text.strip()}...", without_times)
+    reader.follow(until="leftfold parked")
+    reader.stop()
+    shutil.rmtree("leftfold-data")
+
     reader.save(
         "# alarm.py\n"
         "from leftfold import Actor, App, command, timer\n"

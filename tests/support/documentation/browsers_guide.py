@@ -1,4 +1,4 @@
-"""The examples of docs/guides/browsers.md, for the tests that run them in a browser."""
+"""The examples of the guides to browsers and access control, for the tests that run them."""
 
 import contextlib
 import re
@@ -9,13 +9,14 @@ from paths import ROOT
 from processes.replica import replica
 from processes.web_server import RunningWebServer, web_server
 
-GUIDE = ROOT / "docs/guides/browsers.md"
+GUIDES = [ROOT / "docs/guides/browsers.md", ROOT / "docs/guides/access-control.md"]
 FILE_NAME = re.compile(r"(?:#|<!--) ([\w/]+\.\w+)")
 
 
 def examples(language: str) -> list[str]:
     """The code blocks in this language."""
-    return re.findall(rf"^```{language}\n(.*?)^```$", GUIDE.read_text(), re.MULTILINE | re.DOTALL)
+    text = "".join(guide.read_text() for guide in GUIDES)
+    return re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
 
 
 def save_files(directory: Path) -> None:

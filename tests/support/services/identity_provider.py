@@ -1,5 +1,5 @@
-"""An identity provider on loopback, for the login.py of docs/guides/browsers.md: it signs tokens, and
-serves its public keys."""
+"""An identity provider on loopback, for the login.py of the guide to access control: it signs
+tokens, and serves its public keys."""
 
 import contextlib
 import json
@@ -35,7 +35,7 @@ class IdentityProvider(ThreadingHTTPServer):
 
     def token(self, **claims: Any) -> str:
         """A valid token, unless `claims` make it otherwise."""
-        usual = {"iss": self.url, "aud": "lamps", "sub": "ann", "exp": time.time() + 3_600}
+        usual = {"iss": self.url, "aud": "clubs", "sub": "ann", "exp": time.time() + 3_600}
         return jwt.encode(usual | claims, self.key, "RS256", {"kid": str(self.key_number)})
 
 

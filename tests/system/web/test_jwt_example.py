@@ -1,4 +1,4 @@
-"""The caller function of docs/guides/browsers.md accepts what identity providers really issue."""
+"""The caller function of the guide to access control accepts what identity providers really issue."""
 
 import runpy
 import time
@@ -29,7 +29,7 @@ def who(provider, tmp_path):
 def test_it_accepts_audiences_numbers_and_a_clock_that_is_off(provider, who):
     now_s = time.time()
 
-    assert who(provider.token(aud=["shop", "lamps"]))[0] == "ann"
+    assert who(provider.token(aud=["shop", "clubs"]))[0] == "ann"
     assert who(provider.token(sub=7))[0] == 7
     assert who(provider.token(iat=now_s + 20, nbf=now_s + 20))[0] == "ann"
     assert who(provider.token(exp=now_s - 1))[1] > time.time()

@@ -9,7 +9,7 @@ import pytest
 from browsers.chat_history import ChatHistory
 from browsers.chromium import browser, stopped
 from documentation.browsers_guide import examples, lamps, save_files
-from documentation.shipping_guide import HelpDesk
+from documentation.react_guide import HelpDesk
 from paths import APPS
 from processes.command import leftfold
 from processes.replica import replica

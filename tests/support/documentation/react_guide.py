@@ -1,4 +1,4 @@
-"""The help desk of docs/guides/shipping-pages.md, on this machine's ports and with a stand-in for
+"""The help desk of docs/guides/react-app.md, on this machine's ports and with a stand-in for
 its login service."""
 
 import re
@@ -17,7 +17,7 @@ from processes.web_server import web_server
 
 from leftfold.tools.replicas.local_cluster import free_ports
 
-GUIDE = ROOT / "docs/guides/shipping-pages.md"
+GUIDE = ROOT / "docs/guides/react-app.md"
 FILE_NAME = re.compile(r"(?:#|//) (\w[\w/]*\.\w+)\n")
 
 
