@@ -3,7 +3,7 @@
 import json
 import operator
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from datetime import UTC, date, datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
@@ -363,4 +363,13 @@ def test_plain_actors_support_these_types() -> None:
 
 
 def test_simulation_generates_these_types() -> None:
-    simulate(App(actors=[Player]), histories=3, steps_max=6, determinism=False)
+    seen: set[type] = set()
+
+    def note_types(players: Mapping[UUID, Player]) -> None:
+        for key, player in players.items():
+            seen.update(map(type, (key, player.paid, *player.hand)))
+
+    app = App(actors=[Player])
+    simulate(app, histories=10, steps_max=10, invariants=[note_types], determinism=False)
+
+    assert seen >= {UUID, Cash, Voucher, Card}
