@@ -41,18 +41,21 @@ EXIT_USAGE = 2
 EXIT_INTERRUPTED = 130
 
 TASKS = {
-    "Develop": {
+    "Start here": {
         "demo": "Send orders to an exchange, kill its leader, and check that no order was lost.",
         "new": "Create a project with an app, a test and a web page.",
         "dev": "Run a replica that restarts on each save, and show which replies changed.",
+        "run": "Run a replica of an app in the foreground, until Ctrl-C.",
+        "console": "Browse actors, commands and metrics in a web page, at any point in the log.",
+    },
+    "Develop": {
         "up": "Run a whole cluster of an app on this machine, with a live view.",
         "kill": "Kill a replica of a local cluster, to watch the others take over.",
         "pause": "Suspend a replica of a local cluster for a few seconds, then resume it.",
         "schema": "Save an app's schema to a file, and check changes for compatibility.",
         "types": "Generate TypeScript types for an app's messages.",
     },
-    "Run": {
-        "run": "Run a replica of an app in the foreground, until Ctrl-C.",
+    "Deploy": {
         "config": "Check and show the settings of `leftfold run`, and where each comes from.",
         "deploy": "Print or write the files for a new cluster: systemd, Compose or Kubernetes.",
         "certificates": "Create or renew TLS certificates for the replicas of a cluster.",
@@ -75,7 +78,6 @@ TASKS = {
         "bench": "Benchmark leftfold on this machine, compared with other installed systems.",
     },
     "Debug": {
-        "console": "Browse actors, commands and metrics in a web page, at any point in the log.",
         "log": "Print a replica's log as JSON lines; `log stat` shows what fills it.",
         "trace": "Show a command's log position, its path through the processes, and its reply.",
         "replay": "Replay a replica's log to any position; show the state there, or debug a "
@@ -116,6 +118,12 @@ ONLY_SHOWING = (*TASKS["Monitor"], "log", "sql", "demo")
 """The commands that may print for a long time, and are of no use once nobody reads that."""
 PORTABLE = ("new", "schema", "types")
 """The commands that also run on macOS and Windows."""
+EPILOGUE = (
+    "Every command that takes a data directory accepts `--dir DIR`, and every command that talks "
+    "to a cluster also accepts `--connect HOST:PORT,...`. Without them, a command uses the "
+    "project's cluster: the one in LEFTFOLD_DIR or leftfold.toml, or else the one in the current "
+    "directory, or else the one at 127.0.0.1:7700."
+)
 
 
 def _runs_here(command: str) -> bool:
@@ -171,11 +179,7 @@ def _with_checked_app(arguments: list[str]) -> list[str]:
 
 cli = App(
     name="leftfold",
-    help="Replicated domain actors: plain Python folded over a durable log.\n\n"
-    "Every command that takes a data directory accepts `--dir DIR`, and every command that talks "
-    "to a cluster also accepts `--connect HOST:PORT,...`. Without them, a command uses the "
-    "project's cluster: the one in LEFTFOLD_DIR or leftfold.toml, or else the one in the current "
-    "directory, or else the one at 127.0.0.1:7700.",
+    help="Replicated domain actors: plain Python folded over a durable log.",
     version=VERSION,
     config=_apply_settings,
     help_format="markdown",
@@ -250,7 +254,9 @@ def _temporary_credentials() -> Generator[None]:
 
 
 def _dispatch(arguments: Sequence[str]) -> int:
-    if not arguments or arguments[0] not in dict(COMMANDS):
+    names_command = bool(arguments) and arguments[0] in dict(COMMANDS)
+    cli.help_epilogue = None if names_command else EPILOGUE  # A command would inherit it.
+    if not names_command:
         _add_own_options()
     elif not _runs_here(arguments[0]):
         return _report_error(_linux_message(arguments[0]), EXIT_OPERATOR)

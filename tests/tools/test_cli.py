@@ -285,9 +285,20 @@ def test_help_groups_the_commands_by_task(capsys: pytest.CaptureFixture[str]) ->
     call(["--help"])
 
     output = capsys.readouterr().out
-    wanted = [word for task, commands in cli.TASKS.items() for word in (task, *commands)]
+    wanted = [word for task, names in cli.TASKS.items() for word in (task.split()[0], *names)]
     listed = re.findall(r"^(?:╭─|│) (\w[\w-]*) ", output, re.MULTILINE)
     assert listed == [*wanted, "Options"]
+    assert listed[:7] == ["Start", "demo", "new", "dev", "run", "console", "Develop"]
+
+
+def test_only_the_main_help_ends_with_how_a_cluster_is_found(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    call(["--help"])
+    assert "127.0.0.1:7700" in capsys.readouterr().out.rpartition("╯")[2]
+
+    call(["doctor", "--help"])
+    assert not capsys.readouterr().out.rpartition("╯")[2].strip()
 
 
 @pytest.mark.parametrize(
