@@ -68,14 +68,18 @@ ELSEWHERE = {
         "tools/backups/test_encryption.py::test_the_example_of_the_manual"
     ),
     r"corrections: select": "project/test_examples.py::test_repairs",
-    r"upgrades: leftfold (diff|sql|set) ": "tools/commands/test_kept.py::test_the_values_go_back",
+    r"repairs: leftfold (diff|.* Shipment)": "tools/commands/test_kept.py::test_the_values_go_back",
+    (
+        r"upgrades: (cp|systemctl|leftfold upgrade( --back)?$)|restoring: (systemctl|mv|sed|chown)"
+        r"|troubleshooting: leftfold \w+$"
+    ): "system/test_systemd.py::test_the_runbook_of_",
     r"deploy: # /etc/nginx": "system/test_systemd.py::test_an_effect_runs",
     r"workers: leftfold effects": "system/test_effect_backlogs.py::test_a_class_is_given_up",
     r"forgetting: ": "system/test_forgetting.py::test_erasures_are_applied_again_by_the_manual",
     r"browsers: leftfold demo": "tools/commands/test_demo_web.py::test_",
     (
         r"deploy: (useradd|python3|/opt|cp|chown|systemctl|export)|membership: (sed|systemctl)"
-        r"|backup-restore: (cd /opt|venv/)"
+        r"|deploy: (leftfold (members|status)|from pathlib)|backup-restore: (cd /opt|venv/)"
     ): "system/test_deployment.py::test_three_machines_by_the_manual",
 }
 """Steps that another test runs, by a pattern for the page and the step's first line."""
@@ -251,13 +255,6 @@ def test_plain_actors(reader: Reader):
     reader.follow()
 
 
-@follows("production")
-def test_an_app_in_production(reader: Reader):
-    reader.follow()
-
-    assert state(reader, "Bet", "1")["pick"] == "away"
-
-
 @follows("jobs")
 def test_jobs_and_backfills(reader: Reader):
     reader.follow()
@@ -325,6 +322,11 @@ app = App(actors=[Wallet], strict_releases=True, removed=["Wallet.remind"])
 @pytest.mark.campaign
 @follows("repairs")
 def test_repairs(reader: Reader):
+    reader.follow(until="# wallets.py")
+    assert state(reader, "Account", "alice") == {"cents": 105}
+    reader.stop()
+    shutil.rmtree("leftfold-data")
+
     for source, calls in (BEFORE_THE_DAMAGE, ["add 1234", "use"]), (THE_DAMAGE, ["add cents=-200"]):
         Path("wallets.py").write_text(WALLETS + source)
         reader.run("leftfold run wallets:app")
@@ -652,6 +654,9 @@ def test_the_runbook_of_a_restore(reader: Reader, tmp_path: Path):
             "nats://127.0.0.1": nats.url,
             nats.url: nats.url,
             "/mnt/backups": "backups",
+            "/var/lib/bank/data": "east",
+            "/var/lib/bank/restored": "east-2",
+            "bank:app": "shop:app",
         }
         reader.run("leftfold run shop:app --dir west --port 7702")
         reader.run("leftfold run shop:app --dir east --port 7701")
@@ -674,9 +679,20 @@ def test_the_runbook_of_a_restore(reader: Reader, tmp_path: Path):
         wait_until(bank.read_text, "the refund is paid")
         reader.stop(2)
 
+        # The appendix's steps go between those for a single cluster.
+        restore, *rest = reader.steps
+        export, reconcile, backup = rest[:3], rest[3:5], rest[5:6]
+        reconnect, reconcile_posts = rest[6:10], rest[10:]
+        reader.steps = deque([restore, *reconnect, *export, *reconcile, *reconcile_posts, *backup])
+        reader.take_step()
+        assert "1 post sent" in reader.run("leftfold restore backups --to 14:00 --later east")
+        reader.run("leftfold run shop:app --dir east-2 --port 7701")
+        reader.actual |= {"7700": reader.actual["7701"], "/var/lib/bank/data": "east-2"}
         reader.follow(until="leftfold streams")
         wait_until(lambda: len(streams("7701")["holds"]) == 3, "the new export has begun")
         reader.follow()
+        reader.run("leftfold work shop:app --connect 127.0.0.1:7701")
+        call("7701", "east/ann refund order=A17")
         wait_until(lambda: len(bank.read_text().split()) == 2, "the refund is sent again")
         wait_until(
             lambda: any(each["repeated"] for each in streams("7702")["sources"].values()),

@@ -22,7 +22,8 @@ def constant_in_c(header, name):
 def test_the_page_of_limits_has_the_values_of_the_source():
     replicated = limits.Limits()
     expected = {
-        "A command, a reply": f"{replicated.message_bytes_max >> 10} KiB",
+        "A client's request": f"{TransportLimits().frame_bytes_max >> 10} KiB",
+        "A reply, an event": f"{replicated.message_bytes_max >> 10} KiB",
         "The answer": f"{limits.ANSWER_BYTES_MAX >> 20} MiB",
         "A key": f"{replicated.key_bytes_max:,} bytes",
         "An effect": f"{limits.OUTSIDE_BYTES_MAX >> 10} KiB",

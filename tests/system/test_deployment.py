@@ -126,9 +126,8 @@ def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_
         return machine
 
     def voters() -> list[str]:
-        return re.findall(
-            r"^(\d) +voter", one.shell("\n".join(manual("Check the cluster"))), re.MULTILINE
-        )
+        members = one.shell("\n".join(manual("Check the cluster")[:2]))
+        return re.findall(r"^(\d) +voter", members, re.MULTILINE)
 
     python = "cd /opt/bank; venv/bin/python"
     one, two, three = [install(f"bank-{number}") for number in (1, 2, 3)]
@@ -136,9 +135,13 @@ def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_
         type_in(machine, manual("Start the service"))
     wait_ready(one, two, three)
     assert move(one, python, 100, "bank-2", "/etc/bank") == 100
+    client = shlex.quote("\n".join(manual("Connect the clients", language="python")))
+    connect = f"cd /etc/bank; PYTHONPATH=/opt/bank /opt/bank/venv/bin/python -c {client}"
+    assert one.shell(connect) == "100\n"
     then = datetime.now(UTC)
     for machine in (one, two, three):
         machine.wait_for("For browsers on")
+    assert ": ready," in one.shell("\n".join(manual("Check the cluster")))
     query = "curl -sS --cacert /etc/bank/ca.pem https://bank-2:8000/query/Account/alice/balance"
     assert json.loads(one.shell(query)) == 100
     type_in(one, manual("The worker"))

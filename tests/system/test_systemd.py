@@ -1,5 +1,8 @@
-"""The units of `leftfold deploy systemd` under a real systemd, with the manual's nginx in front."""
+"""The units of `leftfold deploy systemd` under a real systemd, with the manual's nginx in front, and
+the manual's runbooks for them."""
 
+import json
+import re
 import shlex
 import shutil
 import sys
@@ -7,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from documentation.deployed_bank import RECEIPTS, bank_with_receipts, manual
+from documentation.manual import assert_same
 from faults.machines import INSTALLATION, machines
 from faults.systemd import boot_systemd, cgroup_for_machines
 from processes.replica import wait_until
@@ -18,6 +22,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 HOSTS = "bank-1", "bank-2", "bank-3"
 OPERATOR = manual("Check the cluster")[0]
+BACKUP = "leftfold backup /var/lib/bank/data /mnt/backups --keep all"
 BALANCE = "curl -sS --cacert /public-ca.pem https://bank.example/query/Account/alice/balance"
 TEST_PYTHON = f"[Service]\nProtectHome=tmpfs\nBindReadOnlyPaths={' '.join(INSTALLATION)}"
 """The Python and the leftfold of this test may be in /home or /tmp, which the units hide."""
@@ -53,9 +58,12 @@ def start_proxy(world):
     return proxy
 
 
+def operate(machine, *lines):
+    return machine.shell("\n".join([OPERATOR, *lines]))
+
+
 def deposit(machine, cents):
-    command = f"call Account alice deposit cents={cents} --connect {HOSTS[1]}:7700"
-    machine.shell(f"{OPERATOR}; /opt/bank/venv/bin/leftfold {command}")
+    return int(operate(machine, f"leftfold call Account alice deposit cents={cents}"))
 
 
 @pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")
@@ -97,3 +105,91 @@ def test_an_effect_runs_and_the_proxy_is_answered_even_after_a_machine_is_lost(
         finally:
             for machine in replicas:
                 print(machine.shell("systemctl status 'bank*' || true; cat /var/services.log"))
+
+
+def assert_sample(machine, heading):
+    """A console block of the manual prints its lines, apart from numbers and ids."""
+    typed, *shown = manual(heading, language="console")
+    printed = operate(machine, f"{typed.removeprefix('$ ')} 2>&1 || true")
+    for line in shown:
+        assert_same(re.sub(r"\w*\d[\w.,-]*", "...", f"...{line}..."), printed)
+
+
+@pytest.fixture
+def replicas(tmp_path, monkeypatch):
+    """Three machines that serve, without workers. Alice has 100 cents."""
+    CLUSTER_TURNS.wait()
+    monkeypatch.chdir(tmp_path)
+    with cgroup_for_machines() as cgroup, machines(tmp_path) as world:
+        Path("bank.py").write_text(bank_with_receipts())
+        assert call(shlex.split(manual("Write the files")[0])[1:]) == 0
+        installed = [install(world, cgroup, name) for name in HOSTS]
+        try:
+            on_each(installed, *manual("Start the service"))
+            on_each(installed, "systemctl start bank")
+            deposit(installed[0], 100)
+            yield installed
+        finally:
+            for machine in installed:
+                print(machine.shell("systemctl status 'bank*' || true; cat /var/services.log"))
+
+
+def on_each(replicas, *lines):
+    for machine in replicas:
+        operate(machine, *lines)
+
+
+def test_the_runbook_of_a_release_and_its_rollback(replicas):
+    first = replicas[0]
+    transfer = "leftfold call Account alice transfer to=bob cents=30 2>&1 || true"
+    on_each(replicas, *manual("The worker"))
+    copy = "mkdir /opt/bank-next; cd /opt/bank-next; cp /opt/bank/bank.py ."
+    on_each(replicas, copy, manual("Change the code")[1])
+
+    check = "cd /opt/bank-next; leftfold upgrade --check bank:app --allow-differences"
+    assert "would accept" in operate(first, check)
+    assert first.shell("find /var/lib/bank ! -user bank") == ""
+    on_each(replicas, *manual("Restart the replicas"))
+    wait_until(lambda: "All reachable" in operate(first, "leftfold upgrade"), "it is active")
+    assert_sample(first, "Confirm the release")
+    on_each(replicas, *manual("Confirm the release"))
+    assert "insufficient funds" in operate(first, transfer)
+
+    operate(first, *manual("Rolling back"))
+    assert "insufficient funds" not in operate(first, transfer)
+
+
+def test_the_runbook_of_an_outage(replicas):
+    first, *others = replicas
+    operate(first, "leftfold snapshot", BACKUP)
+    assert_sample(first, "Reading the status")
+    assert_sample(first, "Effects do not run")
+
+    on_each(others, "systemctl stop bank")
+    status = "leftfold status || true"
+    wait_until(lambda: "no leader is known" in operate(first, status), "it has no leader")
+    assert_sample(first, "No leader")
+    on_each(others, "systemctl start bank")
+
+    assert deposit(first, 1) == 101
+
+
+def test_the_runbook_of_a_restore(replicas):
+    first = replicas[0]
+    start, finish = "3. Start the replicas", "6. Start the workers, and then the clients"
+    moment = json.loads(operate(first, "leftfold members --json"))["commit"]
+    operate(first, BACKUP)
+    deposit(first, 5)
+
+    on_each(replicas, *manual("1. Stop everything"))
+    typed = manual("2. Restore, and read what is forgotten", language="console")[0]
+    assert "1 command" in operate(first, typed.removeprefix("$ ").replace("14:00", str(moment)))
+    on_each(replicas, *manual(start, 0))
+    operate(first, *manual(start, 1))
+    on_each(replicas, *manual(start, 2))
+    operate(first, *manual("5. Reconcile"), "leftfold log /var/lib/bank/old")
+    on_each(replicas, *manual(finish))
+    operate(first, *manual(finish, 1))
+
+    assert deposit(first, 1) == 101
+    assert operate(first, "leftfold members").count("voter") == 3

@@ -141,7 +141,8 @@ def test_the_changes_since_a_release_leave_out_renames_and_new_defaults(depot):
 
 
 def test_the_values_go_back_by_the_manual_and_the_audit_log_counts_them(depot):
-    typed = [step.text for step in steps_of(PAGE["upgrades"]) if re.search("last|lost", step.text)]
+    steps = steps_of(PAGE["repairs"])
+    typed = [step.text for step in steps if re.search("diff|Shipment", step.text)]
     diff, sql, words = (shlex.split(text)[1:] for text in typed)
     depot.run(*diff, code=3)
     depot.run(*sql)
