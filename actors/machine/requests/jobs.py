@@ -10,6 +10,7 @@ from ...errors import Rejected
 from ...limits import JOBS_MAX
 from ...machine_state.jobs import RUN_KEYS, Miss, StoredCall, StoredJob, runs_of
 from ...machine_state.state import State
+from ...protocol import wordings
 from ...protocol.failure import shortened
 from ...snapshot.jobs import current_call
 from ...snapshot.writer import named
@@ -105,12 +106,7 @@ class JobRequests:
         if not job.left:
             raise Rejected("this job has visited all of its actors; --retry repeats failed visits")
         if not job.unvisited:
-            if self.executor.rules.errors_reworded:
-                raise Rejected(
-                    "this job cannot be resumed: it was cancelled under cluster version 8, which "
-                    "did not record the actors that were left"
-                )
-            raise Rejected("cluster version 8 has not kept the actors that this job did not visit")
+            raise Rejected(wordings.JOB_NOT_RESUMABLE.text(self.executor.rules))
         self._prepare_restart(job)
         self.state.jobs.resume(job, self.executor.rules)
         return self._row(job, {})
@@ -127,9 +123,7 @@ class JobRequests:
                     "its failed actors were quarantined, and may not match its filters: send the "
                     "command to those that do with `leftfold call`, and discard the job"
                 )
-            if self.executor.rules.errors_reworded:
-                raise Rejected("this job has nothing to retry: no visit was rejected or has failed")
-            raise Rejected("nothing of this job was rejected or has failed")
+            raise Rejected(wordings.NOTHING_TO_RETRY.text(self.executor.rules))
         self._prepare_restart(job)
         self.state.jobs.retry(job, self.executor.rules)
         return self._row(job, {})
@@ -167,11 +161,7 @@ class JobRequests:
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 (a validator may raise anything)
-            if self.executor.rules.errors_reworded:
-                raise Rejected(
-                    "the active build has no method that can take this job's command"
-                ) from None
-            raise Rejected("the active build has no method that can take its message") from None
+            raise Rejected(wordings.NO_METHOD_FOR_JOB.text(self.executor.rules)) from None
 
     def _name(self, actor_type: int, key: bytes) -> str:
         """Name an actor of a job. A later build may have removed its class."""

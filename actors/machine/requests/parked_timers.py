@@ -16,6 +16,7 @@ from ...errors import Rejected
 from ...machine_state.pending_effects import EFFECT, decode_effect
 from ...machine_state.state import State
 from ...machine_state.timers import Dropped, Timer
+from ...protocol import wordings
 from ...protocol.failure import shortened
 from ...snapshot.writer import named
 from ...system_messages import system_requests as requests
@@ -124,11 +125,7 @@ class ParkedTimers:
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 (a validator may raise anything)
-            if self.executor.rules.errors_reworded:
-                raise Rejected(
-                    "the active build has no method that can take this timer or result"
-                ) from None
-            raise Rejected("the active build has no method that can take it") from None
+            raise Rejected(wordings.NO_METHOD_FOR_TIMER.text(self.executor.rules)) from None
         id = timer.id
         if id in timers.by_id:  # It is the run of a schedule, which goes on.
             id = timers.reserve(self.executor.context.position, self.executor.rules)
