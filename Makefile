@@ -83,7 +83,7 @@ docs: build
 	rm -rf build/manual && mkdir -p build/manual && cp -r *.md docs build/manual && mv build/manual/docs/index.rst build/manual
 	$(BIN)/sphinx-build -q -W -C -D project=leftfold -D html_title=leftfold -D extensions=myst_parser -D html_theme=furo \
 		-D myst_heading_anchors=4 -D highlight_language=python -D html_show_copyright=0 \
-		-D suppress_warnings=misc.highlighting_failure build/manual build/site
+		-D exclude_patterns=DESCRIPTION.md -D suppress_warnings=misc.highlighting_failure build/manual build/site
 
 .PHONY: demo
 demo: $(VENV)/.installed

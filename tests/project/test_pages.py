@@ -27,6 +27,13 @@ def test_the_bank_of_the_readme_has_twenty_lines_or_fewer() -> None:
     assert len([line for line in bank.splitlines()[1:] if line.strip()]) <= 20
 
 
+def test_the_description_for_indexes_has_the_bank_and_no_relative_link() -> None:
+    description = (ROOT / "DESCRIPTION.md").read_text()
+
+    assert readme_file("bank.py") in description
+    assert re.findall(r"\]\((?!https://).*?\)", description) == []
+
+
 def test_every_command_is_on_some_page() -> None:
     text = "".join(page.read_text() for page in PAGES if page.name != "cli.md")
 
