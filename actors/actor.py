@@ -299,8 +299,8 @@ def actor(
     - `id`: a number from 1 to 65535, which must never change.
     - `key`: the key type: str, int (signed, 64 bits), bytes or UUID.
     - `emits`: the message classes that its handlers may emit as events.
-    - `version`: the version of its fields, including nested ones. Increase it by one on any change
-      other than adding fields with defaults.
+    - `version`: the version of its fields, including nested fields. Increase it by one when you add
+      an `@upcast` method, to convert stored values. Adding, renaming or widening a field needs none.
     - `oldest`: the oldest version that can still be read.
     - `allow`: who may call it and receive its events, as for an `Actor`.
 

@@ -76,12 +76,12 @@ def message(
 
     - `id`: a number from 1 to 65535, which must never change. Without one, the message is
       identified by its class name, and `was` gives the former name after a rename.
-    - `version`: the version of its fields. Increase it by one on any change other than adding
-      fields with defaults.
+    - `version`: the version of its fields. Increase it by one when you add an `@upcast` method, to
+      convert older messages. Adding, renaming or widening a field needs none.
     - `oldest`: the oldest version that can still be read.
 
-    Upgrade a message's readers first: clients for a reply or an event, and the cluster for a
-    command or a query.
+    Update the cluster before its clients. The exception is a new `version` of a reply or an event:
+    no client can read a newer version than its own, so give the clients that class first.
 
         @message(id=3)
         class Bid(Command[None]):

@@ -227,8 +227,10 @@ class Folded:
         """Those that it has warned of. Each further command would do so with another count."""
         self.log: list[LoggedEntry] = []
         self.events: list[Event] = []
+        """All events so far, oldest first. Each has its `message`, its `actor` class and `key`, its
+        `position` and `time_ns`, and in `to` the callers who may see it, or None if it is public."""
         self.posts: list[Post] = []
-        """Posts to other clusters that `carry` has not delivered yet."""
+        """The cross-shard messages that `carry` has not delivered yet."""
         self.time_ns = self._start_ns if now is None else instant_ns(now, "now")
         self._requests: dict[str, int] = {}
         """By caller, the last request of the caller's session."""
@@ -329,7 +331,7 @@ class Folded:
         return rows
 
     def retry_dropped(self, *, timers: bool = False) -> None:
-        """Deliver those again, as an operator would; or with `timers`, the timers that were dropped."""
+        """Deliver the messages in `dropped` again, or with `timers`, the rejected timers."""
         self.ask_system((requests.RetryDroppedTimers if timers else requests.RetryDropped)(None))
         self.advance()
 
@@ -517,7 +519,7 @@ class Folded:
         self.run_jobs()
 
     def discard_job(self, id: int) -> None:
-        """Forget an ended job, as an operator would."""
+        """Remove an ended job from the list, as an operator would."""
         self.ask_system(DiscardJob(id))
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:

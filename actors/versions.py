@@ -54,9 +54,12 @@ Fields: TypeAlias = dict[str, Any]
 """The plain values of an object by field name, which an `@upcast` method takes and returns.
 
 ```python
-def from_euros(fields: Fields) -> Fields:
-    return {"cents": 100 * fields["euros"]}
+def split_name(fields: Fields) -> Fields:
+    first, _, last = fields.pop("name").partition(" ")
+    return fields | {"first_name": first, "last_name": last}
 ```
+
+A Decimal, a date or a UUID is a string here, unless the upcaster gives its type in `types`.
 """
 Lift = Callable[[Fields], Fields]
 L = TypeVar("L", bound=Lift)
@@ -86,7 +89,7 @@ def upcast(
                 return {"cents": int(100 * fields["euros"])}
 
     The fields are plain values, so a Decimal, a date or a UUID is a string, and an object is a dict.
-    If you compute with such a field, give its type in `types`.
+    If you do arithmetic on such a field, give its type in `types`.
 
     Data that is several versions old passes through each upcaster in turn. `after` names a migration
     of an earlier release that this one relies on: a cluster that has not run it refuses the build.

@@ -14,10 +14,12 @@ import re
 import sys
 import tempfile
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from importlib import import_module
 from pathlib import Path
 from typing import Any
+
+import attrs
 
 from ..runtime.client import BlockingClient, Client, ClientError
 from ..runtime.metrics.definitions import schema
@@ -63,6 +65,7 @@ PLUMBING = {
         "claims written numbered shared_schema id_of shapes has_sets has_deques sorts_sets needs_entropy message_for encode decode"
         " decode_whole encode_result decode_effect lift route_for actor_type is_query encode_key"
         " decode_key stray_migrations has_upcasters is_strict_under migrations_after rejections"
+        " namespace"
     ),
     "Folded": "app apps app_of ask_system slot apply",
     "Retry": "pause_ns",
@@ -74,12 +77,50 @@ PLUMBING = {
     "Scenario": "apply",
 }
 """Members that only leftfold itself uses, which the reference leaves out."""
+CLIENT_NAMES = {"BlockingClient", "Client"}
+CLIENT_INTRODUCTION = """\
+## Options and methods of clients
+
+Both clients have these, unless a name is marked. Pass the options to `connect`. The examples are for
+asyncio: with a `BlockingClient`, leave out `await`, and `ask_many` returns a list."""
+ERROR_INTRODUCTION = """\
+### ClientError
+
+{}
+
+These are the subclasses of `ClientError`. Decide what to do by `applied` and `may_retry`, and not by the class:
+`except` also catches subclasses, whose values may differ."""
+SHOWN_WITH_ARGUMENTS = {"Guest", "Hours", "Index", "Response", "Retry", "SqlLimits", "Webhook"}
+"""The classes that users construct, but whose `__init__` attrs writes."""
 MESSAGE_CLASS_NAMES = {"Command", "actor", "handler", "message", "on_timer", "state"}
 OTHER_MODULES = {
     "leftfold.actors.webhook": ("Webhook", "Response"),
     "leftfold.actors.float_functions": ("power", "exp", "log"),
+    "leftfold.tools.sql": ("run_sql", "export_sql", "SqlLimits", "Result", "Column"),
 }
 """Public names that are imported from their own modules."""
+CLI_INTRODUCTION = """\
+## Common options
+
+Each command below names those of these options that it takes.
+
+| Option | Meaning |
+|---|---|
+{}
+
+With neither a directory nor `--connect`, a command uses the project's cluster. That is the one in
+`LEFTFOLD_DIR`, or else in `dir` under `[run]` in leftfold.toml, or else in `leftfold-data` or
+`leftfold-cluster`, whichever is running. [Error codes](errors.md#exit-codes) lists the exit codes."""
+DIRECTORY_HELP = "The data directory of a replica, or of `leftfold up`. Default: the project's."
+COMMON_OPTIONS = {
+    "APP": "The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.",
+    "DIRECTORY": DIRECTORY_HELP,
+    "--dir": DIRECTORY_HELP,
+    "--connect": "Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.",
+    "--config": "The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.",
+    "--json": "Print one JSON object.",
+}
+"""A command describes one of these itself only if its help says something else."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
@@ -91,19 +132,37 @@ def api_page() -> str:
         for name, value in main.items()
         if inspect.isclass(value) and issubclass(value, Exception)
     }
-    plain = main.keys() - errors.keys() - MESSAGE_CLASS_NAMES
-    sections = {
-        "Applications and clients\n\nImport these from `leftfold`.": plain,
-        "Message classes\n\nImport these from `leftfold`. Only apps with "
-        "[message classes](../guides/message-classes.md) need them.": MESSAGE_CLASS_NAMES,
-        "Exceptions\n\nImport these from `leftfold`.": errors.keys(),
-        "Testing\n\nImport these from `leftfold.testing`.": testing.keys() - main.keys(),
-    }
-    blocks = [NOTICE, "# Python API", API_INTRODUCTION]
-    for heading, names in sections.items():
-        blocks.append(f"## {heading}")
+    client_errors = {name: cls for name, cls in errors.items() if issubclass(cls, ClientError)}
+
+    def section(heading: str, names: Iterable[str]) -> Iterator[str]:
+        yield f"## {heading}"
         for name in sorted(names, key=lambda name: (name.lower(), name)):
-            blocks += [f"### {name}", *_name_blocks(name, (main | testing)[name])]
+            yield from (f"### {name}", *_name_blocks(name, (main | testing)[name]))
+
+    blocks = [
+        NOTICE,
+        "# Python API",
+        API_INTRODUCTION,
+        *section(
+            "Applications\n\nImport these from `leftfold`.",
+            main.keys() - errors.keys() - MESSAGE_CLASS_NAMES - CLIENT_NAMES,
+        ),
+        *section("Clients\n\nImport these from `leftfold`.", CLIENT_NAMES),
+        *_client_member_blocks(),
+        "## Exceptions of clients",
+        "Import these from `leftfold`. A client also raises a handler's [`Rejected`](#rejected).",
+        *_client_error_blocks(client_errors),
+        *section(
+            "Exceptions of apps and workers\n\nImport these from `leftfold`.",
+            errors.keys() - client_errors.keys(),
+        ),
+        *section(
+            "Message classes\n\nImport these from `leftfold`. Only apps with "
+            "[message classes](../guides/message-classes.md) need them.",
+            MESSAGE_CLASS_NAMES,
+        ),
+        *section("Testing\n\nImport these from `leftfold.testing`.", testing.keys() - main.keys()),
+    ]
     blocks += ["## FIX\n\nImport `fix` from `leftfold`."]
     for name, value in sorted(_exports("leftfold.fix").items(), key=lambda item: item[0].lower()):
         blocks += [f"### fix.{name}", *_name_blocks(name, value)]
@@ -111,8 +170,8 @@ def api_page() -> str:
         blocks += [f"## {module}"]
         for name in names:
             value = getattr(import_module(module), name)
-            if inspect.isclass(value):
-                blocks.append(f"`{name}({', '.join(inspect.signature(value).parameters)})`")
+            if inspect.isclass(value) and name not in SHOWN_WITH_ARGUMENTS:
+                blocks.append(_constructor(value))
             blocks += _name_blocks(name, value)
     return EXAMPLE.sub(_fenced, "\n\n".join(filter(None, blocks)) + "\n")
 
@@ -149,18 +208,57 @@ def _variable_blocks(name: str) -> list[str]:
 
 
 def _class_blocks(cls: type) -> Iterator[str]:
-    blocks = _member_blocks(cls)
-    yield inspect.cleandoc(vars(cls).get("__doc__") or "")
+    if cls.__name__ in SHOWN_WITH_ARGUMENTS:
+        yield _constructor(cls)
+    yield _class_docstring(cls)
     if issubclass(cls, BaseException):
-        yield f"A subclass of {' and '.join(f'`{base.__name__}`' for base in cls.__bases__)}."
-    if issubclass(cls, ClientError):
-        yield f"`applied` is `{cls.applied}`, and `may_retry` is `{cls.may_retry}`."
-    if cls is Client:
-        same = _member_blocks(BlockingClient).values()
-        listed = ", ".join(f"`{name}`" for name, block in blocks.items() if block in same)
-        yield f"These are the same as in [`BlockingClient`](#blockingclient): {listed}."
-        blocks = {name: block for name, block in blocks.items() if block not in same}
-    yield from blocks.values()
+        yield f"A subclass of {_bases(cls)}."
+    if cls.__name__ not in CLIENT_NAMES:
+        yield from _member_blocks(cls).values()
+
+
+def _class_docstring(cls: type) -> str:
+    return inspect.cleandoc(vars(cls).get("__doc__") or "")
+
+
+def _bases(cls: type) -> str:
+    return " and ".join(f"`{base.__name__}`" for base in cls.__bases__)
+
+
+def _constructor(cls: type) -> str:
+    signature = inspect.signature(cls)
+    parameters = [each.replace(annotation=each.empty) for each in signature.parameters.values()]
+    text = str(signature.replace(parameters=parameters, return_annotation=signature.empty))
+    return f"`{cls.__name__}{text.replace('=NOTHING', '=...')}`"
+
+
+def _client_member_blocks() -> Iterator[str]:
+    """One listing for both clients."""
+    yield CLIENT_INTRODUCTION
+    for_asyncio, blocking = _member_blocks(Client), _member_blocks(BlockingClient)
+    for name, block in (blocking | for_asyncio).items():
+        if name not in blocking:
+            yield block.replace("\n", " (asyncio only)\n", 1)
+        elif name not in for_asyncio:
+            yield block.replace("\n", " (blocking only)\n", 1)
+        else:
+            yield block
+
+
+def _client_error_blocks(errors: dict[str, Any]) -> Iterator[str]:
+    """`ClientError`, a table of its subclasses, and their attributes."""
+    yield ERROR_INTRODUCTION.format("\n\n".join(_class_blocks(ClientError)))
+    subclasses = {name: cls for name, cls in sorted(errors.items()) if cls is not ClientError}
+    rows = ["| Exception | Base | Meaning | `applied` | `may_retry` |", "|---|---|---|---|---|"]
+    for name, cls in subclasses.items():
+        meaning = " ".join(_class_docstring(cls).split())
+        rows.append(
+            f"| `{name}` | {_bases(cls)} | {meaning} | `{cls.applied}` | `{cls.may_retry}` |"
+        )
+    yield "\n".join(rows)
+    for name, cls in subclasses.items():
+        for block in _member_blocks(cls).values():
+            yield block.replace("**`", f"**`{name}.", 1)
 
 
 def _member_blocks(cls: type) -> dict[str, str]:
@@ -171,6 +269,11 @@ def _member_blocks(cls: type) -> dict[str, str]:
         is_in_c = "._" in base.__module__
         if base.__module__.startswith("leftfold.") and not is_in_c and not is_listed_elsewhere:
             members |= _members(_definition(base))
+    if cls.__name__ in CLIENT_NAMES:
+        for option in attrs.fields(cls):
+            if option.kw_only and option.name in members:
+                signature, docstring = members[option.name]
+                members[option.name] = f"{signature} = {option.default!r}", docstring
     hidden = PLUMBING.get(cls.__name__, "").split()
     return {
         name: f"**`{signature.replace('__init__', cls.__name__)}`**\n\n{docstring}"
@@ -189,7 +292,17 @@ def _members(node: ast.AST) -> dict[str, tuple[str, str]]:
             members[name] = f"{name}: {annotation}", docstring
     for method in _methods(node):
         members[method.name] = _signature(method, is_method=True), _docstring(method)
+        if method.name == "__init__":
+            members |= _instance_attributes(method)
     return members
+
+
+def _instance_attributes(init: Function) -> dict[str, tuple[str, str]]:
+    """Those that `__init__` annotates and documents."""
+    return {
+        name.removeprefix("self."): (signature.removeprefix("self."), docstring)
+        for name, (signature, docstring) in _members(init).items()
+    }
 
 
 def _methods(node: ast.AST) -> Iterator[Function]:
@@ -225,7 +338,8 @@ def _docstring(function: Function) -> str:
 
 def cli_page() -> str:
     """Every command with its options, grouped as in `leftfold --help`."""
-    blocks = [NOTICE, "# Command line", "`leftfold COMMAND --help` also shows the defaults."]
+    rows = "\n".join(f"| `{name}` | {meaning} |" for name, meaning in COMMON_OPTIONS.items())
+    blocks = [NOTICE, "# Command line", CLI_INTRODUCTION.format(rows)]
     for task, commands in TASKS.items():
         blocks.append(f"## {task}")
         for name, summary in commands.items():
@@ -238,7 +352,11 @@ def _command_blocks(title: str, summary: str, command: Any) -> Iterator[str]:
     yield from (f"### {title}", summary)
     if command.default_command is not None:
         arguments = command.assemble_argument_collection(parse_docstring=True)
-        if lines := [_option(argument) for argument in arguments if argument.show]:
+        shown = [argument for argument in arguments if argument.show]
+        lines = [_option(argument) for argument in shown if not _is_common(argument)]
+        if common := [_names(argument) for argument in shown if _is_common(argument)]:
+            lines.append(f"- [Common options](#common-options): {'; '.join(common)}")
+        if lines:
             yield "\n".join(lines)
     for name in command:
         if not name.startswith("-"):
@@ -246,10 +364,29 @@ def _command_blocks(title: str, summary: str, command: Any) -> Iterator[str]:
             yield from _command_blocks(f"{title} {name}", first_line, command[name])
 
 
+def _names(argument: Any) -> str:
+    return ", ".join(f"`{name}`" for name in argument.parameter.name)
+
+
+def _is_common(argument: Any) -> bool:
+    description = " ".join((argument.parameter.help or "").split())
+    return COMMON_OPTIONS.get(argument.parameter.name[0]) == description
+
+
 def _option(argument: Any) -> str:
-    names = ", ".join(f"`{name}`" for name in argument.parameter.name)
-    description = textwrap.indent((argument.parameter.help or "").strip(), "  ").lstrip()
-    return f"- {names}: {description}".rstrip(": ")
+    description = (argument.parameter.help or "").strip()
+    if "default" not in description.lower() and (default := _default(argument)):
+        description += f" Default: `{default}`."
+    return f"- {_names(argument)}: {textwrap.indent(description, '  ').lstrip()}".rstrip(": ")
+
+
+def _default(argument: Any) -> str:
+    """An option's default as it is typed; empty for a flag, or if it has none."""
+    default = argument.field_info.default
+    if default in (inspect.Parameter.empty, None) or isinstance(default, bool):
+        return ""
+    values: Any = default if isinstance(default, tuple | list) else [default]
+    return " ".join(f"{value:g}" if isinstance(value, float) else str(value) for value in values)
 
 
 def metrics_page() -> str:

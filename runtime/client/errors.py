@@ -43,6 +43,8 @@ class ClientError(LeftfoldError):
     ```python
     try:
         client.ask("alice", Account.deposit(100))
+    except Unknown as unknown:
+        client.resolve(unknown)
     except ClientError as error:
         print("try again later" if error.may_retry else f"applied: {error.applied}")
     ```
@@ -66,15 +68,7 @@ def _blank(cls: type[ClientError], args: tuple[object, ...]) -> ClientError:
 
 class Disconnected(ClientError):
     """There is no connection to the cluster. Send the command again only if `may_retry` is true:
-    after the subclasses `ClientClosed` and `WrongCluster`, it may have been applied.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except Disconnected as error:
-        print("try again later" if error.may_retry else "the deposit may have been made")
-    ```
-    """
+    after the subclasses `ClientClosed` and `WrongCluster`, it may have been applied."""
 
     applied = False
     may_retry = True
@@ -82,15 +76,7 @@ class Disconnected(ClientError):
 
 class ClientClosed(Disconnected):
     """The client was closed, or belongs to the parent process. A pending command may have been
-    applied.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except ClientClosed:
-        print("shutting down; the deposit may have been made")
-    ```
-    """
+    applied."""
 
     applied = None
     may_retry = False
@@ -99,32 +85,15 @@ class ClientClosed(Disconnected):
 
 
 class WrongCluster(Disconnected):
-    """The replica at this address belongs to another cluster. A pending command may have been
-    applied.
-
-    ```python
-    try:
-        with BlockingClient.connect(address, cluster=cluster_id) as client:
-            client.ask("alice", Account.deposit(100))
-    except WrongCluster:
-        print(f"{address} is not the bank")
-    ```
-    """
+    """The replica at this address belongs to another cluster, as after a restore: see the option
+    `on_restore`. A pending command may have been applied."""
 
     applied = None
     may_retry = False
 
 
 class Unknown(ClientError):
-    """No reply arrived in time, so the command may or may not be applied. Call `resolve(unknown)`.
-
-    ```python
-    try:
-        cents = client.ask("alice", Account.deposit(100))
-    except Unknown as unknown:
-        cents = client.resolve(unknown)
-    ```
-    """
+    """No reply arrived in time, so the command may or may not be applied. Call `resolve(unknown)`."""
 
     session_id: bytes = b""
     """The session in which the command has the number `request`."""
@@ -135,15 +104,7 @@ class Unknown(ClientError):
 
 
 class NotApplied(ClientError):
-    """An earlier process's request was not applied and never will be. It is safe to send again.
-
-    ```python
-    try:
-        cents = client.resolve(number)
-    except NotApplied:
-        cents = client.ask("alice", Account.deposit(100))
-    ```
-    """
+    """An earlier process's request was not applied and never will be. It is safe to send again."""
 
     applied = False
     may_retry = True
@@ -151,15 +112,7 @@ class NotApplied(ClientError):
 
 class Unreadable(ClientError):
     """This client's classes differ from the cluster's, so it cannot decode a reply or an event. The
-    command was applied.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except Unreadable:
-        print("the deposit was made, but this client needs an update")
-    ```
-    """
+    command was applied."""
 
     applied = True
     position: Position | None = None
@@ -167,75 +120,36 @@ class Unreadable(ClientError):
 
 
 class DiskFull(ClientError):
-    """The replica's disk is full. The command was not applied and never will be.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except DiskFull:
-        print("the bank is read-only for now")
-    ```
-    """
+    """The replica's disk is full, so the command was refused."""
 
     applied = False
     may_retry = True
 
 
 class MemoryFull(ClientError):
-    """The leader's memory is full. The command was not applied and never will be. Queries, and
-    commands that are marked `frees=True`, still work.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except MemoryFull:
-        print("the bank is read-only until it has closed some accounts")
-    ```
-    """
+    """The leader's memory is full, so the command was refused. Queries, and commands that are marked
+    `frees=True`, still work."""
 
     applied = False
     may_retry = True
 
 
 class TimedOut(ClientError, TimeoutError):
-    """A query was not answered in time. It is safe to send again.
-
-    ```python
-    try:
-        cents = client.query("alice", Account.balance(), deadline_s=0.1)
-    except TimedOut:
-        cents = client.query("alice", Account.balance())
-    ```
-    """
+    """A query was not answered in time. It is safe to send again."""
 
     applied = False
     may_retry = True
 
 
 class SessionExpired(ClientError):
-    """The cluster has forgotten the session, so the outcome of the command cannot be known. The
-    client goes on with a new session, unless it was resuming this one.
-
-    ```python
-    try:
-        cents = client.resolve(number)
-    except SessionExpired:
-        print("the outcome is no longer known: check the balance")
-    ```
-    """
+    """The session has expired, so the outcome of the command cannot be known. The
+    client goes on with a new session, unless it was resuming this one."""
 
 
 class RequestFailed(ClientError):
-    """The cluster answered the request with an error, at the log position `index` and `ordinal`.
-
-        try:
-            client.ask("alice", Account.deposit(100))
-        except RequestFailed as error:
-            print(f"{error.reason}, at {error.index}.{error.ordinal}")
-
-    For a query, that position is after all commands of the entry. The command was not applied,
-    except after the subclasses `AnswerForgotten` and `ReplyTooLarge`, and perhaps `OutOfOrder`.
-    """
+    """The cluster answered with the error `reason`, at the log position `index` and `ordinal`. The
+    command was not applied, except after the subclasses `AnswerForgotten` and `ReplyTooLarge`, and
+    perhaps `OutOfOrder`."""
 
     applied = False
 
@@ -247,85 +161,38 @@ class RequestFailed(ClientError):
 
     @property
     def position(self) -> Position:
-        """Subscribe after this position to get the later events."""
+        """Subscribe after this position to get the later events. A query comes after all commands
+        of its entry."""
         return self.index, self.ordinal, END_OF_INDEX
 
 
 class ActorFailed(RequestFailed):
     """A handler raised an exception, or stored a value of the wrong type. The command was rolled
-    back, and its actors stay in service (up to cluster version 5, they are quarantined).
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except ActorFailed as error:
-        print(f"debug it: leftfold replay DIR --to {error.index}.{error.ordinal} --pdb")
-    ```
-    """
+    back, and its actors stay in service."""
 
 
 class Quarantined(RequestFailed):
-    """The actor takes no commands: the replicas disagreed about it, or it failed in an older log.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except Quarantined as error:
-        print(f"this account is out of service: {error.reason}")
-    ```
-    """
+    """The actor is out of service, because the replicas disagreed about it."""
 
 
 class RequestRefused(RequestFailed):
     """The error comes from the cluster rather than from a handler. Check `applied`: after the
     subclasses `AnswerForgotten` and `ReplyTooLarge` the command has run, and after `OutOfOrder` it
-    may have.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except RequestRefused as error:
-        print(f"{error.reason}; applied: {error.applied}")
-    ```
-    """
+    may have."""
 
 
 class OutOfOrder(RequestRefused):
-    """An earlier request of the session was never applied.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except OutOfOrder:
-        print("open a new client, and check the balance")
-    ```
-    """
+    """An earlier request of the session was never applied."""
 
     applied = None
 
 
 class UnknownMessage(RequestRefused):
-    """No actor accepts this message from a client.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except UnknownMessage:
-        print("upgrade the cluster before this client")
-    ```
-    """
+    """No actor accepts this message from a client."""
 
 
 class BadRequest(RequestRefused):
-    """The request's key or body cannot be decoded, or is too large.
-
-    ```python
-    try:
-        client.ask(name, Account.deposit(100))
-    except BadRequest as error:
-        print(f"invalid request: {error.reason}")
-    ```
-    """
+    """The request's key or body cannot be decoded, or is too large."""
 
 
 class KeyOutOfRange(BadRequest, OverflowError):
@@ -344,81 +211,33 @@ class UnencodableText(UnicodeEncodeError, BadRequest):
 
 
 class WindowExceeded(RequestRefused):
-    """The session has too many requests in flight.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except WindowExceeded:
-        client.ask("alice", Account.deposit(100))  # the first one was not applied
-    ```
-    """
+    """The session has too many requests in flight."""
 
     may_retry = True
 
 
 class TooManySessions(RequestRefused):
-    """The cluster has reached its limit of sessions.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except TooManySessions:
-        print("share one client per process, and close those that are done")
-    ```
-    """
+    """The cluster has reached its limit of sessions."""
 
     may_retry = True
 
 
 class TooManyActors(RequestRefused):
-    """The cluster has reached its limit of actors.
-
-    ```python
-    try:
-        client.ask(name, Account.deposit(100))
-    except TooManyActors:
-        print("no new account can be opened")
-    ```
-    """
+    """The cluster has reached its limit of actors."""
 
 
 class NoSuchActor(RequestRefused):
-    """The query addressed an actor that does not exist.
-
-    ```python
-    try:
-        cents = client.query("alice", Account.balance())
-    except NoSuchActor:
-        cents = 0
-    ```
-    """
+    """The query addressed an actor that does not exist."""
 
 
 class AnswerForgotten(RequestRefused):
-    """The session has already acknowledged this reply, so the cluster no longer stores it.
-
-    ```python
-    try:
-        cents = client.resolve(number)
-    except AnswerForgotten:
-        cents = client.query("alice", Account.balance())
-    ```
-    """
+    """The command was applied, but the cluster no longer stores its reply."""
 
     applied = True
 
 
 class ReplyTooLarge(RequestRefused):
-    """The reply is larger than the limit. A command was applied nevertheless.
-
-    ```python
-    try:
-        cents = client.ask("alice", Account.deposit(100))
-    except ReplyTooLarge:
-        cents = client.query("alice", Account.balance())  # do not repeat the command
-    ```
-    """
+    """The reply is larger than the limit. A command was applied nevertheless."""
 
     applied = True
 
@@ -439,40 +258,16 @@ class ReplyTooLarge(RequestRefused):
 
 
 class Forbidden(RequestRefused):
-    """The role of the client's token, or the `allow=` of the method, does not permit this request.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except Forbidden:
-        print("this token may only read")
-    ```
-    """
+    """The role of the client's token, or the `allow=` of the method, does not permit this request."""
 
 
 class Skipped(RequestRefused):
-    """An operator skipped this command, so it was not applied.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except Skipped:
-        print("the deposit was not made")
-    ```
-    """
+    """An operator skipped this command, so it was not applied."""
 
 
 class EventsLost(ClientError):
-    """The events up to `floor` are no longer retained, or a restore has cut the log back to `floor`,
-    before the requested position. Subscribe after `floor` to accept the gap.
-
-    ```python
-    try:
-        event = next(client.events(actor=Account, after=position))
-    except EventsLost as error:
-        event = next(client.events(actor=Account, after=error.floor))
-    ```
-    """
+    """Events that a subscription asked for are no longer retained, or a restore has discarded its
+    position. To accept the gap, subscribe with `after=error.floor`."""
 
     def __init__(self, floor: tuple[int, int, int], reason: str = "") -> None:
         super().__init__(reason or f"events up to {floor} are no longer kept")

@@ -15,22 +15,28 @@ from types import ModuleType
 from typing import Any
 
 import pytest
-from attrs import define
 from paths import ROOT
 from processes.replica import replica
 
 import leftfold
 import leftfold.fix
 import leftfold.testing
-from leftfold import BlockingClient, Client, ClientError, EventsLost, Unknown
+from leftfold import BlockingClient, Client
 
 PAGE = (ROOT / "docs/reference/api.md").read_text()
 SECTIONS = dict(re.findall(r"^### ([\w.]+)\n(.*?)(?=^##|\Z)", PAGE, re.MULTILINE | re.DOTALL))
 EXAMPLE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SHARED_APP, *_ = EXAMPLE.findall(PAGE)
 EXAMPLES = [(name, text) for name, section in SECTIONS.items() for text in EXAMPLE.findall(section)]
-METHOD_EXAMPLES = re.findall(r":\n`(.+)`\.$", PAGE, re.MULTILINE)
-"""The one-line examples that end the first sentence about a method."""
+METHOD_EXAMPLES = [
+    example
+    for cls in (BlockingClient, Client)
+    for _, method in inspect.getmembers(cls, inspect.isfunction)
+    for example in re.findall(r":\n`(.+)`\.(?: With|$)", inspect.getdoc(method) or "", re.MULTILINE)
+]
+"""The one-line examples that end the first sentence about a client's method."""
+TABULATED = re.findall(r"^\| `(\w+)` \|", PAGE, re.MULTILINE)
+"""The subclasses of `ClientError`, which share its example."""
 IMPORTS = """\
 from datetime import timedelta
 from decimal import Decimal
@@ -47,7 +53,7 @@ IMPLICIT = ("Context", "Event", "Simulation")
 
 def test_every_public_name_has_a_description_and_an_example():
     for_fix = (f"fix.{name}" for name in leftfold.fix.__all__)
-    assert set(SECTIONS) == {*leftfold.__all__, *leftfold.testing.__all__, *for_fix}
+    assert {*SECTIONS, *TABULATED} == {*leftfold.__all__, *leftfold.testing.__all__, *for_fix}
     assert len(EXAMPLES) == len(EXAMPLE.findall(PAGE)) - 1
     for name, section in SECTIONS.items():
         description, _, rest = section.partition("```python\n")
@@ -70,26 +76,6 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         sys.modules.pop("shared_app", None)
 
 
-@define
-class FailsOnce:
-    """A client whose first call raises a given error, since most errors are hard to provoke."""
-
-    client: BlockingClient
-    error: type[ClientError] | None
-
-    def __getattr__(self, name: str) -> Any:
-        def call(*arguments: Any, **options: Any) -> Any:
-            method, error, self.error = getattr(self.client, name), self.error, None
-            if error is None:
-                return method(*arguments, **options)
-            if error is Unknown:
-                return method(*arguments, deadline_s=0)
-            inspect.signature(method).bind(*arguments, **options)
-            raise error(leftfold.BEFORE_ALL if error is EventsLost else "the reason")
-
-        return call
-
-
 @pytest.mark.parametrize(("name", "example"), EXAMPLES, ids=[name for name, _ in EXAMPLES])
 def test_the_example_runs(name, example, address, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
@@ -98,18 +84,9 @@ def test_the_example_runs(name, example, address, tmp_path, monkeypatch):
     module = ModuleType("example")
     module.__file__ = str(file)
     monkeypatch.setitem(sys.modules, "example", module)
-    value = getattr(leftfold, name, None)
-    is_error = inspect.isclass(value) and issubclass(value, ClientError)
     with BlockingClient.connect(address) as client:
         client.ask("alice", importlib.import_module("shared_app").Account.deposit(1))
-        vars(module).update(
-            client=FailsOnce(client, value) if is_error else client,
-            address=address,
-            cluster_id=b"another cluster.",
-            name="bob",
-            number=1,
-            position=leftfold.BEFORE_ALL,
-        )
+        vars(module).update(client=client)
         code = compile(file.read_text(), file, "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
         if coroutine := eval(code, vars(module)):
             asyncio.run(coroutine)

@@ -1,46 +1,19 @@
-"""Errors say whether the command was applied and whether to retry, in line with the manual."""
+"""Errors say whether the command was applied and whether to retry."""
 
-import re
-
-import pytest
-from paths import ROOT
-
-import leftfold
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.client.errors import NEVER_APPLIED, ClientError, ReplyTooLarge, failure
 
-ROW = re.compile(r"^\| (`\w+`(?:, `\w+`)*) \| .* \| `(\w+)` \| `(\w+)` \|$", re.MULTILINE)
-PAGE = ROOT / "docs/reference/python-clients.md"
-ROWS = [
-    (name, applied, may_retry)
-    for names, applied, may_retry in ROW.findall(PAGE.read_text())
-    for name in re.findall(r"\w+", names)
-]
-
-
-def test_the_manual_lists_the_errors() -> None:
-    assert len(ROWS) >= 16
-
-
-@pytest.mark.parametrize(("name", "applied", "may_retry"), ROWS)
-def test_an_error_matches_its_row_in_the_manual(name: str, applied: str, may_retry: str) -> None:
-    error = getattr(leftfold, name)
-
-    assert (str(error.applied), str(error.may_retry)) == (applied, may_retry)
-
 
 def test_no_class_promises_what_is_false_of_a_subclass() -> None:
-    """`except` also catches subclasses, so a class's texts must name each one that differs."""
+    """`except` also catches subclasses, so a class's docstring must name each one that differs."""
 
     def below(cls):
         return [each for child in cls.__subclasses__() for each in (child, *below(child))]
 
-    lines = PAGE.read_text().splitlines()
     for base in below(ClientError):
-        rows = [line for line in lines if line.startswith(f"| `{base.__name__}`")]
         for error in below(base):
             if error.applied != base.applied:
-                assert all(error.__name__ in text for text in (base.__doc__, *rows)), (base, error)
+                assert error.__name__ in base.__doc__, (base, error)
 
 
 def test_only_unapplied_commands_may_be_retried() -> None:
