@@ -206,8 +206,8 @@ def on_result(method: F, /) -> F:
 
 
 def on_returned(method: F, /) -> F:
-    """Mark a method that receives a posted command that the other cluster did not execute: `(self,
-    command, returned, context) -> None`.
+    """Mark a method that receives a bounce, which is a cross-shard message (a post) that the other
+    cluster did not execute: `(self, command, returned, context) -> None`.
 
     ```python
     @message(id=1)
@@ -228,7 +228,7 @@ def on_returned(method: F, /) -> F:
 
 
 def returned(posted: object, /) -> Callable[[F], F]:
-    """Mark a method that receives failed posts of a plain command, as `@on_returned` does.
+    """Mark a method that receives the bounces of a plain command, as `@on_returned` does.
 
         class Payer(Actor[str]):
             cents: int = 0
@@ -300,7 +300,8 @@ def actor(
     - `key`: the key type: str, int (signed, 64 bits), bytes or UUID.
     - `emits`: the message classes that its handlers may emit as events.
     - `version`: the version of its fields, including nested fields. Increase it by one when you add
-      an `@upcast` method, to convert stored values. Adding, renaming or widening a field needs none.
+      an `@upcast` method, to convert stored values. A field that is renamed, widened, or added with
+      a default needs no new version.
     - `oldest`: the oldest version that can still be read.
     - `allow`: who may call it and receive its events, as for an `Actor`.
 

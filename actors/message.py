@@ -77,7 +77,8 @@ def message(
     - `id`: a number from 1 to 65535, which must never change. Without one, the message is
       identified by its class name, and `was` gives the former name after a rename.
     - `version`: the version of its fields. Increase it by one when you add an `@upcast` method, to
-      convert older messages. Adding, renaming or widening a field needs none.
+      convert older messages. A field that is renamed, widened, or added with a default needs no new
+      version.
     - `oldest`: the oldest version that can still be read.
 
     Update the cluster before its clients. The exception is a new `version` of a reply or an event:

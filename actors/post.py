@@ -35,7 +35,7 @@ Stamp = tuple[Int63, Int63, Int63, Int63]
 
 @frozen
 class Returned:
-    """Explains why a post came back: the actor `key` in `cluster` did not execute it.
+    """Why a cross-shard message has bounced: the actor `key` in `cluster` did not execute it.
 
         class Payer(Actor[str]):
             last_error: str = ""

@@ -208,7 +208,7 @@ class Folded:
         rules: int = NEWEST,
         now: datetime | None = None,
     ) -> None:
-        """`rules`: the cluster version, to see how a log of an older release behaves. `now`: the
+        """`rules`: the cluster (protocol) version, to see how an older leftfold behaves. `now`: the
         log time at the start; by default 14 November 2023, 22:13:20 UTC. `limits`: a
         `leftfold.actors.limits.Limits`, such as `Limits(actors_max=10)`, to test an app at one."""
         self.app = app
@@ -323,7 +323,7 @@ class Folded:
 
     @property
     def dropped(self) -> list[requests.ParkedRow]:
-        """The results and returned posts whose methods raised `Rejected`, oldest first. Each has a
+        """The results and bounced posts whose methods raised `Rejected`, oldest first. Each has a
         `message`, an `actor` and a `failure`, as `leftfold parked` shows them."""
         rows: list[requests.ParkedRow] = []
         while len(rows) < len(self.machine.state.timers.dropped):
@@ -659,7 +659,7 @@ class Folded:
 
 
 def carry(clusters: dict[str, Folded]) -> None:
-    """Deliver all posts to the clusters with these names, and return those that fail there.
+    """Deliver all cross-shard messages to the clusters with these names, and bounce those that fail.
 
     ```python
     class Payer(Actor[str]):

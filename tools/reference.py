@@ -102,7 +102,7 @@ OTHER_MODULES = {
 CLI_INTRODUCTION = """\
 ## Common options
 
-Each command below names those of these options that it takes.
+Each command below lists which of these options it takes.
 
 | Option | Meaning |
 |---|---|

@@ -217,16 +217,18 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
         assert fold.at(Counter, "visits").add(2) == 2
 
     The first command for a key creates its actor, with the defaults of the fields, unless the class
-    has a `@command(creates=True)`. Options go after the base class: `was="OldName"` after a rename;
-    `id=` to keep the data of an `@actor` class; `version=` and `oldest=` with upcasters; `emits=`
-    for events that the code does not name; `indexes=` for each compound `Index`; `removed=` for the
-    names of the fields and methods that it no longer has, whose stored values may be dropped.
+    has a `@command(creates=True)`. It inherits fields and methods from an `Actor` base, and from any
+    number of ordinary classes. Options go after the base class:
 
-    It inherits fields and methods from an `Actor` base, and from any number of ordinary classes.
-
-    `allow=` says which callers may send its commands and queries, and receive its events: "owner"
-    (the caller whose name is the key), "users" (any caller with a name), "anyone", or a function of
-    the actor that returns their names. Other clients get `Forbidden`.
+    - `allow`: which callers may send its commands and queries, and receive its events: "owner" (the
+      caller whose name is the key), "users" (any caller with a name), "anyone", or a function of
+      the actor that returns their names. Other clients get `Forbidden`.
+    - `indexes`: each compound `Index`.
+    - `emits`: the event classes that its code does not name.
+    - `was`: its former name, after a rename.
+    - `removed`: the fields and methods that it no longer has, whose stored values may be dropped.
+    - `version`, `oldest`: its version, and the oldest that its upcasters can read. Both start at 0.
+    - `id`: the id of the `@actor` class that it replaces, to keep that class's data.
     """
 
     __slots__ = ()

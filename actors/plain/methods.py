@@ -136,15 +136,19 @@ def command(
 
         assert Folded(App(actors=[Jar])).at(Jar, "bar").tip(50) == 50
 
-    It runs as a transaction. `internal`: only other actors may call it. `web`: browsers may.
-    `allow`: which callers may, in place of its class's option; see `Actor`.
-    `creates`: it creates its actor, and is rejected if that exists; the class's other commands are
-    then rejected if it does not.
-    `frees`: it deletes state, so it is accepted even while others fail with `MemoryFull`.
-    `leaves`: it ends a page's presence, so it runs even if the user has lost access since entering.
-    From a client, it never creates its actor.
-    `was`: its former name, after a rename. `id`: that of the message class which it replaces.
-    A function has no key, and gets the context if its first parameter is a `Context`.
+    It runs as a transaction. A function has no key, and gets the context if its first parameter is
+    a `Context`.
+
+    - `internal`: only other actors may call it.
+    - `web`: browsers may call it.
+    - `allow`: which callers may call it, in place of its class's option; see `Actor`.
+    - `creates`: it creates its actor, and is rejected if the actor exists. The class's other
+      commands are then rejected if the actor does not exist.
+    - `frees`: it deletes state, so it is accepted even while other commands fail with `MemoryFull`.
+    - `leaves`: it ends a web page's presence, so it runs even if the user has lost access since
+      entering. From a client, it never creates its actor.
+    - `was`: its former name, after a rename.
+    - `id`: the id of the message class that it replaces.
     """
     if creates and leaves:
         raise DefinitionError("a command for leaving never creates its actor: remove `creates`")

@@ -188,14 +188,14 @@ class Scenario(Folded):
 
     @property
     def timers(self) -> list[tuple[Key, Any, timedelta]]:
-        """The timers and schedules in the order they will fire, without parked ones. Each is its
+        """The timers and schedules in the order they will fire, without failed ones. Each is its
         actor's key, its message, and the time until it is due."""
         timers = self.machine.state.timers
         waiting = (timer for id, timer in timers.by_id.items() if id not in timers.parked)
         return pending_timers(self.app, waiting, self.time_ns)
 
     def return_post(self, post: Post, reason: str = "rejected") -> None:
-        """Have one of `posts` fail in the other cluster, and come back to its sender."""
+        """Have one of `posts` fail in the other cluster, and bounce back to its sender."""
         self._note("return_post", post, reason)
         self.posts.remove(post)
         self._returned += 1
