@@ -81,15 +81,15 @@ CLIENT_NAMES = {"BlockingClient", "Client"}
 CLIENT_INTRODUCTION = """\
 ## Options and methods of clients
 
-Both clients have these, unless a name is marked. Pass the options to `connect`. The examples are for
-asyncio: with a `BlockingClient`, leave out `await`, and `ask_many` returns a list."""
+Both clients have these, unless a name is marked. Pass the options to `connect`. The examples are
+for asyncio: with a `BlockingClient`, leave out `await`, and `ask_many` returns a list."""
 ERROR_INTRODUCTION = """\
 ### ClientError
 
 {}
 
-These are the subclasses of `ClientError`. Decide what to do by `applied` and `may_retry`, and not by the class:
-`except` also catches subclasses, whose values may differ."""
+These are the subclasses of `ClientError`. Decide what to do by `applied` and `may_retry`, and not
+by the class: `except` also catches subclasses, whose values may differ."""
 SHOWN_WITH_ARGUMENTS = {"Guest", "Hours", "Index", "Response", "Retry", "SqlLimits", "Webhook"}
 """The classes that users construct, but whose `__init__` attrs writes."""
 MESSAGE_CLASS_NAMES = {"Command", "actor", "handler", "message", "on_timer", "state"}
@@ -110,7 +110,7 @@ Each command below lists which of these options it takes.
 
 With neither a directory nor `--connect`, a command uses the project's cluster. That is the one in
 `LEFTFOLD_DIR`, or else in `dir` under `[run]` in leftfold.toml, or else in `leftfold-data` or
-`leftfold-cluster`, whichever is running. [Error codes](errors.md#exit-codes) lists the exit codes."""
+`leftfold-cluster`, whichever is running. See also the [exit codes](errors.md#exit-codes)."""
 DIRECTORY_HELP = "The data directory of a replica, or of `leftfold up`. Default: the project's."
 COMMON_OPTIONS = {
     "APP": "The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.",
