@@ -2,6 +2,8 @@
 
 process.py            the main loop: read the inputs, step Raft, execute its output
 startup.py            builds Raft and the other components from the recovered state
+rings.py              the ends of the rings, and which of them wake the process
+lifecycle.py          whether the replica serves, drains or leads
 readiness.py          decides when a replica that has started may serve
 leader_commit.py      tells it how far the cluster has committed
 drain.py              the end of a graceful stop
@@ -10,6 +12,8 @@ log_clock.py          keeps a leader's log time in step with the wall clock
 member_clocks.py      compares the clocks of the replicas, and finds a wrong one
 network.py            measures the round trip to each member
 windows.py            fits what may be in flight to the network
+network_fit.py        applies the round trips to the timeouts and windows
+watchdog.py           runs the checks for whatever has stopped or fallen behind
 stragglers.py         reports members that are silent, fall behind or receive a snapshot
 queries.py            queries and subscriptions, which are not in the log; refusals
 journal_writes.py     submits writes to the journal, and tracks what is durable
@@ -23,6 +27,7 @@ state_repair.py       replaces state that failed the replay check, or stops the 
 idle_digest.py        when an idle leader records the digest of its last replies
 member_addresses.py   updates the membership when a member returns at a new address
 raft_trace.py         writes each step of Raft as a JSON line, for tests and debugging
+proposing/            what a leader puts into the log, and when
 divergence/           detects replicas that diverge
 fast_path/            the common case of the main loop, in C
 admission/            which commands are taken from the gateway, and when

@@ -27,7 +27,7 @@ ENTRIES_MAX = 1024
 
 @define(eq=False)
 class LogicFeed:
-    """The producer of `apply`."""
+    """The producer of `apply`, and how far logic has got."""
 
     ring: Producer
     journal: JournalWrites
@@ -39,6 +39,10 @@ class LogicFeed:
     """The last entry that logic was given."""
     feedable: int = field(default=0, init=False)
     """The last entry that is committed and durable, and so may be given to logic."""
+    applied_index: int = field(init=False)
+    """The last entry that logic has reported as applied."""
+    digest: int = field(default=0, init=False)
+    """That of logic's outputs up to `applied_index`."""
     asked_through: int = field(init=False)
     unfed_bytes: int = field(default=0, init=False)
     """The room that entries proposed by this replica still need in `apply`."""
@@ -56,7 +60,7 @@ class LogicFeed:
     """Whether this replica does not serve yet. Then logic checks the digests in the entries."""
 
     def __attrs_post_init__(self) -> None:
-        self.asked_through = self.fed
+        self.asked_through = self.applied_index = self.fed
 
     # Bookkeeping
 
@@ -78,8 +82,9 @@ class LogicFeed:
         self.unfed_bytes = 0
         self.readable.clear()
 
-    def applied(self, index: int) -> None:
+    def applied(self, index: int, digest: int) -> None:
         """Note that logic has applied the entries up to `index`."""
+        self.applied_index, self.digest = index, digest
         if index >= self.restoring:
             self.restoring = 0
 

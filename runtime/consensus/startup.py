@@ -47,26 +47,35 @@ from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
 from .drain import Drain
+from .idle_digest import IdleDigest
 from .journal_writes import JournalWrites
 from .leadership.disk_handover import DiskHandover
 from .leadership.election_timeout import ElectionTimeout
 from .leadership.leader_placement import LeaderPlacement
 from .leadership.logic_lag import STUCK_NS, LagHandover, LogicLag
+from .lifecycle import Lifecycle
 from .log_clock import LogClock
 from .logic_feed import LogicFeed
 from .member_addresses import MemberAddresses
 from .member_clocks import MemberClocks
 from .network import Network
+from .network_fit import NetworkFit
 from .peer_messages import MESSAGE_FIXED_BYTES, PeerMessages
 from .preparations import Preparations
 from .process import HOUSEKEEPING_NS, Consensus
+from .proposing.build_entries import BuildEntries
+from .proposing.proposer import Proposer
+from .proposing.term import Term
+from .proposing.time_entries import TimeEntries
 from .queries import Queries
 from .raft_trace import RaftTrace
 from .readiness import Readiness
+from .rings import Rings
 from .standstill import Standstill
 from .state_repair import StateRepair
 from .stragglers import SnapshotProgress, Stragglers
 from .upgrades import Upgrades
+from .watchdog import Watchdog
 from .windows import Windows
 
 TICK_NS = 10_000_000
@@ -175,27 +184,9 @@ class Startup:
         raft = self._raft(recovered, tick_ns)
         snapshots = SnapshotSchedule(config.snapshot_log_bytes, snapshot)
         feed = LogicFeed(apply, journal, raft, snapshots, recovered.last, applied)
-        output_checks, state_checks = OutputChecks(raft), StateChecks(raft)
-        first_difference = FirstDifference(raft)
-        peers = PeerMessages(
-            raft,
-            send,
-            self.producers["bulk_send"],
-            journal,
-            self._initial_members(),
-            config.any_build,
-            report,
-            output_checks,
-            state_checks,
-            first_difference,
-        )
-        clocks = MemberClocks(raft, self.clock, peers.offers, peers.send_own, report)
-        peers.clocks = clocks
-        network = Network(raft, clocks)
-        peers.network = network
-        peers.windows = Windows(raft, network, config.limits, tick_ns)
+        peers = self._peers(raft, journal, snapshots, tick_ns)
+        clocks, network, output_checks = peers.clocks, peers.network, peers.output_checks
         election_timeout = ElectionTimeout(raft, network, config, tick_ns, report)
-        peers.repair = StateRepair(raft, peers, network, journal, snapshots, report)
         log_clock = LogClock(clocks, report)
         member_addresses = MemberAddresses(
             raft, peers, config.peer_address, report, election_timeout
@@ -260,45 +251,71 @@ class Startup:
         build = Build.read(offered.names)
         if config.peer_address:
             peers.announce_members(BuildOffer(build, offered.rules, bool(offered.sources)))
+        lifecycle = Lifecycle(raft)
+        proposer = Proposer(
+            raft, lifecycle, log_clock, journal, feed, compaction, memory, upgrades, counters
+        )
+        idle_digest = IdleDigest(raft, config.idle_digest_ms * NS_PER_MS)
+        time_entries = TimeEntries(proposer, feed, log_clock, network, idle_digest)
+        entry_bytes_max = config.limits.entry_bytes_max
+        build_entries = BuildEntries(
+            build, proposer, lifecycle, upgrades, preparations, entry_bytes_max, self.random_bytes
+        )
+        checks = output_checks, peers.state_checks, peers.first_difference
+        standstill = Standstill(raft, report, peers.serves)
+        stragglers = Stragglers(raft, output_checks.peers_applied, report)
         return Consensus(
             config=config,
             clock=self.clock,
-            identity=identity,
-            recovered=recovered,
-            random_bytes=self.random_bytes,
-            build=build,
-            tick_ns=tick_ns,
-            consumers=self.consumers,
-            producers=self.producers,
             counters=counters,
             report=report,
+            had_damage=recovered.damage != (0, 0),
+            tick_ns=tick_ns,
             raft=raft,
+            lifecycle=lifecycle,
+            rings=Rings(self.consumers, self.producers),
+            ingress=ingress,
+            queries=queries,
             journal=journal,
-            snapshots=snapshots,
             feed=feed,
             peers=peers,
-            member_addresses=member_addresses,
-            output_checks=output_checks,
-            divergence=DivergenceMonitor(
-                raft, output_checks, state_checks, first_difference, peers, snapshots, apply, report
+            proposer=proposer,
+            time_entries=time_entries,
+            build_entries=build_entries,
+            term=Term(
+                raft,
+                lifecycle,
+                self.clock,
+                log_clock,
+                proposer,
+                time_entries,
+                build_entries,
+                upgrades,
+                feed,
+                queries,
+                config.skip,
             ),
-            standstill=Standstill(raft, report, peers.serves),
+            upgrades=upgrades,
+            memory=memory,
+            snapshots=snapshots,
             compaction=compaction,
             forgetting=forgetting,
-            queries=queries,
-            ingress=ingress,
-            log_clock=log_clock,
-            network=network,
-            election_timeout=election_timeout,
-            windows=peers.windows,
-            placement=placement,
-            stragglers=Stragglers(raft, output_checks.peers_applied, report),
-            snapshot_progress=SnapshotProgress(counters, report),
-            disk_handover=disk_handover,
-            lag_handover=lag_handover,
-            memory=memory,
-            upgrades=upgrades,
-            preparations=preparations,
+            divergence=DivergenceMonitor(raft, *checks, peers, snapshots, apply, report),
+            watchdog=Watchdog(
+                feed, lag_handover, disk_handover, placement, standstill, stragglers, counters
+            ),
+            network_fit=NetworkFit(
+                raft,
+                network,
+                election_timeout,
+                lag_handover,
+                peers.windows,
+                ingress,
+                peers.repair,
+                SnapshotProgress(counters, report),
+                counters,
+            ),
+            member_addresses=member_addresses,
             admin_requests=AdminRequests(
                 identity,
                 raft,
@@ -325,8 +342,30 @@ class Startup:
             ),
             drain=Drain(raft, feed, snapshots, placement, config.snapshot_at_stop, report),
             admin_replies=admin_replies,
-            applied_index=applied,
         )
+
+    def _peers(
+        self, raft: Raft, journal: JournalWrites, snapshots: SnapshotSchedule, tick_ns: int
+    ) -> PeerMessages:
+        """The messages to and from peers, with the components that need nothing else."""
+        config, report = self.config, self.report
+        peers = PeerMessages(
+            raft,
+            self.producers["send"],
+            self.producers["bulk_send"],
+            journal,
+            self._initial_members(),
+            config.any_build,
+            report,
+            OutputChecks(raft),
+            StateChecks(raft),
+            FirstDifference(raft),
+        )
+        peers.clocks = MemberClocks(raft, self.clock, peers.offers, peers.send_own, report)
+        peers.network = Network(raft, peers.clocks)
+        peers.windows = Windows(raft, peers.network, config.limits, tick_ns)
+        peers.repair = StateRepair(raft, peers, peers.network, journal, snapshots, report)
+        return peers
 
     def _initial_members(self) -> Mapping[int, str]:
         """The peer addresses of the initial members. A replica that started alone is the only

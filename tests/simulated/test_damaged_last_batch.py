@@ -277,7 +277,9 @@ def test_a_vote_survives_damage_to_the_last_batch():
     with Cluster("counting:app", fast_path=False) as cluster:
         followers = cluster.followers()
         cluster.leader().kill()
-        (winner,) = cluster.run_until(lambda: [r for r in followers if r.consensus.leader])
+        (winner,) = cluster.run_until(
+            lambda: [r for r in followers if r.consensus.lifecycle.leader]
+        )
         (voter,) = (replica for replica in followers if replica is not winner)
         term = winner.consensus.raft.term
         winner.kill()

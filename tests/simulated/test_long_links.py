@@ -168,7 +168,8 @@ def test_a_snapshot_keeps_little_waiting_on_its_link_and_shows_its_progress():
         cluster.run_until(lambda: absent.counter("snapshot_received_bytes") > 15 * MB)
 
         on_the_link_bytes = 0.070 * 100 * MBIT
-        assert leader.consensus.windows.bulk_bytes_in_flight(absent.id) < 2.5 * on_the_link_bytes
+        windows = leader.consensus.peers.windows
+        assert windows.bulk_bytes_in_flight(absent.id) < 2.5 * on_the_link_bytes
         members = cluster.control(leader, "members", operation="list")["members"]
         assert 40 < members[absent.id - 1]["snapshot_percent"] < 70
 

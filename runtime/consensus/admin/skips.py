@@ -75,6 +75,8 @@ class Skips:
     """As it was at the start."""
     known: dict[Position, int]
     """The skipped commands, each with an index that its SKIP entry does not exceed."""
+    are_told: bool = field(default=False, init=False)
+    """Whether logic has been told them, and so may be given entries."""
     is_stalled: bool = field(default=False, init=False)
     """Whether logic has been in one command for STALLED_NS."""
     _seen: Position | None = field(default=None, init=False)
@@ -85,6 +87,7 @@ class Skips:
 
     def tell(self) -> None:
         """Tell logic the skips, before it is given any entry."""
+        self.are_told = True
         if self.known:
             written = self.feed.ring.write(
                 b"".join(slots.pack_skip(*position) for position in self.known)

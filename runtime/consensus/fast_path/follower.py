@@ -57,9 +57,9 @@ class FollowerLoop:
         follow = self._follow = ffi.new("struct follower_loop *")
         follow.calls = SHM_TABLE
         follow.bell = ffi.cast("struct doorbell *", self.bell.handle)
-        for at, ring in enumerate(consensus.inputs.consumers):
+        for at, ring in enumerate(consensus.rings.inputs.consumers):
             follow.inputs[at] = ffi.cast("struct ring_end *", ring.handle)
-        persist, apply, send = consensus.journal.ring, consensus.apply, consensus.send
+        persist, apply, send = consensus.journal.ring, consensus.rings.apply, consensus.rings.send
         for name, ring in (("persist", persist), ("apply", apply), ("send", send)):
             setattr(follow, name, ffi.cast("struct ring_end *", ring.handle))
             setattr(follow, f"{name}_bytes", ring.capacity)
@@ -96,14 +96,14 @@ class FollowerLoop:
 
     def _may_enter(self) -> bool:
         consensus = self.consensus
-        if not consensus.serving:
+        if not consensus.lifecycle.serving:
             return False  # The replay may not be over.
         raft, feed, peers = consensus.raft, consensus.feed, consensus.peers
         journal = consensus.journal
         return (
-            not consensus.draining
-            and not consensus.no_room
-            and consensus.skips_given
+            not consensus.lifecycle.draining
+            and not consensus.rings.no_room
+            and consensus.skips.are_told
             and consensus.snapshots.wanted is None
             and not consensus.admin_replies.waiting
             and not peers.unsent_peers
@@ -115,7 +115,7 @@ class FollowerLoop:
             and not feed.unfed_bytes
             and feed.is_steady
             and raft.follows_steadily
-            and raft.applied_index == consensus.applied_index
+            and raft.applied_index == feed.applied_index
             and raft.config.recent_bytes_max >= len(self._slots)
         )
 
@@ -162,7 +162,7 @@ class FollowerLoop:
 
     def _copy_in(self, exported: FastPathState) -> None:
         follow, consensus = self._follow, self.consensus
-        raft, deadline_ns = consensus.raft, consensus.deadline_ns
+        raft, deadline_ns = consensus.raft, consensus.time_entries.deadline_ns
         follow.id, follow.leader = raft.id, raft.leader_id
         follow.term, follow.vote = raft.term, raft.voted_for
         follow.tag = 0 if consensus.feed.has_subscribers else slots.SILENT
@@ -172,7 +172,7 @@ class FollowerLoop:
         follow.now = {
             "last": self._last,
             "handed_bytes": consensus.journal.handed_bytes,
-            "digest": consensus.digest,
+            "digest": consensus.feed.digest,
             "deadline_ns": slots.NO_DEADLINE if deadline_ns is None else deadline_ns,
             "given_bytes": 0,
             "digests_bytes": 0,
@@ -241,7 +241,7 @@ class FollowerLoop:
         consensus.feed.resume(fed, now.applying, 0, now.given_bytes)
         if now.digests_bytes:
             digests = bytes(ffi.buffer(follow.digests, now.digests_bytes))
-            consensus.output_checks.applied(now.digests_first, digests)
+            consensus.divergence.output_checks.applied(now.digests_first, digests)
         deadline_ns = None if now.deadline_ns == slots.NO_DEADLINE else now.deadline_ns
         consensus.applied(now.applied, now.digest, deadline_ns)
 

@@ -59,9 +59,9 @@ class LeaderLoop:
         lead = self._lead = ffi.new("struct leader_loop *")
         lead.calls = SHM_TABLE
         lead.bell = ffi.cast("struct doorbell *", self.bell.handle)
-        for at, ring in enumerate(consensus.inputs.consumers):
+        for at, ring in enumerate(consensus.rings.inputs.consumers):
             lead.inputs[at] = ffi.cast("struct ring_end *", ring.handle)
-        persist, apply = consensus.journal.ring, consensus.apply
+        persist, apply = consensus.journal.ring, consensus.rings.apply
         lead.persist = ffi.cast("struct ring_end *", persist.handle)
         lead.apply = ffi.cast("struct ring_end *", apply.handle)
         lead.persist_bytes, lead.apply_bytes = persist.capacity, apply.capacity
@@ -82,8 +82,8 @@ class LeaderLoop:
         lead.digests, lead.digests_bytes_max = self._digests, DIGESTS_BYTES_MAX
         self._peer_digests = ffi.new("uint8_t[]", DIGESTS_BYTES_MAX)
         lead.peer_digests, lead.peer_digests_bytes_max = self._peer_digests, DIGESTS_BYTES_MAX
-        lead.send = ffi.cast("struct ring_end *", consensus.send.handle)
-        lead.send_bytes = consensus.send.capacity
+        lead.send = ffi.cast("struct ring_end *", consensus.rings.send.handle)
+        lead.send_bytes = consensus.rings.send.capacity
         self._bind_metrics(lead, consensus.counters)
 
     def _bind_metrics(self, lead: "CData", counters: Counters) -> None:
@@ -122,11 +122,11 @@ class LeaderLoop:
     def enter(self) -> bool:
         """Hand the state to C if the next iteration qualifies for the fast path."""
         consensus = self.consensus
-        raft = consensus.raft
+        raft, time_entries = consensus.raft, consensus.time_entries
         if not self._may_enter() or not self._copy_in_flight(raft.applied_index + 1):
             return False
         lead, log, feed, journal = self._lead, raft.log, consensus.feed, consensus.journal
-        log_time, exported = consensus.log_time, raft.export_state()
+        log_time, exported = consensus.proposer.log_clock.time, raft.export_state()
         if not self._copy_queries(exported):
             return False
         self._initial = exported
@@ -143,15 +143,15 @@ class LeaderLoop:
             setattr(lead, name, number)
         lead.fed = feed.fed
         lead.handed_bytes, lead.repeats = journal.handed_bytes, bool(journal.repeated)
-        lead.records_outputs = consensus.records_outputs
+        lead.records_outputs = consensus.proposer.records_outputs
         lead.unfed_bytes = feed.unfed_bytes
         self._copy_peers(exported)
         copy_writes(lead.writes, journal, exported)
         lead.write_first, lead.write_count = 0, len(exported.writes)
-        deadline_ns, due_ns = consensus.deadline_ns, consensus.timer_due_ns
+        deadline_ns, due_ns = time_entries.deadline_ns, time_entries.due_ns
         lead.deadline_ns = slots.NO_DEADLINE if deadline_ns is None else deadline_ns
         lead.timer_due_ns = min(due_ns, TIME_MAX)
-        lead.digest, lead.time_entry = consensus.digest, consensus.time_entry
+        lead.digest, lead.time_entry = feed.digest, time_entries.newest
         self._copy_jobs()
         lead.has_subscribers = feed.has_subscribers
         lead.tick_due_ns, lead.tick_ns = consensus.next_tick_ns, consensus.tick_ns
@@ -166,10 +166,10 @@ class LeaderLoop:
         return True
 
     def _copy_jobs(self) -> None:
-        consensus = self.consensus
-        round_trip_ns = consensus.network.quorum_round_trip_ns
-        self._lead.job_entry = consensus.jobs.awaited_entry(consensus.raft.term, round_trip_ns)
-        self._lead.job_allowance_ns = consensus.jobs.allowance_ns
+        entries = self.consensus.time_entries
+        term, round_trip_ns = self.consensus.raft.term, entries.network.quorum_round_trip_ns
+        self._lead.job_entry = entries.jobs.awaited_entry(term, round_trip_ns)
+        self._lead.job_allowance_ns = entries.jobs.allowance_ns
         self._lead.offer_bytes = 0
 
     def _copy_queries(self, state: FastPathState) -> bool:
@@ -215,12 +215,12 @@ class LeaderLoop:
         consensus = self.consensus
         raft, feed, journal = consensus.raft, consensus.feed, consensus.journal
         if not (
-            consensus.leader
-            and consensus.serving
-            and not consensus.draining
-            and not consensus.no_room
+            consensus.lifecycle.leader
+            and consensus.lifecycle.serving
+            and not consensus.lifecycle.draining
+            and not consensus.rings.no_room
             and not consensus.divergence.suspect
-            and consensus.skips_given
+            and consensus.skips.are_told
             and consensus.snapshots.wanted is None
             and consensus.compaction.refusal is None
             and not consensus.memory.refusal
@@ -232,17 +232,17 @@ class LeaderLoop:
             and not journal.waiting
         ):
             return False
-        log_time = consensus.log_time
+        log_time = consensus.proposer.log_clock.time
         return (
             raft.is_steady
             and len(raft.progress) <= lib.LEADER_PEERS
             and raft.config.appends_in_flight_max <= lib.LEADER_FLIGHTS
             and feed.is_steady
-            and raft.applied_index == consensus.applied_index
+            and raft.applied_index == feed.applied_index
             and feed.fed == feed.feedable  # Otherwise Python waits for room in `apply`.
             and feed.feedable <= raft.log.last
             and len(journal.writes) <= CARRIED_ENTRIES_MAX
-            and consensus.proposals.all_after(consensus.applied_index)
+            and consensus.proposer.proposals.all_after(feed.applied_index)
             and log_time is not None
             and min(log_time.base_log_ns, log_time.base_monotonic_ns) >= 0
         )
@@ -255,7 +255,7 @@ class LeaderLoop:
         if last - first >= CARRIED_ENTRIES_MAX:
             return False
         lead.first, lead.last, lead.slots_bytes, lead.unapplied_bytes = first, last, 0, 0
-        undurable, proposed, reached = self.consensus.proposals.in_flight()
+        undurable, proposed, reached = self.consensus.proposer.proposals.in_flight()
         lead.undurable, lead.undurable_count = undurable or last + 1, 0
         if len(reached) > CARRIED_ENTRIES_MAX:
             return False
@@ -335,14 +335,14 @@ class LeaderLoop:
         feed.resume(lead.fed, lead.applying, lead.unfed_bytes, lead.given_bytes)
         if lead.digests_bytes:
             digests = bytes(ffi.buffer(self._digests, lead.digests_bytes))
-            consensus.output_checks.applied(lead.digests_first, digests)
+            consensus.divergence.output_checks.applied(lead.digests_first, digests)
         if lead.peer_digests_bytes:
             for _, _, slot in slots.slots_of(
                 memoryview(ffi.buffer(self._peer_digests, lead.peer_digests_bytes))
             ):
                 message = raft_messages.decode(slot)
                 assert isinstance(message, Digests)
-                consensus.output_checks.received(message)
+                consensus.divergence.output_checks.received(message)
         consensus.peers.dropped += lead.dropped
         deadline_ns = None if lead.deadline_ns == slots.NO_DEADLINE else lead.deadline_ns
         consensus.applied(lead.applied, lead.digest, deadline_ns)
@@ -352,10 +352,10 @@ class LeaderLoop:
     def _return_jobs(self) -> None:
         """Return the last batch of jobs that C has proposed. Logic has applied all earlier ones."""
         lead = self._lead
-        jobs = self.consensus.jobs
+        jobs, network = self.consensus.time_entries.jobs, self.consensus.time_entries.network
         proposed_ns = lead.entries[lead.job_entry - lead.first].since_ns
         jobs.take(memoryview(ffi.buffer(lead.offer, lead.offer_bytes)))
-        jobs.proposed(lead.job_entry, proposed_ns, self.consensus.network.quorum_round_trip_ns)
+        jobs.proposed(lead.job_entry, proposed_ns, network.quorum_round_trip_ns)
         jobs.allowance_ns = lead.job_allowance_ns
 
     def _return_proposals(self, run: memoryview) -> None:
@@ -367,7 +367,7 @@ class LeaderLoop:
         table = ffi.buffer(
             lead.entries + (first_unapplied - lead.first), (lead.last - lead.applied) * _ENTRY.size
         )
-        self.consensus.proposals.replace(
+        self.consensus.proposer.proposals.replace(
             lead.undurable,
             [
                 (index, since_ns, self._body(run, at, body_bytes), count)

@@ -63,10 +63,10 @@ class FastPath:
         if self._skips_left or not consensus.config.fast_path or consensus.skips.is_stalled:
             self._skips_left = max(0, self._skips_left - 1)
             return None
-        loop = self.leader_loop if consensus.leader else self.follower_loop
+        loop = self.leader_loop if consensus.lifecycle.leader else self.follower_loop
         if not loop.enter():
             return None
-        self.bell.watch(consensus.watched_serving)
+        self.bell.watch(consensus.rings.watched_serving)
         return loop
 
     def leave(self, loop: LeaderLoop | FollowerLoop) -> None:

@@ -6,13 +6,17 @@ from typing import Any, cast
 from simulated_raft.samples import lead, raft_with, take
 
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.raft import Raft
 from leftfold.runtime.consensus.compaction.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.consensus.divergence.first_difference import FirstDifference
 from leftfold.runtime.consensus.divergence.monitor import DivergenceMonitor
 from leftfold.runtime.consensus.divergence.outputs import OutputChecks
 from leftfold.runtime.consensus.divergence.state import StateChecks
+from leftfold.runtime.consensus.lifecycle import Lifecycle
 from leftfold.runtime.consensus.peer_messages import PeerMessages
 from leftfold.runtime.consensus.process import Consensus
+from leftfold.runtime.consensus.proposing.proposer import Proposer
+from leftfold.runtime.consensus.proposing.time_entries import TimeEntries
 from leftfold.runtime.consensus.startup import Startup
 from leftfold.runtime.protocol.slots import BY_SCHEDULE
 from leftfold.runtime.replica.clock import Clock, LogTime
@@ -22,19 +26,37 @@ from leftfold.shm import Producer
 TICK_NS = 5_000_000
 
 
+def proposer_of(raft: Raft, log_time: LogTime) -> Proposer:
+    """That of a leader that serves, has room for entries, and has applied entry 4."""
+    lifecycle = Lifecycle(raft)
+    lifecycle.leader = lifecycle.serving = True
+    stand_ins: dict[str, Any] = {
+        "log_clock": SimpleNamespace(time=log_time),
+        "journal": SimpleNamespace(room=lambda: 1 << 20, repeated=b"hard state"),
+        "feed": SimpleNamespace(proposed=lambda size: None, fed=1, applied_index=4),
+        "compaction": SimpleNamespace(due=lambda: BY_SCHEDULE, refusal=None),
+        "memory": None,
+        "upgrades": SimpleNamespace(active=SimpleNamespace(rules=1)),
+        "counters": SimpleNamespace(counters={"entries": SimpleNamespace(add=lambda: None)}),
+    }
+    return Proposer(raft, lifecycle, **stand_ins)
+
+
 def leading(*, time_entry: int) -> Consensus:
-    """A leader at time 0 with a timer that is due; it has applied entry 4, and its next tick is in
-    TICK_NS."""
+    """A leader at time 0 with a timer that is due; its next tick is in TICK_NS."""
     shell: Any = Consensus.__new__(Consensus)
+    shell.raft = raft_with([])
+    lead(shell.raft, 2, 3)
+    take(shell.raft)
+    shell.proposer = proposer = proposer_of(shell.raft, LogTime(0, 0))
+    shell.lifecycle, shell.feed = proposer.lifecycle, proposer.feed
+    shell.compaction = proposer.compaction
+    unused: Any = None
+    shell.time_entries = TimeEntries(proposer, proposer.feed, proposer.log_clock, unused, unused)
+    shell.time_entries.due_ns, shell.time_entries.newest = -10, time_entry
     shell.clock = SimpleNamespace(monotonic_ns=lambda: 0)
-    shell.next_tick_ns, shell.next_housekeeping_ns, shell.timer_due_ns = TICK_NS, 2 * TICK_NS, -10
-    shell.time_entry, shell.applied_index = time_entry, 4
-    shell.leader = shell.serving = True
-    shell.draining = False
-    shell.upgrades = SimpleNamespace(active=SimpleNamespace(rules=1))
-    shell.compaction = SimpleNamespace(refusal=None)
+    shell.next_tick_ns, shell.next_housekeeping_ns = TICK_NS, 2 * TICK_NS
     shell.ingress = SimpleNamespace(wait_until_ns=0)
-    shell.jobs = SimpleNamespace(wake_ns=None)
     consensus: Consensus = shell
     return consensus
 
@@ -48,15 +70,6 @@ def test_the_entry_that_compares_states_is_sent_at_once() -> None:
     """It is proposed after Raft's outputs were handled in this iteration, and must not wait for the
     next tick."""
     shell: Any = leading(time_entry=0)
-    shell.raft = raft_with([])
-    lead(shell.raft, 2, 3)
-    take(shell.raft)
-    shell.compaction = SimpleNamespace(due=lambda: BY_SCHEDULE, refusal=None)
-    shell.log_clock = SimpleNamespace(time=LogTime(0, 0))
-    shell.journal = SimpleNamespace(room=lambda: 1 << 20, repeated=b"hard state")
-    shell.feed = SimpleNamespace(proposed=lambda size: None, fed=1)  # pyright: ignore[reportUnknownLambdaType]
-    shell.counters = SimpleNamespace(counters={"entries": SimpleNamespace(add=lambda: None)})
-    shell.identity = SimpleNamespace(replica_id=1)
     shell.divergence = DivergenceMonitor(
         shell.raft,
         OutputChecks(shell.raft),
@@ -84,13 +97,7 @@ def test_log_time_does_not_go_back_when_a_term_starts_within_an_iteration() -> N
     now_ns = clock.monotonic_ns()
     raft = raft_with([])
     lead(raft, 2, 3)
-    shell: Any = Consensus.__new__(Consensus)
-    shell.raft = raft
-    shell.log_clock = SimpleNamespace(time=LogTime(clock.wall_ns(), clock.monotonic_ns()))
-    shell.journal = SimpleNamespace(repeated=b"hard state")
-    shell.feed = SimpleNamespace(proposed=lambda size: None)
-    shell.counters = SimpleNamespace(counters={"entries": SimpleNamespace(add=lambda: None)})
-    raft.start_term(shell.log_time.at(clock.monotonic_ns()), b"build")
+    log_time = LogTime(clock.wall_ns(), clock.monotonic_ns())
+    raft.start_term(log_time.at(clock.monotonic_ns()), b"build")
 
-    shell.serving = False
-    assert shell.propose(EntryKind.CHECK, b"", now_ns) == 2
+    assert proposer_of(raft, log_time).propose(EntryKind.CHECK, b"", now_ns) == 2

@@ -18,8 +18,8 @@ def test_consensus_is_woken_when_the_full_ring_of_logic_has_room(tmp_path: Path)
         others = Environment(random.Random(1), side, c)
         start(others)
         shell, rings = side.shell, side.rings
-        while shell.apply.free():  # Avoid a refused write, which would also ask for room.
-            assert shell.apply.write(slots.HEADER.pack(8, slots.DISCARD, 0))
+        while shell.rings.apply.free():  # Avoid a refused write, which would also ask for room.
+            assert shell.rings.apply.write(slots.HEADER.pack(8, slots.DISCARD, 0))
         others.log.append(others.entry(0, bytes(1000)))
         rings.put("receive", slots_of_append(others))
         while not shell.feed.pending:
@@ -31,9 +31,9 @@ def test_consensus_is_woken_when_the_full_ring_of_logic_has_room(tmp_path: Path)
             rings.put("persisted", slots.pack_persisted(shell.raft.term, len(others.log), through))
         shell.work()
         assert shell.feed.pending
-        assert rings.bell.wait((shell.apply,), 0, 0) is Reason.TIMED_OUT
+        assert rings.bell.wait((shell.rings.apply,), 0, 0) is Reason.TIMED_OUT
         rings.take("apply")
-        assert rings.bell.wait((shell.apply,), 0, 0) is Reason.READY
+        assert rings.bell.wait((shell.rings.apply,), 0, 0) is Reason.READY
         shell.work()
         assert not shell.feed.pending
 

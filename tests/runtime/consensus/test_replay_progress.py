@@ -52,10 +52,10 @@ def test_the_goal_grows_with_the_committed_entries(follower: ConsensusRings) -> 
     apply(follower, 4, CATCH_UP_SILENT_NS)
     commit(follower, 20)
     apply(follower, 12, REPORT_NS)
-    assert not follower.shell.serving
+    assert not follower.shell.lifecycle.serving
 
     apply(follower, 20, REPORT_NS)
-    assert progress(follower) == [(4, 10), (12, 20)] and follower.shell.serving
+    assert progress(follower) == [(4, 10), (12, 20)] and follower.shell.lifecycle.serving
 
 
 @pytest.mark.parametrize("waited_ns", [0, 10 * CATCH_UP_SILENT_NS])
@@ -65,4 +65,4 @@ def test_a_quick_catch_up_reports_no_progress(follower: ConsensusRings, waited_n
     apply(follower, 4, REPORT_NS)
     apply(follower, 10, REPORT_NS)
 
-    assert progress(follower) == [] and follower.shell.serving
+    assert progress(follower) == [] and follower.shell.lifecycle.serving

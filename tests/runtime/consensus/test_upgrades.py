@@ -189,14 +189,14 @@ def test_a_new_leader_decides_only_after_applying_its_predecessors_entries(tmp_p
             durable = rings.shell.journal.handed_bytes
             rings.take("persist")
             assert rings.put("persisted", pack_persisted(1, 0, durable))
-        assert rings.shell.leader
+        assert rings.shell.lifecycle.leader
         upgrades = rings.shell.upgrades
         upgrades.offered = BuildRecord("new", 2, b"sources")
         upgrades.active = ActiveBuild("old", 2, has_previous=True)
 
         assert upgrades.due(1) is None and "just now" in upgrades.refusal(back=True)
-        assert rings.shell.serve_from is not None
-        rings.shell.raft.applied(rings.shell.serve_from)
+        assert rings.shell.term.serve_from is not None
+        rings.shell.raft.applied(rings.shell.term.serve_from)
         assert upgrades.due(1) is not None and upgrades.refusal(back=True) == ""
     finally:
         rings.end()
@@ -233,7 +233,7 @@ def test_different_code_may_link_only_while_the_log_has_the_active_builds_source
         rings.shell.peers.announce_members(OLD)
         assert may_link(), "it cannot know yet"
         for has_sources in (False, True, False):
-            rings.shell.serving = True
+            rings.shell.lifecycle.serving = True
             active = ActiveBuild("old", 2, has_sources=has_sources)
             assert rings.put("applied", pack_active_build(active))
             assert may_link() == has_sources

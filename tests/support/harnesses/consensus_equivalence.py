@@ -9,6 +9,7 @@ rings is kept for comparison.
 
 import os
 from collections import deque
+from operator import attrgetter
 
 import attrs
 from simulated_raft.samples import state_of
@@ -291,12 +292,10 @@ class ConsensusProcess:
     def state(self):
         """The state of all its objects, as comparable values."""
         shell = self.shell
-        names = (
-            *("applied_index", "digest", "deadline_ns", "timer_due_ns", "time_entry", "leader"),
-            *("serve_from", "serving", "draining", "no_room"),
-            *("next_tick_ns", "next_housekeeping_ns"),
-        )
-        values = {name: getattr(shell, name) for name in names}
+        names = "term.serve_from", "rings.no_room", "next_tick_ns", "next_housekeeping_ns"
+        values = {name: attrgetter(name)(shell) for name in names}
+        values["lifecycle"] = fields_of(shell.lifecycle, "raft")
+        values["time_entries"] = attrgetter("deadline_ns", "due_ns", "newest")(shell.time_entries)
         values["drain"] = shell.drain.is_sent, shell.drain.is_settled
         values["raft"] = state_of(shell.raft, unpacked=False)
         # Packed entries are evicted together, so the C process may hold fewer; see `recent`.
@@ -306,14 +305,14 @@ class ConsensusProcess:
         values["snapshots"] = fields_of(shell.snapshots)
         values["journal"] = fields_of(shell.journal, "ring _packed_entry _packed")
         values["journal"]["waiting"] = b"".join(shell.journal.waiting)
-        values["proposals"] = fields_of(shell.proposals, "counters")
-        values["jobs"] = fields_of(shell.jobs)
+        values["proposals"] = fields_of(shell.proposer.proposals, "counters")
+        values["jobs"] = fields_of(shell.time_entries.jobs)
         values["peers"] = {"dropped": shell.peers.dropped}
-        values["output_checks"] = fields_of(shell.output_checks, "raft")
+        values["output_checks"] = fields_of(shell.divergence.output_checks, "raft")
         values["queries"] = {"next": shell.queries.next_context, "waiting": shell.queries.waiting}
         values["metrics"] = self.counters_file.read_bytes()
-        values["consumed"] = {name: ring.position for name, ring in shell.consumers.items()}
-        values["produced"] = {name: ring.position for name, ring in shell.producers.items()}
+        values["consumed"] = {name: ring.position for name, ring in shell.rings.consumers.items()}
+        values["produced"] = {name: ring.position for name, ring in shell.rings.producers.items()}
         values["written"] = {name: bytes(run) for name, run in self.written.items()}
         values["reports"] = self.reports
         return values

@@ -2,6 +2,7 @@
 rings, and sets the clock."""
 
 import os
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
@@ -145,16 +146,16 @@ def full_state(rings: ConsensusRings) -> dict[str, Any]:
     shell = rings.shell
     state: dict[str, Any] = {f"raft.{name}": value for name, value in state_of(shell.raft).items()}
     for name in (
-        *("applied_index", "digest", "deadline_ns", "timer_due_ns", "time_entry", "leader"),
-        *("serve_from", "skips_given", "serving", "draining"),
-        *("next_tick_ns", "next_housekeeping_ns", "log_time"),
+        *("next_tick_ns", "next_housekeeping_ns"),
+        *("term.serve_from", "skips.are_told", "proposer.log_clock.time"),
     ):
-        state[name] = getattr(shell, name)
+        state[name] = attrgetter(name)(shell)
     for part in (
-        *("journal", "feed", "snapshots", "output_checks", "state_checks", "peers", "proposals"),
-        *("queries", "admin_replies", "compaction", "divergence", "upgrades", "drain"),
+        *("lifecycle", "time_entries", "journal", "feed", "snapshots", "peers", "queries"),
+        *("divergence", "divergence.output_checks", "divergence.state_checks"),
+        *("proposer.proposals", "admin_replies", "compaction", "upgrades", "drain"),
     ):
-        owner = getattr(shell.divergence if part == "state_checks" else shell, part)
+        owner = attrgetter(part)(shell)
         for field in attrs.fields(type(owner)):
             value = getattr(owner, field.name)
             if field.name.startswith("_packed"):

@@ -64,7 +64,7 @@ class Follower:
         fast_inputs = lib.FOLLOWER_PERSISTED | lib.FOLLOWER_APPLIED | lib.FOLLOWER_RECEIVE
         if (
             shell.clock.monotonic_ns() >= shell.next_housekeeping_ns
-            or shell.inputs.ready() & ~fast_inputs
+            or shell.rings.inputs.ready() & ~fast_inputs
         ):
             return False
         reason = follower_loop.step()
@@ -258,7 +258,7 @@ class Environment:
         name, free_bytes = self.rng.choice((*self.stopped,)), self.rng.randrange(1500)
         self.stopped[name] = self.rng.randrange(40)
         for side in (self.python, self.c):
-            ring = side.shell.producers[name]
+            ring = side.shell.rings.producers[name]
             write = side.shell.journal.write if name == "persist" else ring.write
             for size in (ring.slot_bytes_max, 64, 16):
                 filler = slots.HEADER.pack(size, slots.DISCARD, 0) + bytes(size - 8)

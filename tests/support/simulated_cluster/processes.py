@@ -171,15 +171,17 @@ class ConsensusProcess(Process):
         self._c_loop = self.fast_path.enter()
         if self._c_loop is None:
             return self._sleep(self.consensus)
-        self.replica.reached["leader in C" if self.consensus.leader else "follower in C"] += 1
+        role = "leader" if self.consensus.lifecycle.leader else "follower"
+        self.replica.reached[f"{role} in C"] += 1
         return self._run_c() or 0
 
     def _run_c(self):
         """Returns how long C sleeps, or None if it has given the state back."""
         reason = self._c_loop.run(self.consensus.python_due_ns, 0)
-        if self.consensus.leader and self.consensus.raft.progress:
+        leads = self.consensus.lifecycle.leader
+        if leads and self.consensus.raft.progress:
             self.replica.reached["query held in C"] += self._c_loop._lead.read_count > 0
-        if reason == (lib.LEADER_SIGNAL if self.consensus.leader else lib.FOLLOWER_SIGNAL):
+        if reason == (lib.LEADER_SIGNAL if leads else lib.FOLLOWER_SIGNAL):
             return self.replica.cluster.c_calls.timeout_ns
         self.leave_c()
         return None

@@ -95,7 +95,7 @@ class Replica:
 
     @property
     def is_leader(self):
-        return self.is_ready and self.generation.consensus.consensus.leader
+        return self.is_ready and self.generation.consensus.consensus.lifecycle.leader
 
     @property
     def consensus(self):

@@ -229,7 +229,7 @@ def test_an_iteration_without_room_in_the_ring_leaves_the_pending_writes_unchang
 
 
 def test_the_fast_path_returns_at_its_deadline_and_for_slots_in_other_rings(c: Follower) -> None:
-    c.rings.bell.watch(c.shell.watched_serving)
+    c.rings.bell.watch(c.shell.rings.watched_serving)
     follower_loop = enter_fast_path(c)
     assert c.rings.put("receive", appended(c))
     sent: list[tuple[int, int, bytes]] = []
@@ -274,9 +274,9 @@ def test_the_fast_path_does_not_start_while_python_has_other_work(c: Follower, w
     shell = c.shell
     match work:
         case "draining":
-            shell.draining = True
+            shell.lifecycle.draining = True
         case "not serving":
-            shell.serving = False
+            shell.lifecycle.serving = False
         case "disk low":
             shell.peers.disk_low = True
         case "snapshot requested":
@@ -293,7 +293,7 @@ def test_with_the_fast_path_disabled_python_runs_every_iteration(c: Follower) ->
     c.shell.config = attrs.evolve(c.shell.config, fast_path=False)
     assert c.rings.put("receive", appended(c))
     assert not FastPath(c.shell, c.rings.bell, 0).run()
-    assert c.shell.inputs.ready(), "the slot is left for Python"
+    assert c.shell.rings.inputs.ready(), "the slot is left for Python"
 
 
 def test_consensus_runs_a_follower_in_the_fast_path(c: Follower) -> None:

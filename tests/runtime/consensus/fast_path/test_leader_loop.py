@@ -66,7 +66,7 @@ def run_until_serving(process):
             process.settle()
         process.logic(100)
         process.settle()
-    assert process.shell.serving and process.shell.leader
+    assert process.shell.lifecycle.serving and process.shell.lifecycle.leader
     process.runs = process.iterations = 0
 
 
@@ -410,7 +410,7 @@ def test_logic_is_sent_waiting_entries_as_soon_as_its_ring_has_room(processes):
     for process in processes(smallest=True):
         process.put("ingress", command(rng, 1, 10))
         process.settle()
-        while process.shell.apply.write(
+        while process.shell.rings.apply.write(
             query(rng, 2)
         ):  # As if logic had been sent all these queries.
             pass
@@ -480,7 +480,7 @@ def test_confirmed_queries_are_given_to_logic_as_soon_as_its_ring_has_room(proce
     python, native = processes(size=3, smallest=True)
 
     def fill_and_confirm(process):
-        while process.shell.apply.write(padded(frames.close_session(SESSION))):
+        while process.shell.rings.apply.write(padded(frames.close_session(SESSION))):
             pass
         process.peer(2, 100)
 

@@ -1,0 +1,42 @@
+"""Fits everything that depends on round trips to their latest measurements, and publishes those."""
+
+from attrs import define
+
+from ...raft import Raft
+from ...shm import Counters
+from ..metrics.member_rows import write_rows
+from ..replica.config import NS_PER_MS
+from .admission.ingress import Ingress
+from .leadership.election_timeout import ElectionTimeout
+from .leadership.logic_lag import LagHandover
+from .network import Network
+from .state_repair import StateRepair
+from .stragglers import SnapshotProgress
+from .windows import Windows
+
+
+@define(eq=False)
+class NetworkFit:
+    """The timeouts and windows of a replica that has peers."""
+
+    raft: Raft
+    network: Network
+    election_timeout: ElectionTimeout
+    lag_handover: LagHandover
+    windows: Windows
+    ingress: Ingress
+    repair: StateRepair
+    snapshot_progress: SnapshotProgress
+    counters: Counters
+
+    def poll(self, now_ns: int, *, paces_job: bool) -> None:
+        """Measure and adjust. `paces_job`: whether this replica proposes the batches of a job."""
+        self.network.poll(paces_job=paces_job)
+        self.election_timeout.poll(now_ns)
+        self.lag_handover.fit(self.election_timeout.current_ms * NS_PER_MS)
+        self.windows.poll()
+        self.ingress.fit(self.network.quorum_round_trip_ns)
+        write_rows(self.counters.words["members"], self.network.rows())
+        self.counters.counters["election_timeout_ms"].set(self.election_timeout.current_ms)
+        progress = self.repair.snapshot_progress or self.raft.snapshot_progress
+        self.snapshot_progress.poll(now_ns, *progress)

@@ -1,0 +1,79 @@
+"""Writes the entries that activate a build, once upgrades.py and preparations.py have decided to.
+
+A record whose sources do not fit into one entry follows its BUILD_PART entries, and no other entry
+comes between them. If the app uses `context.secure_rng`, an entry with a new key follows it.
+"""
+
+from collections.abc import Callable
+
+from attrs import define
+
+from ....actors.determinism.secure_random import KEY_BYTES
+from ....actors.protocol.slot_layout import EntryKind
+from ...protocol.build_names import Build
+from ..lifecycle import Lifecycle
+from ..preparations import Preparations
+from ..upgrades import Upgrades
+from .proposer import Proposer
+
+
+@define(eq=False)
+class BuildEntries:
+    """The build that this replica was started with, on its way into the log."""
+
+    build: Build
+    proposer: Proposer
+    lifecycle: Lifecycle
+    upgrades: Upgrades
+    preparations: Preparations
+    entry_bytes_max: int
+    random_bytes: Callable[[int], bytes]
+
+    def poll(self, now_ns: int) -> None:
+        """Activate the build that all voters offer, once the state is prepared for it."""
+        proposer, upgrades, preparations = self.proposer, self.upgrades, self.preparations
+        preparations.poll(now_ns)
+        if preparations.serves_operator(now_ns):
+            return
+        may_propose = not self.lifecycle.is_alone and proposer.is_open()
+        body = upgrades.due(now_ns) if may_propose else None
+        if body is None:
+            preparations.forget()
+        elif refusal := upgrades.noting_failure(preparations.failure):
+            if proposer.has_room_for(len(refusal)):
+                upgrades.proposed = proposer.propose(EntryKind.UPGRADE, refusal, now_ns)
+                preparations.forget()
+        elif preparations.is_ready(upgrades.common_version() or 0, now_ns):
+            first_entry_bytes = min(len(body), self.entry_bytes_max)
+            if proposer.has_room_for(first_entry_bytes):
+                self.upgrade(body, now_ns)
+
+    def upgrade(self, body: bytes, now_ns: int) -> None:
+        """Propose an UPGRADE entry. The caller has checked that there is room."""
+        parts, _ = self.upgrades.split(body)
+        append = self.follow_up if parts else self.proposer.propose
+        self.upgrades.proposed = append(EntryKind.UPGRADE, body, now_ns)
+        self.add_entropy(now_ns)
+        self.preparations.forget()
+
+    def follow_up(self, kind: int, record: bytes, now_ns: int) -> int:
+        """Append a build's record after the parts that it needs, and return its index."""
+        parts, last = self.upgrades.split(record)
+        for part in parts:
+            self.proposer.follow_up(EntryKind.BUILD_PART, part, now_ns)
+        return self.proposer.follow_up(kind, last, now_ns)
+
+    def add_entropy(self, now_ns: int) -> int:
+        """Refresh the key of `context.secure_rng`, if the app uses it. Returns the entry's index,
+        or 0."""
+        if not self.build.needs_entropy:
+            return 0
+        return self.proposer.follow_up(EntryKind.TIME, self.random_bytes(KEY_BYTES), now_ns)
+
+    def names(self) -> list[bytes]:
+        """The bodies of the entries that start a term, if they activate no new build."""
+        names = [self.build.text.encode()]
+        if len(self.build.names) > 1:
+            # The first release takes the last string that it reads as the build's name.
+            names.append(self.build.first_text().encode())
+        return names

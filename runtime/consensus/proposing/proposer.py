@@ -1,0 +1,106 @@
+"""Puts a leader's entries into the log, and says whether there is room for one.
+
+Each entry gets a log time that never goes back, and logic's ring is told to expect it. The callers
+decide what to propose, and check first that they may.
+"""
+
+from attrs import define, field
+
+from ....actors.protocol.rules import Rules
+from ....actors.protocol.slot_layout import EntryKind
+from ....raft import Raft
+from ....shm import Counters
+from ...protocol import slots
+from ..admission.memory_room import MemoryRoom
+from ..compaction.log_compaction import LogCompaction
+from ..journal_writes import JournalWrites
+from ..lifecycle import Lifecycle
+from ..log_clock import LogClock
+from ..logic_feed import LogicFeed
+from ..proposals import Proposals
+from ..upgrades import Upgrades
+
+
+@define(eq=False)
+class Proposer:
+    """The end of a leader's log."""
+
+    raft: Raft
+    lifecycle: Lifecycle
+    log_clock: LogClock
+    journal: JournalWrites
+    feed: LogicFeed
+    compaction: LogCompaction
+    memory: MemoryRoom
+    upgrades: Upgrades
+    counters: Counters
+    proposals: Proposals = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.proposals = Proposals(self.counters)
+
+    # Whether to propose
+
+    def is_open(self) -> bool:
+        """Whether entries that no client has sent may be proposed. They wait while the disk is
+        full."""
+        lifecycle = self.lifecycle
+        paused = lifecycle.draining or self.compaction.refusal is not None
+        return lifecycle.leader and lifecycle.serving and not paused
+
+    def has_room_for(self, body_bytes: int) -> bool:
+        """Whether the journal and Raft would take such an entry now."""
+        has_room = self.journal.room() >= body_bytes + 4 * slots.ENTRY_OVERHEAD_BYTES
+        return has_room and self.raft.refusal(body_bytes) is None
+
+    def may_propose(self, body_bytes: int) -> bool:
+        """Both of the above."""
+        return self.is_open() and self.has_room_for(body_bytes)
+
+    def measure_memory(self, now_ns: int) -> None:
+        """Have memory measured, along with how many commands it took to use that much."""
+        applied = self.counters.counters["commands"].value - self.proposals.commands
+        is_known = self.lifecycle.leader and self.lifecycle.serving
+        self.memory.poll(now_ns, self.feed.applied_index, applied if is_known else None)
+
+    # Proposing
+
+    @property
+    def records_outputs(self) -> bool:
+        """Whether new entries record the digest of the outputs. It must have been verified, and
+        replicas of the first release refuse such entries."""
+        has_peers = bool(self.journal.repeated)
+        return self.lifecycle.serving and (
+            not has_peers or Rules(self.upgrades.active.rules).outputs_recorded
+        )
+
+    def propose(self, kind: int, body: bytes, now_ns: int) -> int:
+        """Put an entry into the log, and return its index. The caller has checked that this replica
+        leads and may propose."""
+        log, feed, log_time = self.raft.log, self.feed, self.log_clock.time
+        assert log_time is not None
+        # `now_ns` may be older than a term that this iteration has started.
+        time_ns = max(log_time.at(now_ns), log.last_time_ns)
+        note = 0
+        if self.records_outputs:
+            note = slots.outputs_note(log.last + 1 - feed.applied_index, feed.digest)
+        index = self.raft.propose(kind, body, time_ns, note)
+        assert index is not None, "the caller has checked for a refusal"
+        feed.proposed(len(body))
+        self.counters.counters["entries"].add()
+        return index
+
+    def follow_up(self, kind: int, body: bytes, now_ns: int) -> int:
+        """Append an entry that no other may overtake, and return its index. No limit applies."""
+        log_time = self.log_clock.time
+        assert log_time is not None
+        time_ns = max(log_time.at(now_ns), self.raft.log.last_time_ns)
+        self.feed.proposed(len(body))
+        return self.raft.follow_up(kind, body, time_ns)
+
+    def propose_commands(self, body: bytes, count: int, now_ns: int) -> None:
+        """Propose clients' commands as one entry, and keep them until logic has applied it."""
+        index = self.propose(EntryKind.COMMANDS, body, now_ns)
+        self.proposals.add(index, now_ns, body, count)
+        self.counters.counters["commands"].add(count)
+        self.counters.histograms["entry_bytes"].record(len(body))

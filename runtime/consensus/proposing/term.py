@@ -1,0 +1,122 @@
+"""A leader's term: the entries that start it, its log time, and its end.
+
+A leader that steps down refuses the commands that it has proposed and not seen applied, and the
+queries that wait. Clients send them again to the next leader under the same numbers; a command that
+was committed after all is applied only once (I9).
+"""
+
+from collections.abc import Sequence
+
+from attrs import define, field
+
+from ....actors.protocol.slot_layout import EntryKind
+from ....raft import Raft, Role
+from ...protocol import slots
+from ...replica.clock import Clock
+from ..lifecycle import Lifecycle
+from ..log_clock import LogClock
+from ..logic_feed import LogicFeed
+from ..queries import Queries
+from ..upgrades import Upgrades
+from .build_entries import BuildEntries
+from .proposer import Proposer
+from .time_entries import TimeEntries
+
+TERM_BYTES_MAX = 4096
+"""The names of a build take less than this."""
+
+
+@define(eq=False)
+class Term:
+    """The term that this replica leads, or led last."""
+
+    raft: Raft
+    lifecycle: Lifecycle
+    clock: Clock
+    log_clock: LogClock
+    proposer: Proposer
+    time_entries: TimeEntries
+    build_entries: BuildEntries
+    upgrades: Upgrades
+    feed: LogicFeed
+    queries: Queries
+    skips: Sequence[tuple[int, int]]
+    """The positions that an operator wants skipped, and that the log does not name yet."""
+    serve_from: int | None = field(default=None, init=False)
+    """The last entry that a leader writes when it starts its term, skips included. It serves
+    clients once this entry is applied."""
+
+    def start(self) -> None:
+        """Start the log time; then write the build and the skips into the log."""
+        assert self.raft.role is Role.LEADER
+        self.log_clock.start_term(self.raft.log.last_time_ns)
+        log_time, builds = self.log_clock.time, self.build_entries
+        assert log_time is not None
+        self.time_entries.reschedule()
+        now_ns = self.clock.monotonic_ns()
+        record = self._build_to_activate()
+        bodies = builds.names() if record is None else [record]
+        parts, _ = self.upgrades.split(bodies[0])
+        if parts:  # A term cannot begin with a part.
+            bodies = [builds.build.text.encode()]
+        last = self.raft.start_term(log_time.at(now_ns), *bodies) + len(bodies) - 1
+        for body in bodies:
+            self.feed.proposed(len(body))
+        if record is not None and parts:
+            last = builds.follow_up(EntryKind.TERM_START, record, now_ns)
+        last = builds.add_entropy(now_ns) or last
+        for position in self.skips:
+            last = self.proposer.propose(EntryKind.SKIP, slots.pack_skip_body(*position), now_ns)
+        self.serve_from = last
+        self.upgrades.proposed = last  # An earlier leader may have changed the build.
+        self.lifecycle.leader = self.queries.leads = True
+        self.time_entries.term_started()
+
+    def _build_to_activate(self) -> bytes | None:
+        """The record that starts the term, if any. A build that logic may object to is left for
+        `activate_screened_build`."""
+        upgrades, lifecycle = self.upgrades, self.lifecycle
+        record = None
+        if lifecycle.is_alone or not lifecycle.serving:  # No client waits for the conversion.
+            record = upgrades.at_term_start(is_alone=lifecycle.is_alone)
+        has_log = self.raft.log.last_time_ns > 0
+        may_be_objected = self.build_entries.build.needs_screening and has_log
+        upgrades.awaits_screening = record is not None and may_be_objected and not lifecycle.serving
+        return None if upgrades.awaits_screening or upgrades.active.objection else record
+
+    def activate_screened_build(self, now_ns: int) -> None:
+        """Finish the start of the term, now that logic has had its chance to object to the build."""
+        upgrades, builds = self.upgrades, self.build_entries
+        upgrades.awaits_screening = False
+        record = upgrades.at_term_start(is_alone=self.lifecycle.is_alone)
+        if record is None:
+            return
+        if refusal := upgrades.noting_failure():
+            index = self.proposer.follow_up(EntryKind.UPGRADE, refusal, now_ns)
+        else:
+            index = builds.follow_up(EntryKind.TERM_START, record, now_ns)
+        upgrades.proposed = self.serve_from = builds.add_entropy(now_ns) or index
+
+    def keep_time(self, now_ns: int) -> None:
+        """Compare the clocks, and keep a leader's log time in step with the wall clock."""
+        self.log_clock.clocks.poll()
+        if self.log_clock.time is None or not self.lifecycle.leader:
+            return
+        must_jump = self.log_clock.leap_ns() > 0
+        if must_jump and not self.proposer.may_propose(TERM_BYTES_MAX):
+            return
+        self.log_clock.follow()
+        self.time_entries.reschedule()
+        if must_jump:
+            for body in self.build_entries.names():
+                self.upgrades.proposed = self.proposer.propose(EntryKind.TERM_START, body, now_ns)
+
+    def end(self) -> None:
+        """Stop the log time, and refuse what clients must send to the next leader."""
+        self.lifecycle.leader = self.queries.leads = False
+        self.log_clock.stop()
+        self.time_entries.reschedule()
+        self.feed.unfed_bytes = 0
+        for body, count in self.proposer.proposals.take_back():
+            self.queries.refuse_logged(body, count)
+        self.queries.refuse_waiting()
