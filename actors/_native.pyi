@@ -126,6 +126,7 @@ class CommandLoop:
         jobs: object,
         skips: object,
         kept: list[tuple[int, bytes]] | None,
+        is_done: Callable[[Any], bool] | None,
         numbers: tuple[int, int, int, int],
         /,
     ) -> None: ...

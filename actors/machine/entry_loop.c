@@ -13,7 +13,7 @@ static PyObject *names[NAMES];
 struct entry_loop {
     struct command_loop *commands;
     struct entry_source *source;
-    PyObject *machine, *state, *holds, *jobs, *skips, *kept;
+    PyObject *machine, *state, *holds, *jobs, *skips, *kept, *is_done;
     unsigned long long index;
     long long time_ns, jumps_ns;
     int knows_deadline; /* whether the source has one that follows from sessions alone, */
@@ -110,18 +110,30 @@ static int apply_entry(struct entry_loop *loop)
            quarantined == PyDict_Size(commands->quarantined) && !PyDict_Size(loop->jobs);
 }
 
+/* Whether the caller wants the loop to end here; or an exception is set. */
+static int is_done(const struct entry_loop *loop)
+{
+    if (loop->is_done == Py_None)
+        return 0;
+    PyObject *new_answer = PyObject_CallFunctionObjArgs(loop->is_done, loop->state, NULL);
+    int goes_on = new_answer == Py_False;
+    Py_XDECREF(new_answer);
+    return !goes_on;
+}
+
 PyObject *apply_entries(PyObject *self, PyObject *arguments)
 {
     struct entry_loop loop = {.commands = (struct command_loop *)self};
     unsigned long long address;
     unsigned int digest;
     if (!make_names() ||
-        !PyArg_ParseTuple(arguments, "KOOO!O!OO(KLLI)", &address, &loop.machine, &loop.state, &PyDict_Type, &loop.holds,
-                          &PyDict_Type, &loop.jobs, &loop.skips, &loop.kept, &loop.index, &loop.time_ns, &loop.jumps_ns, &digest))
+        !PyArg_ParseTuple(arguments, "KOOO!O!OOO(KLLI)", &address, &loop.machine, &loop.state, &PyDict_Type, &loop.holds,
+                          &PyDict_Type, &loop.jobs, &loop.skips, &loop.kept, &loop.is_done, &loop.index,
+                          &loop.time_ns, &loop.jumps_ns, &digest))
         return NULL;
     loop.source = (struct entry_source *)(uintptr_t)address;
     loop.source->digest = digest;
-    for (int taken = 1; taken && apply_entry(&loop);) {
+    for (int taken = 1; taken && apply_entry(&loop) && !is_done(&loop);) {
         Py_BEGIN_ALLOW_THREADS
         taken = loop.source->take(loop.source);
         Py_END_ALLOW_THREADS

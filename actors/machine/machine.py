@@ -249,17 +249,22 @@ class Machine:
         """The steps of jobs that a TIME entry with this body stands for, if any."""
         return read_batch(bytes(body)) if len(body) and self.active_rules.jobs else []
 
-    def apply_entries(self, source: int, kept: list[tuple[int, bytes]] | None) -> None:
+    def apply_entries(
+        self,
+        source: int,
+        kept: list[tuple[int, bytes]] | None,
+        is_done: Callable[[State], bool] | None = None,
+    ) -> None:
         """Like `apply_entry`, but in C: for the entry that the `struct entry_source` at this
         address has taken, and the next ones. `kept` gets the index and the outputs of each. It
         returns early after a quarantine or a dropped hold, so that the caller can tell the
-        operator, and after each entry while a job runs."""
+        operator, after each entry while a job runs, and once `is_done` says so."""
         state = self.state
         self._executor.begin_entry(state.index, state.time_ns)
         numbers = state.index, state.time_ns, state.jumps_ns, state.digest
         holds, jobs = state.streams.holds, state.jobs.running
         self._commands.apply_entries(
-            source, self, state, holds, jobs, self._cursor.skips or None, kept, numbers
+            source, self, state, holds, jobs, self._cursor.skips or None, kept, is_done, numbers
         )
 
     def drop_holds(self) -> bool:

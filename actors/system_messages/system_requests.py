@@ -103,6 +103,9 @@ class ReadyEffects(Command[Keys]):
     full_hosts: list[str] | None = None
     """Leave out the effects for these hosts."""
     with_suspects: bool = added(since=8, default=False)
+    wait_ms: Count = 0
+    """How long the answer may wait until there is one (runtime/logic/long_polls.py). Older releases
+    answer at once."""
 
 
 @system_message()
@@ -337,6 +340,8 @@ class ReadEvents(Command[Events]):
     after: Position
     private: bool = False
     """Include private events. Exporters of older releases do not ask: they cannot decode them."""
+    wait_ms: Count = 0
+    """As in ReadyEffects."""
 
 
 @system_message()

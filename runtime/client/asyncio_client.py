@@ -554,5 +554,19 @@ class Client(ClusterClient):
             self._flush_soon()
 
 
+async def long_poll(client: Client, query: Command[Reply], wait_s: float) -> Reply:
+    """The answer to a system query that the replica may hold for `wait_s`. Meanwhile the client
+    watches its replica as a subscriber does, and does not take the silence for a fault."""
+    polls = client.session.long_polls
+    request = client._submit(b"", query, True, None)  # pyright: ignore[reportPrivateUsage]
+    polls.add(request)
+    overdue = request.loop.call_later(wait_s, polls.discard, request)
+    try:
+        return await client._wait(request)  # pyright: ignore[reportPrivateUsage]
+    finally:
+        overdue.cancel()
+        polls.discard(request)
+
+
 def _raise(error: BaseException) -> None:
     raise error

@@ -202,7 +202,7 @@ class ClusterClient:
         lookout, session = self._lookout, self.session
         if lookout.is_scouting and lookout.is_leaderless:
             self._note_outage(now_s, lambda: "the replica cannot reach a leader")
-        listening = len(session.subscriptions) > 0
+        listening = len(session.subscriptions) > 0 or bool(session.long_polls)
         return lookout.check(now_s, waiting=session.is_waiting, listening=listening)
 
     def _greet(self, link: Link) -> bytes:
@@ -227,6 +227,8 @@ class ClusterClient:
                     self._lookout.greeted(frame, now_s)
                 elif isinstance(frame, frames.Roster) and session.connected_now:
                     self._lookout.take(frame, now_s)
+                    if self._lookout.is_at_follower:
+                        session.repeat_long_polls()
                     if frame.leader and link.has_served:
                         self._outage.end()
                 elif isinstance(frame, frames.Error):

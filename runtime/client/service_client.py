@@ -20,7 +20,7 @@ from ...actors.system_messages.system_requests import NO_KEY
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
 from ..redaction import redact
-from .asyncio_client import Client
+from .asyncio_client import Client, long_poll
 from .cluster_client import inherit_addresses
 from .codec import DEADLINE_S
 from .errors import (
@@ -59,9 +59,11 @@ def _raise_if_cancelled() -> None:
 
 @define
 class Poll:
-    """The pauses between polls that find no work: short after work, longer when idle."""
+    """Spaces the polls that find no work: closely after work, less so when idle. The time for which
+    a server holds a poll counts, so only one that answers at once causes a pause."""
 
     _pause_s: float = POLL_FIRST_S
+    _began_s: float = field(factory=lambda: time.monotonic())
 
     async def wait(self, *, found_work: bool) -> None:
         """Pause, unless there was work."""
@@ -69,8 +71,9 @@ class Poll:
         if found_work:
             self._pause_s = POLL_FIRST_S
         else:
-            await asyncio.sleep(self._pause_s)
+            await asyncio.sleep(self._began_s + self._pause_s - time.monotonic())
             self._pause_s = min(2 * self._pause_s, POLL_MAX_S)
+        self._began_s = time.monotonic()
 
 
 @define
@@ -132,7 +135,7 @@ class ServiceClient:
             await self._client.aclose()
 
     async def query(self, request: Command[Reply]) -> Reply:
-        """The answer to a query."""
+        """The answer to a query. One with `wait_ms` is a long poll."""
         return await self._send(request, is_query=True)
 
     async def ask(self, request: Command[Reply]) -> Reply:
@@ -178,7 +181,10 @@ class ServiceClient:
             client = self._client or await self._connect()
             deadline_s = time.monotonic() + DEADLINE_S
             try:
-                reply = await (client.query if is_query else client.ask)(NO_KEY, request)
+                if wait_ms := getattr(request, "wait_ms", 0):
+                    reply = await long_poll(client, request, wait_ms / 1e3)
+                else:
+                    reply = await (client.query if is_query else client.ask)(NO_KEY, request)
             except (UnknownMessage, NoSuchActor, BadRequest) as error:
                 raise NotUnderstood(
                     f"The cluster does not understand this leftfold ({error}): restart all its "

@@ -141,6 +141,8 @@ class Session(SessionCore):
         self._postponed = deque[int]()
         """The queries whose large answers found no room. They are sent again one at a time."""
         self._resent_query = 0
+        self.long_polls = set[Request]()
+        """The queries that the replica may hold, so that no answer is due yet."""
         self._keys = KeyChecks()
         self._out: list[bytes] = []
         self.subscriptions = Subscriptions(self.id, self._out)
@@ -166,7 +168,8 @@ class Session(SessionCore):
     @property
     def is_waiting(self) -> bool:
         """Whether an answer from the cluster is due."""
-        is_asking = self._commands or self._queries or self._backlog or self.subscriptions.starting
+        queries = len(self._queries) - len(self._held_numbers())
+        is_asking = self._commands or queries or self._backlog or self.subscriptions.starting
         return self.dead is None and (not self.opened or bool(is_asking))
 
     @property
@@ -245,6 +248,13 @@ class Session(SessionCore):
     def forget_query(self, number: int) -> None:
         """The caller no longer waits for this query."""
         self._queries.pop(number, None)
+
+    def repeat_long_polls(self) -> None:
+        """The replica has lost the lead. It refuses these, and so sends the client to the leader."""
+        self._unsent_queries.extend(self._held_numbers().difference(self._unsent_queries))
+
+    def _held_numbers(self) -> set[int]:
+        return {poll.number for poll in self.long_polls if poll.number in self._queries}
 
     def subscribe(
         self,

@@ -12,6 +12,7 @@ muting.py             keeps replays and followers from repeating log records and
 build_analysis.py     analyzes the offered build before the replica serves
 preparer.py           prepares the state for another build, between entries
 query_guard.py        interrupts a query that takes too long, and refuses one that has crashed
+long_polls.py         holds the queries of idle workers and exporters until there is work
 replay_check.py       whether this code can read the commands that an older build wrote
 recent_outputs.py     the last outputs, kept for comparison with other replicas
 culprits.py           finds the actor that caused a difference between replicas

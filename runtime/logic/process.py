@@ -82,6 +82,7 @@ from .digest_child import DigestChild
 from .entry_io import EntryIO
 from .failure_reports import FailureReports
 from .jobs import JobDriver
+from .long_polls import LongPolls
 from .preparer import Phase, Preparer
 from .quarantine_reports import QuarantineReports
 from .query_guard import QueryGuard
@@ -167,6 +168,7 @@ class Logic:
     backlog_reports: BacklogReports = field(init=False)
     web_servers: WebServers = field(init=False)
     jobs: JobDriver = field(init=False)
+    long_polls: LongPolls = field(init=False)
     watched: Ends = field(init=False)
     watched_restoring: Ends = field(init=False)
 
@@ -196,6 +198,7 @@ class Logic:
         self.backlog_reports = BacklogReports(self.report, self.clock_ns)
         self.web_servers = WebServers(self.counters, self.clock_ns)
         self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
+        self.long_polls = LongPolls(self.clock_ns)
         is_stopped = PREPARATION in self.query_guard.crashed
         phase = Phase.STOPPED if is_stopped else Phase.IDLE
         self._preparer = Preparer(self.offered, self.running_command.words, self.clock_ns, phase)
@@ -207,6 +210,8 @@ class Logic:
     def work(self) -> int:
         """Apply one run of the ring, offer the next batch of jobs, and do a slice of an upgrade."""
         done = self._apply_run()
+        if self.long_polls.count and self.long_polls.has_due(self.machine.state):
+            self._answer_held(self.long_polls.take_due(self.machine.state))
         if not self.replaying and not self.verdict.is_wrong:
             self._progress += self.jobs.poll(self.machine)
         if self._progress:
@@ -253,6 +258,7 @@ class Logic:
                 self._restore(*slots.unpack_restore(slot))
                 last_index = self.machine.state.index
             elif kind == slots.DRAIN:
+                self._answer_held(self.long_polls.take_all())
                 self._write(self.egress, slots.pack_drain())
             elif kind == slots.ASK_ORDINALS:
                 self._send_ordinals(unpack_ask_ordinals(slot))
@@ -288,10 +294,11 @@ class Logic:
     def _apply_fast_path(self) -> None:
         """Apply the entry that was taken, and those that follow while C can (entry_io.h)."""
         if self.spin_ns is not None and not self.more:
-            self._entry_io.allow_waiting(self.doorbell, self.spin_ns, SLEEP_NS)
+            self._entry_io.allow_waiting(self.doorbell, self.spin_ns, self.sleep_ns())
             self.doorbell.watch(self.watched)
         kept: list[tuple[int, bytes]] = []
-        self.machine.apply_entries(self._entry_io.source, kept if self.has_peers else None)
+        is_done = self.long_polls.has_due if self.long_polls.count else None
+        self.machine.apply_entries(self._entry_io.source, kept if self.has_peers else None, is_done)
         self._collect(self._entry_io.finish(self.machine, self._write))
         self.running_command.words[EVENT_BYTES] = self.machine.state.events.kept.size_bytes
         for index, run in kept:
@@ -311,8 +318,9 @@ class Logic:
         return self.watched
 
     def sleep_ns(self) -> int:
-        """Logic has no timers of its own: time arrives in entries."""
-        return SLEEP_NS
+        """Only a held query has a timer: the state's time arrives in entries."""
+        polls = self.long_polls
+        return max(0, min(SLEEP_NS, polls.due_ns - self.clock_ns())) if polls.count else SLEEP_NS
 
     def _apply_entry(self, slot: memoryview, tag: int) -> int:
         entry = slots.unpack_entry(slot)
@@ -532,10 +540,16 @@ class Logic:
                 yield kind, tag, slot
             elif not self.verdict.is_wrong:  # Otherwise the client retries after our restart.
                 part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
-                answers, done = self.query_guard.answer(self.machine, run, part_bytes)
-                self._write(self.egress, answers)
+                hold = self.long_polls.hold
+                answers, done = self.query_guard.answer(self.machine, run, part_bytes, hold)
+                if answers:
+                    self._write(self.egress, answers)
                 self._collect(done)
             run = run[done:]
+
+    def _answer_held(self, queries: list[bytes]) -> None:
+        for query in () if self.verdict.is_wrong else queries:
+            self._write(self.egress, self.query_guard.answer_one(self.machine, memoryview(query)))
 
     # Snapshots
 

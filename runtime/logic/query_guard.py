@@ -7,12 +7,13 @@ replicated state.
 """
 
 import signal
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from types import FrameType
 
 from attrs import define
 
 from ...actors.machine.machine import Machine
+from ...actors.machine_state.state import State
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND
 from ...actors.system_messages.operator_requests import (
@@ -70,10 +71,15 @@ class QueryGuard:
         signal.signal(signal.SIGUSR2, self._interrupt)
 
     def answer(
-        self, machine: Machine, run: memoryview, part_bytes: int = PART_BYTES
+        self,
+        machine: Machine,
+        run: memoryview,
+        part_bytes: int = PART_BYTES,
+        hold: Callable[[memoryview, State], bool] = lambda _query, _state: False,
     ) -> tuple[bytes, int]:
         """Answer a batch of the queries at the start of a run. Returns the ANSWER slots or their parts,
-        and how many bytes of the run were consumed. C answers the common case (query_loop.c)."""
+        and how many bytes of the run were consumed. C answers the common case (query_loop.c).
+        `hold` may take any other query, to have it answered later."""
         running, due_ns = self.running, monotonic_ns() + ANSWERS_NS
         watch = running.words[RUNNING : RUNNING + 1], QUERYING, running.query
         answers, at = b"", 0
@@ -93,7 +99,8 @@ class QueryGuard:
             elif error is not None:
                 raise error
             elif not done:
-                batch, done = self.answer_one(machine, run[at : at + length]), slots.padded(length)
+                query, done = run[at : at + length], slots.padded(length)
+                batch = b"" if hold(query, machine.state) else self.answer_one(machine, query)
             if len(batch) > part_bytes and _may_be_large(run[at:]):
                 batch = split(batch, part_bytes)
             answers, at = answers + batch, at + done

@@ -14,6 +14,7 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import islice
+from math import ceil
 from shlex import quote
 from typing import TypeVar
 
@@ -118,9 +119,10 @@ class Exporter:
     async def _export(self, outage: Outage) -> None:
         await self._resume()
         poll, renew_s = Poll(), time.monotonic() + RENEW_S
+        wait_s = 0.0
         while True:
             was_empty = self._end is None
-            has_written = await self._write_batch()
+            has_written = await self._write_batch(wait_s)
             outage.end()
             is_done = self.once and not has_written
             is_due = time.monotonic() >= renew_s or self._unreleased_bytes >= RENEW_BYTES
@@ -133,10 +135,11 @@ class Exporter:
             if is_done:
                 return
             await poll.wait(found_work=has_written)
+            wait_s = 0.0 if self.once else max(0.0, renew_s - time.monotonic())
 
-    async def _write_batch(self) -> bool:
-        """Whether there were events."""
-        events = await self._read(self.position)
+    async def _write_batch(self, wait_s: float) -> bool:
+        """Whether there were events. The cluster may wait this long for the first."""
+        events = await self._read(self.position, wait_s)
         if events.floor > self.position:
             raise SinkMoved if not _is_same(await self.sink.end(), self._end) else await self._gap()
         records: list[Record] = []
@@ -180,9 +183,11 @@ class Exporter:
             self.cluster.report("info", f"{self.sink.location} has answered.")
         return answer
 
-    async def _read(self, after: Position) -> Events:
+    async def _read(self, after: Position, wait_s: float = 0.0) -> Events:
         """The ids are read after the events, so that they include those of a build that is new."""
-        events = await self.cluster.query(ReadEvents(after, private=True))
+        events = await self.cluster.query(
+            ReadEvents(after, private=True, wait_ms=ceil(wait_s * 1e3))
+        )
         if events.run and isinstance(self.record_of, EventRecords):
             await self.record_of.ids.refresh(self.cluster)
         return events

@@ -25,10 +25,12 @@ from ..errors import OperatorError
 from . import dead_letters
 from .dead_letter_file import DeadLetterFile
 from .records import MessageReader
-from .stream import BATCH_MAX, Message, Source, keep_open, numbers_of
+from .stream import BATCH_MAX, Message, Notifies, Source, keep_open, numbers_of
 
 SEND_S = 0.0005
 """Time for a batch to leave, before reading the next one keeps the event loop busy."""
+WAIT_S = 1.0
+"""How often an idle source is read anyway, which shows whether it has lost messages."""
 
 
 @define(eq=False)
@@ -72,8 +74,10 @@ class Importer:
                 self._check_end(position)
                 if self.once:
                     return
-                await poll.wait(found_work=False)
+                if isinstance(self.source, Notifies):
+                    await self.source.wait(WAIT_S)
                 messages, requests = await self._read(position)
+                await poll.wait(found_work=bool(messages))
                 continue
             await poll.wait(found_work=True)
             if not position and requests[0].post is not None:

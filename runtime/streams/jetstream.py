@@ -313,6 +313,10 @@ class JetStream:
             self._sequence, self.lost_end = previous, ""
         return messages
 
+    async def wait(self, seconds: float) -> None:
+        assert self._reader is not None
+        await self._while_open(self._reader.wait(seconds))
+
     async def _has_next(self) -> bool:
         query = json.dumps({"seq": self._sequence + 1, "next_by_subj": ">"}).encode()
         subject = f"{api.DEFAULT_PREFIX}.STREAM.MSG.GET.{self._stream}"

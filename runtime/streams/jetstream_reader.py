@@ -35,7 +35,7 @@ class PullReader:
         self._client, self._stream = client, stream
         self._jetstream = client.jetstream(timeout=TIMEOUT_S)
         self._name, self._inbox = f"leftfold-{os.urandom(8).hex()}", client.new_inbox()
-        self._pulls = self._delivered = 0
+        self._pulls = self._delivered = self._batch = 0
         self._received: list[Msg] = []
         self._is_requested = False
 
@@ -83,11 +83,18 @@ class PullReader:
             messages.append((int(tokens[at]), message.data))
         return messages
 
-    async def _request(self) -> None:
-        self._pulls, self._is_requested = self._pulls + 1, True
+    async def wait(self, seconds: float) -> None:
+        """Wait this long for a message, which the next `pull` returns."""
+        if not self._is_requested:
+            await self._request(1, seconds)
+        await asyncio.wait([self._ended], timeout=seconds)
+
+    async def _request(self, batch: int = BATCH_MAX, wait_s: float = 0.0) -> None:
+        self._pulls, self._batch, self._is_requested = self._pulls + 1, batch, True
         self._ended = asyncio.get_running_loop().create_future()
         bytes_max = max(PULL_BYTES, 2 * self._client.max_payload)
-        request = json.dumps({"batch": BATCH_MAX, "max_bytes": bytes_max, "no_wait": True})
+        patience = {"expires": round(wait_s * 1e9)} if wait_s else {"no_wait": True}
+        request = json.dumps({"batch": batch, "max_bytes": bytes_max, **patience})
         subject = f"{api.DEFAULT_PREFIX}.CONSUMER.MSG.NEXT.{self._stream}.{self._name}"
         await self._client.publish(subject, request.encode(), f"{self._inbox}.{self._pulls}")
 
@@ -100,7 +107,7 @@ class PullReader:
     async def _receive(self, message: Msg) -> None:
         if message.reply:
             self._received.append(message)
-            if len(self._received) >= BATCH_MAX and not self._ended.done():
+            if len(self._received) >= self._batch and not self._ended.done():
                 self._ended.set_result(None)
         elif message.subject == f"{self._inbox}.{self._pulls}" and not self._ended.done():
             self._ended.set_result(message)  # A status: this pull gets no more.

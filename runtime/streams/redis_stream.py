@@ -144,6 +144,11 @@ class RedisStream:
         entries = await self._redis.xrange(self._key, position, position)
         return entries[0][1].get(b"data", b"") if entries else None
 
+    async def wait(self, seconds: float) -> None:
+        # A user who may not run XREAD is left to poll. `read` meets any other error again.
+        with suppress(exceptions.ResponseError):
+            await self._redis.xread({self._key: self._after or "0-0"}, 1, round(seconds * 1e3))
+
     async def read(self, *, to_end: bool) -> list[Message]:
         after = self._after or "0-0"
         pipeline = self._redis.pipeline(transaction=True).xinfo_stream(self._key)

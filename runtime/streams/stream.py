@@ -124,6 +124,14 @@ class Rotates(Protocol):
         ...
 
 
+@runtime_checkable
+class Notifies(Protocol):
+    """A source whose server can say when a message has arrived, so that it need not be polled."""
+
+    async def wait(self, seconds: float) -> None:
+        """After a `read` that found nothing: return when there may be more, or after this long."""
+
+
 class Source(Stream, Protocol):
     lost_end: str
     """After a `read` that found nothing: the last position, if messages up to it expired unread."""

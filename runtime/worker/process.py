@@ -1,8 +1,8 @@
 """Runs effects: asks the cluster which are ready, leases them, and reports each result or error.
 
 A worker is stateless: it may be killed at any time, and its effects go to another one when their
-leases expire. It polls for work with a query, so an idle worker writes nothing to the log. The
-cluster decides on backoff and on giving up (actors/machine/requests/effects.py).
+leases expire. It waits for work with a query that the cluster holds, so an idle worker writes nothing to
+the log. The cluster decides on backoff and on giving up (actors/machine/requests/effects.py).
 """
 
 import asyncio
@@ -65,6 +65,8 @@ OVERDUE_S = 0.1
 """By this long after its lease, a coroutine has been cancelled, and has reported that itself."""
 IDS_S = 1.0
 """How often a worker with newer code than the cluster's checks whether its effects have ids."""
+WAIT_S = 5.0
+"""How long the cluster may hold a query that finds no effect."""
 NEW_CODE = "; if the app was upgraded or rolled back, restart the workers with the active code"
 
 
@@ -82,7 +84,10 @@ class Worker:
     _attempts: dict[asyncio.Task[None], Slot] = field(
         factory=dict[asyncio.Task[None], Slot], init=False
     )
-    _attempt_ended: asyncio.Event = field(factory=asyncio.Event, init=False)
+    _waiting: tuple[ReadyEffects, asyncio.Timeout] | None = field(default=None, init=False)
+    """The effects that it is waiting for, and the means to end that wait."""
+    _failure: BaseException | None = field(default=None, init=False)
+    """What an attempt has raised that must stop the worker."""
     _overdue: dict[Attempt, asyncio.Task[None]] = field(
         factory=dict[Attempt, asyncio.Task[None]], init=False
     )
@@ -139,7 +144,8 @@ class Worker:
         try:
             await self._lease_effects()
         except (asyncio.CancelledError, WorkerHangs):
-            self._collect()
+            if self._failure is not None:
+                raise self._failure from None
             if self._attempts:
                 notice = (
                     f"Waiting for {len(self._attempts)} effects; Ctrl-C again stops immediately."
@@ -157,18 +163,11 @@ class Worker:
             if time.monotonic() >= refresh_s:
                 await self._refresh_ids()
                 refresh_s = time.monotonic() + IDS_S
-            self._collect()
+            if self._failure is not None:
+                raise self._failure
             self._hung.check()
-            if not self.functions:
-                await poll.wait(found_work=False)
+            if (ready := await self._wait_for_effects()) is None:
                 continue
-            if not (classes := slots.open_classes()):
-                self._attempt_ended.clear()
-                await self._attempt_ended.wait()
-                continue
-            ready = await self.cluster.query(
-                ReadyEffects(classes, self.concurrency, slots.full_hosts(), with_suspects=True)
-            )
             taken, is_alone = self._take(ready)
             leases = await self.cluster.ask_each(
                 [LeaseEffect(slot.key, is_alone) for slot in taken]
@@ -188,6 +187,28 @@ class Worker:
                 self._attempts[asyncio.create_task(self._attempt(lease.effect))] = slot
             await poll.wait(found_work=bool(taken))
 
+    async def _wait_for_effects(self) -> Keys | None:
+        """The ready effects for which there is room. None if the worker has to look again first."""
+        slots, wait_s = self._slots, IDS_S if self._unknown else WAIT_S
+        classes, full_hosts = slots.open_classes(), slots.full_hosts()
+        request = ReadyEffects(classes, self.concurrency, full_hosts, True, round(wait_s * 1e3))
+        wait = asyncio.timeout(None)
+        try:
+            async with wait:
+                self._waiting = request, wait
+                return await (self.cluster.query(request) if classes else asyncio.sleep(wait_s))
+        except TimeoutError:
+            if not wait.expired():
+                raise
+            return None
+        finally:
+            self._waiting = None
+
+    def _end_wait(self) -> None:
+        if self._waiting is not None:
+            (_, wait), self._waiting = self._waiting, None
+            wait.reschedule(0)
+
     def _take(self, ready: Keys) -> tuple[list[Slot], bool]:
         """The slots of the effects to begin, and whether that is one which runs alone."""
         slots, trials, now_s = self._slots, self._trials, time.monotonic()
@@ -204,25 +225,29 @@ class Worker:
         self._slots.release(slot)
         self._trials.end(slot.key, time.monotonic())
 
-    def _collect(self) -> None:
-        """Forget the finished attempts. Raises any error that must stop the worker."""
-        for task in [task for task in self._attempts if task.done()]:
+    def _forget(self, task: asyncio.Task[None]) -> None:
+        """An attempt has ended. That may make room for effects which the held query leaves out."""
+        if task in self._attempts:
             self._release(self._attempts.pop(task))
-            if not task.cancelled():
-                task.result()
-        for task in [task for task in self._hung.by_task if task.done()]:
+        else:
             self._hung.remove(task)
-            if not task.cancelled():
-                task.result()
+        if self._waiting is not None:
+            request, _ = self._waiting
+            if self._failure or self._slots.has_more_room(request.message_ids, request.full_hosts):
+                self._end_wait()
 
     async def _attempt(self, pending: PendingEffect) -> None:
+        task = asyncio.current_task()
+        assert task is not None
         try:
             if tracing.is_on():
                 await self._run_in_span(pending)
             else:
                 await self._run_and_report(pending)
+        except Exception as error:  # noqa: BLE001 (the main task raises it)
+            self._failure = self._failure or error
         finally:
-            self._attempt_ended.set()
+            self._forget(task)
 
     async def _run_in_span(self, pending: PendingEffect) -> None:
         name = self.app.messages[pending.message_id].__name__
@@ -299,13 +324,13 @@ class Worker:
         place, limit = self._place_of(attempt, function), concurrency_of(function, cls)
         self._release(self._attempts.pop(task))
         self._hung.add(task, HungCall(pending.message_id, cls.__name__, place, limit))
-        self._attempt_ended.set()
+        self._end_wait()
         warning = f"{self._name(pending)} hangs in {place}, and loses its slot: give it a timeout."
         self.cluster.report("warning", warning)
 
         await asyncio.sleep((LOST_LEASES - HUNG_LEASES) * lease_s)
         self._hung.lose(task)
-        self._attempt_ended.set()
+        self._end_wait()
 
     def _place_of(self, attempt: Attempt, function: Function) -> str:
         stack = stack_of_coroutine(self._awaited.get(attempt)) or stack_of_thread(

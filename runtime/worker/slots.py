@@ -53,6 +53,13 @@ class Slots:
         free = self.total - self.used
         return [host for host in self._by_host if not self._admits(host, free)][:FULL_HOSTS_MAX]
 
+    def has_more_room(self, open_classes: Sequence[int], full_hosts: Sequence[str] | None) -> bool:
+        """Whether there is room for a class or a host that had none when these were listed."""
+        free = self.total - self.used
+        return any(self._free_for(id) > 0 for id in self.limits if id not in open_classes) or any(
+            self._admits(host, free) for host in full_hosts or ()
+        )
+
     def take(self, groups: Sequence[ReadyGroup]) -> Iterator[Slot]:
         """Occupy a slot for as many ready effects as may begin. The least busy hosts come first."""
         ranked = sorted(groups, key=lambda group: self._by_host[group.host] if group.host else 0)

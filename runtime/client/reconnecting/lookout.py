@@ -118,6 +118,11 @@ class Lookout:
         """Whether the current replica is in touch with no leader, and so gets no events."""
         return self.roster is not None and not self.roster.leader
 
+    @property
+    def is_at_follower(self) -> bool:
+        """Whether the current replica names another one as its leader."""
+        return self.roster is not None and self.roster.leader not in (0, self._replica_id)
+
     def next(self, now_s: float) -> tuple[Address, float]:
         """The address to try now, and how long to pause first."""
         self._note_scouts()

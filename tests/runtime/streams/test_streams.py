@@ -365,6 +365,29 @@ def test_a_new_stream_under_the_old_name_is_detected(link):
         run(link.importer())
 
 
+@on(*BROKERS)
+def test_an_idle_importer_is_woken_and_does_not_poll(link, monkeypatch):
+    async def counted(**options):
+        reads.append(await read(**options))
+        return reads[-1]
+
+    async def main():
+        task = asyncio.create_task(importer.run())
+        for count in (1, 2, 3):
+            await until(lambda n=count: len(link.imported()) == n and not reads[-1], task)
+            await asyncio.sleep(0.2)  # A poll would read six times.
+            await asyncio.to_thread(link.publish, 1)
+        await until(lambda: link.imported() == [1, 2, 3, 4], task)
+
+    monkeypatch.setattr("leftfold.runtime.streams.importer.WAIT_S", 600)
+    link.publish(1)
+    importer, reads = link.importer(once=False), []
+    read, importer.source.read = importer.source.read, counted
+    asyncio.run(main())
+
+    assert len(reads) <= 12
+
+
 @on("nats")
 def test_an_importer_waits_for_a_source_that_has_lost_its_tail(link):
     async def main():

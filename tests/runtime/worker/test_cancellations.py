@@ -69,7 +69,7 @@ def run_until_cancelled(function, how="cancel"):
         task = asyncio.create_task(worker.run())
         await until(began.is_set, task)
         getattr(job, how)()
-        await until(lambda: all(attempt.done() for attempt in worker._attempts), task)
+        await until(lambda: not worker._attempts, task)
 
     asyncio.run(main())
     cluster.fold.advance()
