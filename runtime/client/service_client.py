@@ -166,6 +166,8 @@ class ServiceClient:
     async def ask_each(self, requests: Sequence[Command[Reply]]) -> list[Reply]:
         """Like `ask` for each, pipelined. Only those that fail are sent again, so their order must
         not matter."""
+        if len(requests) < 2:  # A batch has a higher fixed cost.
+            return [await self.ask(request) for request in requests]
         client = self._client or await self._connect()
         try:
             outcomes = await client.ask_many((NO_KEY, request) for request in requests)

@@ -11,7 +11,8 @@ import inspect
 import random
 import time
 import traceback
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from attrs import define, field
@@ -31,6 +32,7 @@ from ...actors.limits import SECOND_NS
 from ...actors.machine_state.pending_effects import Outcome, PendingEffect
 from ...actors.protocol.failure import describe_error, shortened
 from ...actors.system_messages.system_requests import (
+    Done,
     FailEffect,
     FinishEffect,
     Keys,
@@ -52,6 +54,7 @@ from .hung_calls import (
     HungCalls,
     WorkerHangs,
 )
+from .lease_timer import LeaseTimer
 from .places import place_of, stack_of_coroutine, stack_of_thread
 from .slots import Slot, Slots
 from .threads import Threads
@@ -61,8 +64,6 @@ Function = Callable[[Any, str], Any]
 
 JITTER = 0.25
 """Backoffs vary by this fraction, so that effects that fail together do not retry together."""
-OVERDUE_S = 0.1
-"""By this long after its lease, a coroutine has been cancelled, and has reported that itself."""
 IDS_S = 1.0
 """How often a worker with newer code than the cluster's checks whether its effects have ids."""
 WAIT_S = 5.0
@@ -81,9 +82,13 @@ class Worker:
     concurrency: int
     concurrency_per_host: int | None = None
     finished: int = field(default=0, init=False)
-    _attempts: dict[asyncio.Task[None], Slot] = field(
+    _attempts: set[asyncio.Task[None]] = field(factory=set[asyncio.Task[None]], init=False)
+    """Each from its lease until the cluster has its report, unless it hangs."""
+    _calls: dict[asyncio.Task[None], Slot] = field(
         factory=dict[asyncio.Task[None], Slot], init=False
     )
+    """Those of them whose function has not ended."""
+    _watching: asyncio.Task[None] = field(init=False)
     _waiting: tuple[ReadyEffects, asyncio.Timeout] | None = field(default=None, init=False)
     """The effects that it is waiting for, and the means to end that wait."""
     _failure: BaseException | None = field(default=None, init=False)
@@ -119,6 +124,11 @@ class Worker:
         """The longest lease of the effects that it runs."""
         return max(options_of(cls).lease_s for cls in self._by_class)
 
+    @property
+    def _is_ending(self) -> bool:
+        """Whether `run` has ended, or its event loop is cancelling all tasks."""
+        return self._watching.cancelling() > 0
+
     async def _refresh_ids(self) -> None:
         """Run the effects that the log has an id for. Attempts that have begun keep theirs."""
         await self._ids.refresh(self.cluster)
@@ -140,7 +150,7 @@ class Worker:
         """Work until the task is cancelled, or raise WorkerHangs. In both cases, first wait for the
         attempts that have begun, unless it is cancelled again."""
         asyncio.get_running_loop().set_task_factory(_new_task)
-        watching = asyncio.create_task(self._cancellations.watch())
+        self._watching = asyncio.create_task(self._cancellations.watch())
         try:
             await self._lease_effects()
         except (asyncio.CancelledError, WorkerHangs):
@@ -154,7 +164,7 @@ class Worker:
                 await asyncio.wait(self._attempts, timeout=self.lease_s)
             raise
         finally:
-            watching.cancel()
+            self._watching.cancel()
             self._threads.retire()
 
     async def _lease_effects(self) -> None:
@@ -184,7 +194,9 @@ class Worker:
                 if slots.by_key[slot.key] > 1:
                     warning = f"An earlier attempt of {self._name(lease.effect)} has not ended."
                     self.cluster.report("warning", warning)
-                self._attempts[asyncio.create_task(self._attempt(lease.effect))] = slot
+                self._attempts.add(task := asyncio.create_task(self._attempt(lease.effect)))
+                self._calls[task] = slot
+            await asyncio.sleep(0)  # The functions start, and quick ones free their slots.
             await poll.wait(found_work=bool(taken))
 
     async def _wait_for_effects(self) -> Keys | None:
@@ -225,15 +237,17 @@ class Worker:
         self._slots.release(slot)
         self._trials.end(slot.key, time.monotonic())
 
-    def _forget(self, task: asyncio.Task[None]) -> None:
-        """An attempt has ended. That may make room for effects which the held query leaves out."""
-        if task in self._attempts:
-            self._release(self._attempts.pop(task))
-        else:
+    def _free_slot(self, task: asyncio.Task[None]) -> None:
+        """A call has ended. That may make room for effects which the held query leaves out."""
+        if slot := self._calls.pop(task, None):
+            self._slots.release(slot)
+        elif task in self._hung.by_task:
             self._hung.remove(task)
+        else:
+            return
         if self._waiting is not None:
             request, _ = self._waiting
-            if self._failure or self._slots.has_more_room(request.message_ids, request.full_hosts):
+            if self._slots.has_more_room(request.message_ids, request.full_hosts):
                 self._end_wait()
 
     async def _attempt(self, pending: PendingEffect) -> None:
@@ -241,65 +255,80 @@ class Worker:
         assert task is not None
         try:
             if tracing.is_on():
-                await self._run_in_span(pending)
+                await self._run_in_span(pending, task)
             else:
-                await self._run_and_report(pending)
+                await self._run_and_report(pending, task)
         except Exception as error:  # noqa: BLE001 (the main task raises it)
             self._failure = self._failure or error
+            self._end_wait()
         finally:
-            self._forget(task)
+            self._free_slot(task)
+            if task in self._attempts:
+                self._attempts.remove(task)
+                self._trials.end(pending.key, time.monotonic())
 
-    async def _run_in_span(self, pending: PendingEffect) -> None:
+    async def _run_in_span(self, pending: PendingEffect, task: asyncio.Task[None]) -> None:
         name = self.app.messages[pending.message_id].__name__
         attributes = {"leftfold.effect_key": pending.key, "leftfold.attempt": pending.attempts}
         with tracing.current(name, "CONSUMER", attributes):
-            await self._run_and_report(pending)
+            await self._run_and_report(pending, task)
 
-    async def _run(self, pending: PendingEffect, attempt: Attempt) -> Outcome | BaseException:
+    async def _run(
+        self, pending: PendingEffect, attempt: Attempt, task: asyncio.Task[None]
+    ) -> Outcome | BaseException:
         """What the effect's function returns or raises, whatever that is."""
         lease_s = options_of(self.app.messages[pending.message_id]).lease_s
-        task = asyncio.current_task()
-        assert task is not None
-        overdue = asyncio.get_running_loop().call_later(
-            lease_s + OVERDUE_S, self._note_overdue, pending, attempt, task
-        )
+        lease = LeaseTimer(task, lease_s, partial(self._note_overdue, pending, attempt, task))
         try:
             # Tasks and threads inherit the same mutable context, which a function may change.
             with decimal.localcontext():
-                return await self._outcome(pending, attempt)
+                return await self._outcome(pending, attempt, lease)
         except BaseException as error:
-            if task.cancelling():  # The worker is ending.
+            if self._is_ending:
                 raise
             return error
         finally:
-            overdue.cancel()
+            lease.stop()
             if follower := self._overdue.pop(attempt, None):
                 follower.cancel()
 
-    async def _run_and_report(self, pending: PendingEffect) -> None:
+    async def _run_and_report(self, pending: PendingEffect, task: asyncio.Task[None]) -> None:
         with self._cancellations.of(pending.key) as attempt:
-            outcome = await self._run(pending, attempt)
+            outcome = await self._run(pending, attempt, task)
+        # The next lease is answered after this report, so reports cannot pile up.
+        self._free_slot(task)
         if isinstance(outcome, BaseException) and attempt.is_cancelled:
             reason = shortened(redact(describe_error(outcome)))
             self.cluster.report(
                 "info", f"{self._name(pending)} was cancelled, and has ended: {reason}"
             )
-            await self.cluster.ask(FailEffect(pending.key, pending.attempts, reason))
+            await self._report(FailEffect(pending.key, pending.attempts, reason), task)
             return
         if isinstance(outcome, BaseException):
             remedy = NEW_CODE if isinstance(outcome, UnreadableVersion) else ""
-            await self._fail(pending, outcome, remedy)
+            await self._report(self._note_failure(pending, outcome, remedy), task)
             return
         try:
-            done = await self.cluster.ask(FinishEffect(pending.key, outcome))
+            done = await self._report(FinishEffect(pending.key, outcome), task)
         except Rejected as rejected:  # The cluster may get the code that reads it.
-            await self._fail(pending, rejected, NEW_CODE)
+            await self._report(self._note_failure(pending, rejected, NEW_CODE), task)
             return
         self.finished += done.changed
         if not done.changed:
             cls = self.app.messages.get(outcome.message_id, type(None))
             warning = f"{self._name(pending)} had already ended when its {cls.__name__} arrived."
             self.cluster.report("warning", warning)
+
+    async def _report(self, request: FinishEffect | FailEffect, task: asyncio.Task[None]) -> Done:
+        """A function shares its task with the report, which it must not stop by cancelling that."""
+        while True:
+            while task.cancelling():
+                task.uncancel()
+            try:
+                return await self.cluster.ask(request)
+            except asyncio.CancelledError:
+                if self._is_ending or not task.cancelling():
+                    raise
 
     def _note_overdue(
         self, pending: PendingEffect, attempt: Attempt, task: asyncio.Task[Any]
@@ -322,7 +351,8 @@ class Worker:
         lease_s = max(lease_s, LEASE_MIN_S)
         await asyncio.sleep((HUNG_LEASES - 1) * lease_s)
         place, limit = self._place_of(attempt, function), concurrency_of(function, cls)
-        self._release(self._attempts.pop(task))
+        self._release(self._calls.pop(task))
+        self._attempts.remove(task)
         self._hung.add(task, HungCall(pending.message_id, cls.__name__, place, limit))
         self._end_wait()
         warning = f"{self._name(pending)} hangs in {place}, and loses its slot: give it a timeout."
@@ -338,7 +368,9 @@ class Worker:
         )
         return place_of(stack, [function])
 
-    async def _call(self, function: Function, effect: object, attempt: Attempt) -> object:
+    async def _call(
+        self, function: Function, effect: object, attempt: Attempt, lease: LeaseTimer
+    ) -> object:
         """Call an effect's function. A thread cannot be cancelled when its lease expires, and its
         result is still used if it is the first."""
         token = running_attempt.set(attempt)
@@ -349,15 +381,18 @@ class Worker:
                 result = await self._threads.call(function, effect, attempt.key)
             if inspect.isawaitable(result):
                 self._awaited[attempt] = result
-                return await _in_own_task(_within_lease(result, function, effect, attempt))
+                interrupt = is_interruptible(function, type(effect))
+                return await lease.limit(result, attempt, interrupt=interrupt)
             return result
         finally:
             self._awaited.pop(attempt, None)
             running_attempt.reset(token)
 
-    async def _outcome(self, pending: PendingEffect, attempt: Attempt) -> Outcome:
+    async def _outcome(
+        self, pending: PendingEffect, attempt: Attempt, lease: LeaseTimer
+    ) -> Outcome:
         effect = self.app.decode_whole(pending.message_id, pending.body, pending.version)
-        result = await self._call(self.functions[pending.message_id], effect, attempt)
+        result = await self._call(self.functions[pending.message_id], effect, attempt, lease)
         await self._ids.refresh(self.cluster)  # The class of the result may be new.
         app = self._ids.app
         try:
@@ -370,7 +405,10 @@ class Worker:
             raise LookupError(f"the cluster's app has no {name} yet")
         return outcome
 
-    async def _fail(self, pending: PendingEffect, error: BaseException, remedy: str) -> None:
+    def _note_failure(
+        self, pending: PendingEffect, error: BaseException, remedy: str
+    ) -> FailEffect:
+        """Warn the operator, and return the report for the cluster."""
         reason = redact(describe_error(error)) + remedy
         permanent = isinstance(error, PermanentError)
         tracing.note_failure(type(error).__name__)
@@ -382,9 +420,8 @@ class Worker:
         pause_ns = retry.pause_ns(pending.attempts) * random.uniform(1 - JITTER, 1)
         if isinstance(error, RetryAfter):
             pause_ns = max(pause_ns, error.seconds * SECOND_NS * random.uniform(1, 1 + JITTER))
-        await self.cluster.ask(
-            FailEffect(pending.key, pending.attempts, shortened(reason), round(pause_ns), permanent)
-        )
+        reason = shortened(reason)
+        return FailEffect(pending.key, pending.attempts, reason, round(pause_ns), permanent)
 
     def _name(self, pending: PendingEffect) -> str:
         return f"{self.app.messages[pending.message_id].__name__} {pending.key}"
@@ -399,45 +436,6 @@ class Worker:
             if code is not None and frame.filename == code.co_filename:
                 return f" ({frame.filename}:{frame.lineno})"
         return ""
-
-
-async def _within_lease(
-    result: Awaitable[object], function: Function, effect: object, attempt: Attempt
-) -> object:
-    """Await a function's coroutine. It is cancelled when its lease expires, and if it has opted in,
-    when its effect is cancelled."""
-    lease_s = options_of(type(effect)).lease_s
-    lease = asyncio.timeout(lease_s)
-    try:
-        async with lease:
-            if is_interruptible(function, type(effect)):
-                attempt.interrupt = lambda: None if lease.expired() else lease.reschedule(0)
-            return await result
-    except TimeoutError as timeout:
-        if lease.expired() and attempt.interrupt and attempt.is_cancelled:
-            raise InterruptedError("the effect was cancelled") from None
-        if lease.expired():
-            reason = f"no result within the lease of {lease_s:g} s"
-            raise TimeoutError(reason) from timeout.__cause__
-        raise
-    finally:
-        attempt.interrupt = None
-
-
-async def _in_own_task(work: Awaitable[object]) -> object:
-    """Await the work in another task, so that a function which cancels its task does not cancel the
-    report."""
-
-    async def guarded() -> tuple[object, BaseException | None]:
-        try:
-            return await work, None
-        except BaseException as error:  # noqa: BLE001 (as a value: tasks treat some specially)
-            return None, error
-
-    result, error = await asyncio.shield(asyncio.Task(guarded()))
-    if error is not None:
-        raise error
-    return result
 
 
 def _new_task(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> asyncio.Task[Any]:

@@ -159,6 +159,24 @@ def test_a_failing_function_costs_one_attempt_and_records_its_error(function, er
     assert error in rows(worker)[0].last_error and error in worker.cluster.logged[0]
 
 
+def test_a_function_that_cancels_its_task_afterwards_does_not_stop_the_report():
+    async def charge(effect, key):
+        asyncio.get_running_loop().call_soon(asyncio.current_task().cancel)
+        return Charged("paid")
+
+    worker = worker_with(charge, 1)
+    run_until(worker, lambda: worker.finished)
+
+    assert worker.cluster.fold.actor(Order, "a").results == ["paid"]
+
+
+def test_an_attempt_reports_nothing_when_its_event_loop_ends():
+    worker = worker_with(hangs, 1)
+    run_until(worker, lambda: worker._awaited)
+
+    assert (rows(worker)[0].phase, rows(worker)[0].last_error) == ("running", "")
+
+
 def run_until(worker, condition):
     async def main():
         await until(condition, asyncio.create_task(worker.run()))

@@ -1,0 +1,66 @@
+"""Follows the lease of one attempt, with a single timer."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from attrs import define, field
+
+from ...actors.effect import Attempt
+
+OVERDUE_S = 0.1
+"""By this long after its lease, a coroutine has been cancelled, and has reported that itself."""
+
+
+@define(eq=False)
+class LeaseTimer:
+    """It runs from its creation until `stop`."""
+
+    task: asyncio.Task[Any]
+    """The task that runs the attempt."""
+    lease_s: float
+    on_overdue: Callable[[], None]
+    """Called if the attempt has not ended OVERDUE_S after its lease."""
+    _timer: asyncio.TimerHandle = field(init=False)
+    _has_expired: bool = field(default=False, init=False)
+    _is_awaiting: bool = field(default=False, init=False)
+    _has_cancelled: bool = field(default=False, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._timer = self.task.get_loop().call_later(self.lease_s, self._expire)
+
+    def stop(self) -> None:
+        """The attempt has ended."""
+        self._timer.cancel()
+
+    async def limit(self, work: Awaitable[object], attempt: Attempt, *, interrupt: bool) -> object:
+        """Await a function's coroutine. It is cancelled when the lease expires, and with
+        `interrupt`, also when its effect is cancelled."""
+        self._is_awaiting = True
+        if interrupt:
+            attempt.interrupt = self._cancel
+        if self._has_expired:  # A thread has returned the coroutine this late.
+            self._cancel()
+        try:
+            return await work
+        except asyncio.CancelledError as cancellation:
+            if not self._has_cancelled:
+                raise
+            if interrupt and attempt.is_cancelled:
+                raise InterruptedError("the effect was cancelled") from None
+            reason = f"no result within the lease of {self.lease_s:g} s"
+            raise TimeoutError(reason) from cancellation
+        finally:
+            self._is_awaiting, attempt.interrupt = False, None
+            if self._has_cancelled:
+                self.task.uncancel()
+
+    def _expire(self) -> None:
+        self._has_expired = True
+        self._timer = self.task.get_loop().call_later(OVERDUE_S, self.on_overdue)
+        self._cancel()
+
+    def _cancel(self) -> None:
+        if self._is_awaiting and not self._has_cancelled:
+            self._has_cancelled = True
+            self.task.cancel()
