@@ -7,6 +7,7 @@ Apps, through leftfold's own clients:
 bank.py          an actor for each account
 alternatives.py  the same bank, against PostgreSQL
 orders.py        a warehouse's whole order, against PostgreSQL
+effects.py       how soon an effect starts and what it costs, against Celery and Dramatiq
 
 The state machine alone:
 untuned.py       three apps that nobody has tuned, next to their own Python

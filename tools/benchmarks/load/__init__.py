@@ -15,6 +15,7 @@ everyday_worker.py  its process for one release    bare_objects.py  an app witho
 fx_app.py, world_app.py, math_app.py  its apps that also run on bare objects
 app_loads.py     the calls to those three
 notes_app.py     the app of the benchmark of distant replicas
+ping_app.py      the app of the benchmark of effects
 fix_app.py       the app of the FIX benchmark
 failover_worker.py  the faults of the benchmark of failovers    failover_page.js  its page
 grown_worker.py  the app and the steps of the benchmark of pauses

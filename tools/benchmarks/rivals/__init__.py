@@ -4,6 +4,7 @@ postgresql_bank.py                the bank; bank_interface.py is its API
 postgresql_warehouse.py           runs postgresql_warehouse.sql; warehouse_interface.py is its API
 etcd.py  pysyncobj.py             three nodes each
 redis_server.py                   a Redis that syncs before each answer
+task_queues.py                    Celery and Dramatiq on that Redis
 nats_server.py                    a NATS server
 click_servers.js                  rooms in Colyseus and in Socket.IO
 quickfix.py                       compiles and runs quickfix_acceptor.cpp
