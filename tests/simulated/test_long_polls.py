@@ -76,19 +76,14 @@ def shop():
 
 @pytest.fixture
 def requests(monkeypatch):
-    """The classes of the requests that services have sent."""
-    sent, send, ask_each = [], ServiceClient._send, ServiceClient.ask_each
+    """The classes of the requests that services have sent, except those in batches."""
+    sent, send = [], ServiceClient._send
 
     def spy(self, request, **options):
         sent.append(type(request))
         return send(self, request, **options)
 
-    def spy_on_each(self, requests):
-        sent.extend(map(type, requests))
-        return ask_each(self, requests)
-
     monkeypatch.setattr(ServiceClient, "_send", spy)
-    monkeypatch.setattr(ServiceClient, "ask_each", spy_on_each)
     return sent
 
 

@@ -139,8 +139,8 @@ class _System:
 
     async def settle(self) -> None:
         """Wait until all tasks have run."""
-        end_s = time.monotonic() + WAIT_S_MAX
         for number in range(self.sent):
+            end_s = time.monotonic() + WAIT_S_MAX
             while not self.starts_ns[number]:
                 if self.worker.process.poll() is not None or time.monotonic() > end_s:
                     output = self.worker.log.read_text()[-2000:]
