@@ -13,6 +13,7 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal import kept_history
 from leftfold.runtime.journal.history_files import history_directory
 from leftfold.runtime.journal.records import BLOCK_BYTES, RECORD_HEADER_BYTES
+from leftfold.tools.cli import call
 from leftfold.tools.history.fold import check_index, fold
 from leftfold.tools.history.history_status import history_status
 from leftfold.tools.history.log_reader import BEGINNING, open_history
@@ -125,6 +126,24 @@ def test_a_tool_opens_only_as_much_as_it_needs():
             assert history.kept_from == 1
             assert open_history(replica.directory, history.reach).first == history.first
         assert open_history(replica.directory).first > index
+
+
+def test_a_restore_lists_what_it_forgets_from_the_history_or_its_copy(tmp_path, capsys):
+    backup, later = str(tmp_path / "backup.tar"), str(tmp_path / "later.tar")
+    with Cluster(FIRST, **ALONE) as cluster:
+        directory = str(cluster[1].directory)
+        label(cluster, "kept")
+        assert call(["backup", directory, backup]) == 0
+        index = label(cluster, "forgotten")
+        compact(cluster)
+        assert open_history(cluster[1].directory).first > index
+        assert call(["backup", directory, later, "--from", "earliest"]) == 0
+
+        for log in (directory, later):
+            capsys.readouterr()
+            assert call(["restore", backup, "--later", log]) == 0
+            summary = capsys.readouterr().out
+            assert "commands" in summary and "INCOMPLETE" not in summary
 
 
 @pytest.mark.parametrize("history_bytes", [None, 3 * SEGMENT_BYTES + 256 * KIB])

@@ -251,7 +251,7 @@ def _name_of(post: Post) -> str | None:
 
 
 def _replay(directory: Path, after: int, last: int) -> Iterator[bytes]:
-    history = open_history(directory)
+    history = open_history(directory, after + 1)
     builds = builds_of(history)
     machine = begin(history, builds.app, after, load=builds.load)
     work = None

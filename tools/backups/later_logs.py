@@ -56,7 +56,7 @@ class LaterLogs:
             }
             return
         for path in logs_at(location):
-            history = self.stack.enter_context(open_log(path, self.key_files))
+            history = self.stack.enter_context(open_log(path, self.key_files, reach=self.index + 1))
             if history.identity.cluster_id != cluster:
                 raise OperatorError(
                     f"{path} is of cluster {history.identity.cluster_id.hex()}, and the backup of "

@@ -44,9 +44,13 @@ def logs_at(location: str) -> list[str]:
 
 @contextmanager
 def open_log(
-    location: str, key_files: Sequence[Path], stored: StoredBackup | None = None
+    location: str,
+    key_files: Sequence[Path],
+    stored: StoredBackup | None = None,
+    reach: int | None = None,
 ) -> Generator[History]:
-    """The log in a replica's directory or a backup; with `stored`, in that backup of a series."""
+    """The log in a replica's directory or a backup; with `stored`, in that backup of a series.
+    `reach` is an entry to be replayed, which a replica may have only in its history."""
     with temporary_directory(SCRATCH) as scratch:
         if stored is not None:
             location = str(open_store(location).get(stored.name, scratch))
@@ -55,7 +59,7 @@ def open_log(
             # checksums still apply.
             if directory != Path(location):
                 verify(directory, name)
-            yield open_history(directory)
+            yield open_history(directory, reach)
 
 
 # A series

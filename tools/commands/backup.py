@@ -55,7 +55,7 @@ from ..backups.targets import STDOUT, Target, open_target
 from ..history.cluster_log import choose_replica
 from ..history.comparing.digest_worker import ReplayStuck, digest_log
 from ..history.fold import check_index
-from ..history.log_reader import History, open_history
+from ..history.log_reader import BEGINNING, History, open_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
 from ..history.open_files import OpenFile
 from ..history.start_point import snapshot_content
@@ -100,9 +100,9 @@ def backup(
         A new or empty directory, a file that ends in .tar, or - for a tar on stdout. For a series
         of backups: a directory, or s3://BUCKET/PREFIX.
     from_
-        The earliest point that a restore must be able to reach, as INDEX or a time such as
-        '2026-12-23 14:00'. Older snapshots and more of the log are copied as needed. Default: only
-        what the newest snapshot needs.
+        The earliest point that a restore must be able to reach: INDEX, a time such as
+        '2026-12-23 14:00', or `earliest` for all that the replica has. Older snapshots and more of
+        the log are copied as needed. Default: only what the newest snapshot needs.
     every
         Take a backup at this interval, such as 15m or 1h, until Ctrl-C. If several replicas share
         the target, one follower takes the backup.
@@ -146,9 +146,7 @@ def backup(
         )
     if target.endswith(f".tar{SUFFIX}") and not recipients:
         raise OperatorError(f"{target} names an encrypted backup: give --encrypt-to.")
-    moment = None if from_ is None else parse_moment(from_)
-    history = open_history(directory, moment)
-    first = None if moment is None else index_at(history, moment)
+    history, first = _open_from(directory, from_)
     if recipients:
         manifest = _write_encrypted(history, target, first, recipients)
     else:
@@ -174,6 +172,18 @@ def backup(
         f"restores to any entry from {manifest.first} to {manifest.last}, {begins} to {ends}.",
         file=output,
     )
+
+
+def _open_from(directory: Path, from_: str | None) -> tuple[History, int | None]:
+    """The log, and the entry that --from names in it."""
+    if from_ is None:
+        return open_history(directory), None
+    if from_ == "earliest":
+        history = open_history(directory, BEGINNING)
+        return history, history.earliest or 1
+    moment = parse_moment(from_)
+    history = open_history(directory, moment)
+    return history, index_at(history, moment)
 
 
 def _write_encrypted(
