@@ -1,4 +1,4 @@
-"""The context's shortcuts for timers, effects, UUIDs and deletion give what its general methods give."""
+"""The context's shortcuts in C give what its general methods give."""
 
 from contextlib import suppress
 from datetime import timedelta
@@ -41,6 +41,11 @@ class Send(Effect[str]):
     note: str
 
 
+@event
+class Noted:
+    note: str
+
+
 class Ticket(Actor[UUID]):
     group: int = index(0)
 
@@ -62,7 +67,7 @@ class Alarm(Actor[int]):
         rng, context = Random(seed), self.context
         for _ in range(rng.randrange(6)):
             try:
-                match rng.randrange(10):
+                match rng.randrange(13):
                     case 0 | 1:
                         message = Alarm.ring(rng.choice(NOTES))
                         self.ids.append(context.set_timer(message, **rng.choice(DELAYS)))
@@ -81,6 +86,12 @@ class Alarm(Actor[int]):
                         self.seen.append(repr([ticket.key for ticket in Ticket.find(group=1)]))
                     case 8:
                         Ticket.at(UUID(int=rng.randrange(4))).tear()
+                    case 9 | 10:
+                        call = rng.choice([context.send, context.ask])
+                        key = rng.choice([UUID(int=0), UUID(int=1), "no UUID"])
+                        self.seen.append(repr(call(key, Ticket.stamp(rng.choice([0, 1, "x"])))))
+                    case 11:
+                        context.emit(Noted(rng.choice(NOTES)))
                     case _:
                         context.schedule(Alarm.ring("again"), every=timedelta(days=400))
             except Exception as error:  # noqa: BLE001
@@ -113,8 +124,8 @@ def test_the_shortcuts_change_no_output_and_no_state(seed, monkeypatch):
     fast = history(seed)
     for name in ("set_timer", "cancel_timer", "uuid"):
         monkeypatch.setattr(TransactionContext, name, getattr(Context, name))
-    monkeypatch.setattr(TransactionContext, "delete", TransactionContext._delete)
-    monkeypatch.setattr(TransactionContext, "start", TransactionContext._start)
+    for name in ("delete", "start", "send", "ask", "emit"):
+        monkeypatch.setattr(TransactionContext, name, getattr(TransactionContext, f"_{name}"))
 
     assert history(seed) == fast
 
