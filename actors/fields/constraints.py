@@ -35,18 +35,26 @@ HARMLESS = ("strict", "unit", "documentation", "fail_fast", "union_mode")
 MAPPINGS = (dict, Table)
 Check = Callable[[Any], str | None]
 """Returns the path to the first value that violates a constraint, and how; or None."""
+FieldChecks = list[tuple[str, Check]]
 
 
 def _is_multiple(value: Any, step: Any) -> bool:
     if isinstance(value, float):  # 0.3 is meant to be a multiple of 0.1.
         return abs(value - round(value / step) * step) <= 1e-9
-    return value % (Decimal(str(step)) if isinstance(value, Decimal) else step) == 0
+    if type(step) is not Decimal and type(step) is not int and isinstance(value, Decimal):
+        step = Decimal(str(step))
+    return value % step == 0
 
 
 def _matches(text: str, pattern: Any) -> bool:
+    return _compiled(pattern).search(text) is not None
+
+
+@lru_cache(CLASSES_MAX)
+def _compiled(pattern: Any) -> re.Pattern[str]:
     if isinstance(pattern, str):  # For pydantic, `$` does not match before a final newline.
         pattern = re.sub(r"(?<!\\)\$$", r"\\Z", pattern)
-    return re.search(pattern, text) is not None
+    return re.compile(pattern)
 
 
 def _digits(number: Decimal) -> tuple[int, int]:
@@ -83,18 +91,12 @@ class Constraint(NamedTuple):
     name: str
     bound: Any
 
-    def violation(self, value: object) -> str | None:
-        """What is wrong with the value, as the end of a sentence; None if it passes."""
-        test, demand = TESTS[self.name]
-        try:
-            if test(value, self.bound):
-                return None
-        except (TypeError, ValueError, AttributeError, ArithmeticError):
-            pass  # It is NaN, or of another type.
+    def complaint(self, value: object) -> str:
+        """What is wrong with a value that fails the test, as the end of a sentence."""
         # The text is replicated, and a function's repr holds its address.
         function = getattr(self.bound, "__qualname__", "its predicate")
         bound = function if callable(self.bound) else getattr(self.bound, "pattern", self.bound)
-        return f"must {demand.format(bound)}, and is {shown(value)}"
+        return f" must {TESTS[self.name][1].format(bound)}, and is {shown(value)}"
 
 
 @attrs.frozen(eq=False)
@@ -200,17 +202,23 @@ def _tests(member: Member, with_limits: bool = False) -> list[Constraint]:
     return tests + [limit for limit in limits if limit.bound is not None]
 
 
-def _first(checks: list[Check]) -> Check:
-    if len(checks) == 1:
-        return checks[0]
+def _all_of(constraints: list[Constraint], check_parts: Check | None = None) -> Check:
+    """Runs the tests in turn, and then checks what the value holds. None passes."""
+    tests = [(TESTS[each.name][0], each.bound, each) for each in constraints]
 
-    def check_all(value: Any) -> str | None:
-        for check in checks:
-            if problem := check(value):
-                return problem
-        return None
+    def check(value: Any) -> str | None:
+        if value is None:
+            return None
+        for test, bound, constraint in tests:
+            try:
+                if test(value, bound):
+                    continue
+            except (TypeError, ValueError, AttributeError, ArithmeticError):
+                pass  # It is NaN, or of another type.
+            return constraint.complaint(value)
+        return check_parts and check_parts(value)
 
-    return check_all
+    return check
 
 
 def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
@@ -222,15 +230,16 @@ def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
     ]
 
     if len(pairs) == 1 and (only := pairs[0][1]):
-        return lambda value: None if value is None else only(value)
+        return only
+    numeric = next((check for cls, check in pairs if cls in (float, Decimal)), None)
 
     def check_member(value: Any) -> str | None:
         if value is None:
             return None
-        fitting = (check for cls, check in pairs if isinstance(value, cls))
-        numeric = (check for cls, check in pairs if cls in (float, Decimal))
-        check = next(fitting, next(numeric, None))
-        return check and check(value)
+        for cls, check in pairs:
+            if isinstance(value, cls):
+                return check and check(value)
+        return numeric and numeric(value)
 
     return check_member
 
@@ -247,7 +256,7 @@ def checker(cls: type, with_limits: bool = False) -> Check | None:
 @attrs.define
 class _Compiler:
     with_limits: bool
-    _classes: dict[type, list[Check | None]] = attrs.Factory(dict[type, list[Check | None]])
+    _fields: dict[type, FieldChecks] = attrs.Factory(dict[type, FieldChecks])
 
     def check(self, info: inspect.Type) -> Check | None:
         if not any(_tests(member, self.with_limits) for member in all_members(info)):
@@ -262,48 +271,42 @@ class _Compiler:
         info, tests = member.info, _tests(member, self.with_limits)
         if not isinstance(info, inspect.DataclassType):
             inner = [self.check(part) for part in _parts(info)]
-        elif (inner := self._classes.get(info.cls)) is None:
-            inner = self._classes[info.cls] = []  # The class may hold itself.
-            inner += [self.check(part) for part in _parts(info)]
-
-        is_record = isinstance(info, inspect.DataclassType)
-        check_parts = _check_fields if is_record else _check_items
-        has_checked_parts = is_record or any(inner)  # Those of a class may not be compiled yet.
-
-        def check(value: Any) -> str | None:
-            if value is None:
-                return None
-            for test in tests:
-                if problem := test.violation(value):
-                    return f" {problem}"
-            return check_parts(info, value, inner) if has_checked_parts else None
-
-        return check
+            return _all_of(tests, _for_items(info, inner) if any(inner) else None)
+        if (fields := self._fields.get(info.cls)) is None:
+            fields = self._fields[info.cls] = []  # The class may hold itself.
+            checks = [(field.name, self.check(field.type)) for field in info.fields]
+            fields += [(name, check) for name, check in checks if check]
+        return _all_of(tests, _for_fields(fields, may_be_dict=type(info) is TypedDictType))
 
 
-def _check_fields(info: Any, record: Any, checks: list[Check | None]) -> str | None:
-    is_dict = type(info) is TypedDictType and hasattr(record, "get")
-    for number, check in enumerate(checks):
-        if check:
-            name = info.fields[number].name
+def _for_fields(fields: FieldChecks, *, may_be_dict: bool) -> Check:
+    def check_fields(record: Any) -> str | None:
+        is_dict = may_be_dict and hasattr(record, "get")
+        for name, check in fields:
             if problem := check(record.get(name) if is_dict else getattr(record, name, None)):
                 return f".{name}{problem}"
-    return None
+        return None
+
+    return check_fields
 
 
-def _check_items(info: Any, container: Any, checks: list[Check | None]) -> str | None:
+def _for_items(info: inspect.Type, checks: list[Check | None]) -> Check:
     """A value of the wrong type has no items: that is for others to refuse."""
-    if issubclass(container.__class__, MAPPINGS):
-        check_key, check_item = checks[0], checks[-1]
-        for key, item in [*container.items()]:
-            if problem := (check_key and check_key(key)) or (check_item and check_item(item)):
-                return f"[{shown(key)}]{problem}"
-    elif hasattr(container, "__len__"):
-        each = checks if isinstance(info, inspect.TupleType) else repeat(checks[0])
-        for number, item, check in zip(range(len(container)), container, each, strict=False):
-            if check and (problem := check(item)):
-                return f"[{shown(number)}]{problem}"
-    return None
+    check_key, check_value = checks[0], checks[-1]
+    in_turn = checks if isinstance(info, inspect.TupleType) else repeat(checks[0])
+
+    def check_items(container: Any) -> str | None:
+        if issubclass(container.__class__, MAPPINGS):
+            for key, item in [*container.items()]:
+                if problem := (check_key and check_key(key)) or (check_value and check_value(item)):
+                    return f"[{shown(key)}]{problem}"
+        elif hasattr(container, "__len__"):
+            for number, item, check in zip(range(len(container)), container, in_turn):  # noqa: B905 - A keyword is slow.
+                if check and (problem := check(item)):
+                    return f"[{shown(number)}]{problem}"
+        return None
+
+    return check_items
 
 
 def are_enforced() -> bool:
@@ -322,15 +325,17 @@ class StateCheck:
     _sought: ClassVar[Callable[["StateCheck"], bool] | None] = None
 
     def __init__(self, choices: list[Member]) -> None:
-        checks = [[test.violation for test in _tests(member)] for member in choices]
-        self._check = _by_member(choices, [_first(each) if each else None for each in checks])
+        checks = [_all_of(tests) if (tests := _tests(member)) else None for member in choices]
+        self._check = _by_member(choices, checks)
 
     def __call__(self, value: object, is_whole: bool) -> None:
-        sought = StateCheck._sought
-        applies = are_enforced() and (not is_whole or (sought and sought(self)))
-        if applies and (problem := self._check(value)):
+        if not RUNNING_ENTRY.rules.constraints_checked:
+            return
+        if is_whole and not (StateCheck._sought and StateCheck._sought(self)):
+            return
+        if problem := self._check(value):
             StateCheck.violated = self
-            raise ValueError(f"it {problem}")
+            raise ValueError(f"it{problem}")
 
     @staticmethod
     @contextmanager
