@@ -1,7 +1,7 @@
 """Indexes over actors' fields, and the lookups that use them.
 
 indexes.py       `index` and `Index`, and which indexes a class keeps
-sortable.py      the order-preserving encoding of values
+sortable.py      the order-preserving encoding of values; reducers.c has decimals and times
 keys.py          the order of keys, and conditions on them; tuple_keys.c has the common case
 index.c          keeps an index up to date, in the tree of sorted_entries.c
 tracked_lookups.py  records the ranges that a live query reads
@@ -9,8 +9,8 @@ lookups.py       `all`, `find` and `count`, and their choice of an index
 combined_lookups.py  the same for a base class
 advice.py        the remedy for a lookup that examines too many actors
 plans.py         plans a lookup once for each form
-shortcuts.py     the lookups that are one read of an index
-former_shortcuts.py  those of cluster versions 7 to 9, for a field with a name like `x__gt`
+readers.py       describes a plan to reader.c, which runs its usual lookups
+former_shortcuts.py  lookups of cluster versions 7 to 9, for a field with a name like `x__gt`
 criteria.py      the conditions and the order of a lookup; conditions.c tests the common values
 index_paths.py   the ranges of an index that some conditions select
 domains.py       warns of a lookup by a value that its field cannot hold

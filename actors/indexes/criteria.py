@@ -4,11 +4,13 @@ import operator
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from enum import Enum
 from functools import partial
 from types import NoneType
 from typing import Any, NamedTuple
+from uuid import UUID
 
 from .. import _native
 from ..errors import ContextMisuse
@@ -20,7 +22,7 @@ from .sortable import is_nan
 
 IN, AMONG = "in", "among"
 ORDERED_AS_THEY_ARE = frozenset({int, str, bytes, bool, date, datetime, timedelta})
-COMPARED_IN_C = ORDERED_AS_THEY_ARE | {float, NoneType}
+COMPARED_IN_C = ORDERED_AS_THEY_ARE | {float, Decimal, time, UUID, NoneType}
 PLAIN_KEYS = frozenset({int, str, bytes})
 OPERATIONS = {"lt": 0, "lte": 1, "": 2, "gt": 4, "gte": 5, IN: 6}
 """How conditions.c knows the operators: as Python's C API does, and then `__in`."""
@@ -82,10 +84,17 @@ def matcher(conditions: list[Condition]) -> Callable[[object], bool]:
         if name != IN:
             wanted = comparable(wanted)
         is_plain = name == IN or (
-            type(wanted) in COMPARED_IN_C and (wanted is not None or not name)
+            type(wanted) in COMPARED_IN_C
+            and (wanted is not None or not name)
+            and not is_nan(wanted)
         )
         tests.append((field, OPERATIONS[name] if is_plain else IN_PYTHON, wanted, condition))
-    return partial(_native.meets_all, Enum, COMPARED_IN_C, tuple(tests))
+    return partial(_native.meets_all, *compared_types(), tuple(tests))
+
+
+def compared_types() -> tuple[type, type, frozenset[type]]:
+    """What conditions.c has to know of Python's types."""
+    return Enum, Decimal, COMPARED_IN_C
 
 
 class Cursor(NamedTuple):

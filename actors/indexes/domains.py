@@ -31,6 +31,8 @@ class Domain(NamedTuple):
     classes: frozenset[type | None]
     choices: frozenset[object]
     """The values of its enums and literals."""
+    members: dict[int, object]
+    """The values of its enums by the `id` of their members, since `value` runs Python."""
 
     def check(self, value: object) -> None:
         """Warn if the field never equals this scalar."""
@@ -52,7 +54,10 @@ def domains_of(cls: type) -> dict[str, Domain]:
     domains: dict[str, Domain] = {}
     for field in cast(inspect.DataclassType, inspect.type_info(cls)).fields:
         classes, choices = set[type | None](), set[Any]()
+        values = dict[int, object]()
         for info, _ in members(field.type):
+            if isinstance(info, inspect.EnumType):
+                values |= {id(member): member.value for member in info.cls}
             if isinstance(info, inspect.EnumType) and issubclass(info.cls, Flag):
                 classes.add(int)  # Its members can be combined.
             elif isinstance(info, inspect.EnumType):
@@ -65,5 +70,5 @@ def domains_of(cls: type) -> dict[str, Domain]:
             classes |= NUMBERS
         if None not in classes:
             where = f"{cls.__qualname__}.{field.name}"
-            domains[field.name] = Domain(where, frozenset(classes), frozenset(choices))
+            domains[field.name] = Domain(where, frozenset(classes), frozenset(choices), values)
     return domains

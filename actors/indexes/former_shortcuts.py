@@ -1,17 +1,18 @@
 """The shortcuts of cluster versions 7 to 9, for the one case in which they decided an outcome.
 
 A plan of those versions takes a field named `x__gt` for a condition on `x`, which usually fails. A
-shortcut took it for the field. So which lookups had a shortcut is replicated, and cannot change.
+shortcut, which served a lookup with one read of an index, took it for the field. So which lookups had a
+shortcut is replicated, and cannot change.
 """
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Any
 
 from attrs import frozen
 
 from .. import _native
+from .criteria import comparable
 from .indexes import DeclaredIndex
-from .shortcuts import exact_prefix
 from .sortable import END, prefix_end
 
 
@@ -33,14 +34,16 @@ class FormerShortcuts:
             ((name, value),) = filters.items()
             if name not in self.indexes or type(value) not in (int, str):
                 return None
-            return self.indexes[name].keys_of((name,), filters, False, limit)
+            index = self.indexes[name]
+            start = index.encoding(0, value)
+            return None if start is None else index.keys(start, prefix_end(start), False, limit)
         if isinstance(order_by, str):
             return self._by_one(filters, order_by, limit)
         return self._by_several(filters, order_by or (), limit)
 
     def _by_one(self, filters: dict[str, Any], order_by: str, limit: int) -> list[bytes] | None:
         name = self._index_of(filters, [order_by])
-        start = None if name is None else exact_prefix(self.declared[name], filters.values())
+        start = None if name is None else _exact_prefix(self.declared[name], filters.values())
         if name is None or start is None:
             return None
         return self.indexes[name].keys(start, start + END, order_by.startswith("-"), limit) or None
@@ -54,7 +57,7 @@ class FormerShortcuts:
             return None
         if any(field in self.with_domains for field in filters):
             self.parse(filters)
-        start = exact_prefix(self.declared[name], filters.values())
+        start = _exact_prefix(self.declared[name], filters.values())
         if start is None:
             return None
         return self.indexes[name].keys(start, prefix_end(start), True in directions, limit)
@@ -64,3 +67,16 @@ class FormerShortcuts:
         names = (*filters, *(term.removeprefix("-") for term in order_by))
         name = ", ".join(names)
         return name if name in self.declared and self.declared[name].names == names else None
+
+
+def _exact_prefix(declared: DeclaredIndex, values: Iterable[Any]) -> bytes | None:
+    """Return how the entries with these first values begin, or None if that took a plan."""
+    prefix = b""
+    for field, value in zip(declared.fields, values, strict=False):
+        if type(comparable(value)) is not field.kind:
+            return None
+        try:
+            prefix += field.encode(value)
+        except TypeError:
+            return None
+    return prefix

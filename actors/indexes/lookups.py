@@ -40,7 +40,7 @@ from .index_paths import Exhausted, Path, Range, path_of, smallest_of
 from .indexes import KEY, DeclaredIndex, kept
 from .keys import STARTS_WITH, KeyOrder, order_of, rank_of_parts
 from .plans import Candidates, Outline, Plan, Term, Unplannable, outline_of
-from .shortcuts import Shortcut, shortcut_for
+from .readers import reader_for
 
 SCAN_MAX = 100_000
 """The most actors that one lookup may examine. Changing it needs a new rule."""
@@ -49,13 +49,12 @@ FEW = 256
 COUNT_MAX = 1 << 62
 """For lookups without a limit, such as those of invariants."""
 FORMS_MAX = 256
-"""The most shortcuts, and plans, that are remembered for a class. Clients may choose a query's order."""
+"""The most plans that are remembered for a class. Clients may choose a query's order."""
 COUNTED = object()
 """Stands for the order in the form of a `count`."""
 KEY_CONDITIONS = {
     f"{KEY}__{suffix}" if suffix else KEY: suffix for suffix in (*OPERATORS, IN, STARTS_WITH)
 }
-KEY_NAMES = frozenset(KEY_CONDITIONS)
 
 OrderBy = str | Sequence[str] | None
 Form = tuple[Any, ...]
@@ -83,13 +82,17 @@ class Lookup:
     _fields: frozenset[str] = attrs.field(init=False)
     _misread: frozenset[str] = attrs.field(init=False)
     """The fields whose names a plan takes for conditions, such as `x__gt`."""
-    _shortcuts: dict[Form, Shortcut | None] = attrs.field(factory=dict, init=False)
-    _plans: dict[Form, Plan | None] = attrs.field(factory=dict, init=False)
+    _plans: dict[Form | None, Plan | None] = attrs.field(factory=dict, init=False)
+    _own_indexes: dict[str, _native.Index] = attrs.field(init=False)
+    """What `indexes` was at first, for reader.c."""
+    _read_ranges: list[Any] | None = attrs.field(default=None, init=False)
+    """If it is a list, reader.c adds the ranges that it reads."""
 
     def __attrs_post_init__(self) -> None:
         self.is_planned, self.is_paged = self.rules.lookups_planned, self.rules.lookups_paged
         self._declared, self._keys = kept(self.actor, self.rules), order_of(self.actor, self.rules)
         self._by_key = Order((), (False,), text_of_key if self._keys.parts is None else _tuple_rank)
+        self._own_indexes = self.indexes
         self._fields = frozenset(field_names(self.actor.cls))
         suspects = () if self.rules.fields_before_operators else self._fields
         self._misread = frozenset(filter(self._is_operator, suspects))
@@ -114,15 +117,22 @@ class Lookup:
         self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
     ) -> list[Any]:
         """See `Actor.find`."""
-        form = _form_of(order_by, filters)
-        if after is None and self.is_planned and form:
-            keys = self._keys_without_plan(form, filters, limit)
-            if keys is not None and len(keys) <= self.scan_max:
-                if len(keys) > self.scan_max // 2:
-                    search = Search(self._conditions(filters), self.order(order_by), limit, None)
-                    self._note_examined(len(keys), search)
-                return _native.reach_actors(self.actor.cls, keys)
-        plan = self._plan(form) if form else None
+        is_text = order_by is None or type(order_by) is str
+        form = (order_by, *filters) if is_text else _form_of(order_by, filters)
+        plan = self._plans.get(form) or self._plan(form)
+        if plan is None:
+            outcome = self._by_former_shortcut(form, filters, limit) if after is None else None
+        elif after is None:
+            outcome = plan.reader and plan.reader.find(filters, limit, None)
+        else:
+            cursor = self._valid_cursor(plan.order, order_by, after)
+            outcome = cursor and plan.reader and plan.reader.find(filters, limit, cursor)
+        if outcome:
+            found, examined = outcome
+            if examined > self.scan_max // 2:
+                search = Search(self._conditions(filters), self.order(order_by), limit, None)
+                self._note_examined(examined, search)
+            return found
         if plan and (applied := plan.applied_to(filters)):
             (conditions, candidates), order = applied, plan.order
         else:
@@ -141,14 +151,19 @@ class Lookup:
         """See `Actor.count`."""
         if not self.is_planned:
             raise AttributeError("count needs cluster version 7: upgrade all replicas")
-        if filters and (count := self._count_without_plan(filters)) is not None:
-            return count
         if not filters:
             return len(self.state.actors[self.actor.id]) - sum(
                 id == self.actor.id and key in self.state.actors[id]
                 for id, key in self.state.quarantined
             )
-        plan = self._plan((COUNTED, *filters))
+        form = (COUNTED, *filters)
+        plan = self._plans.get(form) or self._plan(form)
+        if outcome := plan and plan.reader and plan.reader.count(filters):
+            count, examined = outcome
+            if examined > self.scan_max // 2:
+                search = Search(self._conditions(filters), self._by_key, None, None)
+                self._note_examined(examined, search)
+            return count
         if plan and (applied := plan.applied_to(filters)):
             conditions, candidates = applied
         else:
@@ -209,6 +224,12 @@ class Lookup:
             raise ContextMisuse("find: without `order_by`, `after` is the last actor's key alone")
         return None if after is None else Cursor((), after)
 
+    def _valid_cursor(self, order: Order, order_by: OrderBy, after: Any) -> Cursor | None:
+        try:
+            return self._cursor(order, order_by, after)
+        except (ContextMisuse, TypeError, ValueError):
+            return None  # The general code decides which mistake it reports.
+
     def _conditions(self, filters: dict[str, Any]) -> list[Condition]:
         conditions = list[Condition]()
         for name, value in filters.items():
@@ -254,94 +275,62 @@ class Lookup:
                 + (", or field__in=[...]" if self.is_planned else "")
             )
 
-    # Shortcuts
-
-    def _keys_without_plan(
-        self, form: Form, filters: dict[str, Any], limit: int | None
-    ) -> list[bytes] | None:
-        if limit is None:
-            limit = self.scan_max + 1 if self.scan_max < COUNT_MAX else COUNT_MAX
-        elif type(limit) is not int or not 0 < limit <= self.scan_max:
-            return None
-        shortcut = self._shortcuts.get(form) or self._choose_shortcut(form)
-        if shortcut is None:
-            if self._misread.isdisjoint(filters):
-                return None
-            former = FormerShortcuts(
-                self._declared, self.indexes, self.actor.domains, self._conditions
-            )
-            return former.keys(filters, form[0], limit)
-        keys = shortcut.entries.keys_of(shortcut.fixed, filters, shortcut.is_backward, limit)
-        if keys is None:
-            if (span := shortcut.span(filters)) is None:
-                return None
-            keys = shortcut.entries.keys(*span, shortcut.is_backward, limit)
-        if not keys:
-            self._check_domains(filters)
-        return keys
-
-    def _count_without_plan(self, filters: dict[str, Any]) -> int | None:
-        form = (COUNTED, *filters)
-        shortcut = self._shortcuts.get(form) or self._choose_shortcut(form)
-        if shortcut is None or (span := shortcut.span(filters)) is None:
-            return None
-        start, end = span
-        count = shortcut.entries.count(start, end, len(self.state.actors[self.actor.id]))
-        if not count:
-            self._check_domains(filters)
-        return count
-
-    def _choose_shortcut(self, form: Form) -> Shortcut | None:
-        if form not in self._shortcuts:
-            order_by, *filtered = form
-            if not self._misread.isdisjoint(filtered):
-                return None
-            try:
-                order = None if order_by is COUNTED else self.order(order_by)
-            except ContextMisuse:
-                return None  # The plan decides which mistake it reports.
-            if len(self._shortcuts) >= FORMS_MAX:
-                self._shortcuts.clear()
-            self._shortcuts[form] = shortcut_for(self._declared, self.indexes, filtered, order)
-        return self._shortcuts[form]
-
-    def _check_domains(self, filters: dict[str, Any]) -> None:
-        for name, value in filters.items():
-            domain = self.actor.domains.get(name)
-            if domain and type(value) not in domain.classes:
-                domain.check(value)
-
     # Plans
 
-    def _plan(self, form: Form) -> Plan | None:
+    def _plan(self, form: Form | None) -> Plan | None:
         if form not in self._plans:
             if len(self._plans) >= FORMS_MAX:
                 self._plans.clear()
             plan = None
-            names = form[1:]
-            if self.is_paged and self._misread.isdisjoint(names) and KEY_NAMES.isdisjoint(names):
+            if form and self.is_planned and self._misread.isdisjoint(form[1:]):
                 with suppress(Unplannable, ContextMisuse):  # The general code reports a mistake.
-                    plan = self._make_plan(form[0], names)
+                    plan = self._make_plan(form[0], form[1:])
             self._plans[form] = plan
         return self._plans[form]
 
     def _make_plan(self, order_by: Any, names: Sequence[str]) -> Plan:
         def path_through(name: str) -> Path:
-            outlines.append(outline_of(self._keys, self._declared[name], self.indexes[name], terms))
+            declared, index = self._declared[name], self.indexes[name]
+            outlines.append(outline_of(self._keys, name, declared, index, terms))
             return outlines[-1].path
 
-        conditions = [self._condition(name, ()) for name in names]
-        terms = [
-            Term(name, field, operator, self.actor.domains.get(field))
-            for name, (field, operator, _) in zip(names, conditions, strict=True)
-        ]
-        outlines = list[Outline]()
-        if order_by is COUNTED:
+        terms, outlines = [*map(self._term, names)], list[Outline]()
+        conditions = [Condition(term.field, term.operator, ()) for term in terms]
+        if is_count := order_by is COUNTED:
             order, chosen = self._by_key, self._for_count(conditions, path_through)
         else:
             order = self.order(order_by)
             chosen = self._for_find(conditions, order, path_through)
-        return Plan.of(terms, order, chosen, outlines)
+        plan = Plan.of(terms, order, chosen, outlines)
+        limits = FEW, min(self.scan_max, COUNT_MAX)
+        reader = reader_for(
+            plan, self._keys, self._own_indexes, self._read_ranges, *limits, is_count=is_count
+        )
+        return attrs.evolve(plan, reader=reader)
+
+    def _term(self, name: str) -> Term:
+        if name not in KEY_CONDITIONS:
+            field, operator, _ = self._condition(name, ())
+            return Term(name, field, operator, self.actor.domains.get(field))
+        if KEY_CONDITIONS[name] in ("", IN) or name in self._fields or not self.is_paged:
+            raise Unplannable
+        return Term(name, KEY, KEY_CONDITIONS[name], None)
+
+    def _by_former_shortcut(
+        self, form: Form | None, filters: dict[str, Any], limit: int | None
+    ) -> tuple[list[Any], int] | None:
+        """The actors, and how many were examined."""
+        if not form or not self.is_planned or self._misread.isdisjoint(filters):
+            return None
+        if limit is None:
+            limit = min(self.scan_max + 1, COUNT_MAX)
+        elif type(limit) is not int or not 0 < limit <= self.scan_max:
+            return None
+        former = FormerShortcuts(self._declared, self.indexes, self.actor.domains, self._conditions)
+        keys = former.keys(filters, form[0], limit)
+        if keys is None or len(keys) > self.scan_max:
+            return None
+        return _native.reach_actors(self.actor.cls, keys), len(keys)
 
     def _planned(self, search: Search) -> list[Any]:
         """Plan one lookup, and read it."""
@@ -520,9 +509,7 @@ class Lookup:
 
 
 def _form_of(order_by: Any, filters: dict[str, Any]) -> Form | None:
-    """None if the order is not given as text."""
-    if order_by is None or type(order_by) is str:
-        return (order_by, *filters)
+    """For an order by several fields; None if those are not given as text."""
     is_text = type(order_by) in (tuple, list) and set(map(type, order_by)) <= {str}
     return (tuple(order_by), *filters) if is_text else None
 

@@ -4,6 +4,7 @@ Which indexes can serve a lookup, and how well, depends on its values only if on
 type than its field. So a plan is made from the names alone, by the code in lookups.py that also plans
 single lookups, and it declines any such value. What is left for each call is to encode the values,
 and to count the candidates. Results, errors and limits are the same with and without a plan.
+reader.c runs most plans; `applied_to` serves the lookups that it declines.
 """
 
 from collections.abc import Sequence
@@ -15,7 +16,7 @@ from .. import _native
 from .criteria import IN, Condition, Order, comparable
 from .domains import Domain
 from .index_paths import RANGES_MAX, Path, Range
-from .indexes import DeclaredIndex, IndexedField
+from .indexes import KEY, DeclaredIndex, IndexedField
 from .keys import KeyOrder
 from .sortable import END, PRESENT, prefix_end
 
@@ -51,10 +52,13 @@ class Term(NamedTuple):
 class Outline:
     """A path without its ranges."""
 
+    name: str
     path: Path
     fixed: tuple[tuple[IndexedField, Term], ...]
     limits: tuple[tuple[IndexedField, Term], ...]
     """The ranges on the field after the fixed ones."""
+    on_keys: tuple[Term, ...]
+    """The ranges of keys, if all fields are fixed. Only reader.c applies them."""
 
     def filled(self, filters: dict[str, Any]) -> Path:
         """What `path_of` returns for these values. Raises Unplannable."""
@@ -95,7 +99,7 @@ class Outline:
 
 
 def outline_of(
-    keys: KeyOrder, declared: DeclaredIndex, index: _native.Index, terms: Sequence[Term]
+    keys: KeyOrder, name: str, declared: DeclaredIndex, index: _native.Index, terms: Sequence[Term]
 ) -> Outline:
     """Raises Unplannable for combinations that are rare, and whose paths depend on the values."""
     fixed = list[tuple[IndexedField, Term]]()
@@ -108,9 +112,10 @@ def outline_of(
         fixed += own
         if len(own) > 1 or sum(term.operator == IN for _, term in fixed) > 1:
             raise Unplannable
-    used = len(fixed) + len(limits)
+    on_keys = [term for term in terms if term.field == KEY and len(fixed) == len(declared.fields)]
+    used = len(fixed) + len(limits) + len(on_keys)
     path = Path(keys, declared, index, [], len(fixed), used > 0, used == len(terms))
-    return Outline(path, tuple(fixed), tuple(limits))
+    return Outline(name, path, tuple(fixed), tuple(limits), tuple(on_keys))
 
 
 def _encoded(field: IndexedField, value: Any) -> bytes:
@@ -136,6 +141,7 @@ class Plan:
     ordered: tuple[int, ...]
     """Positions in `outlines`, and so is `narrowed`."""
     narrowed: tuple[int, ...]
+    reader: _native.Reader | None = None
 
     @classmethod
     def of(
@@ -154,6 +160,8 @@ class Plan:
         conditions = list[Condition]()
         for name, field, operator, domain in self.terms:
             value = filters[name]
+            if field == KEY:
+                return None
             if operator == IN:
                 # With more values than that, `path_of` uses fewer fields of an index.
                 if type(value) not in COLLECTIONS or len(value) > RANGES_MAX:

@@ -14,7 +14,6 @@ from .. import _native
 from ..errors import LimitExceeded
 from .criteria import Search
 from .index_paths import Path
-from .keys import Span
 from .lookups import Lookup
 
 ReadRange = tuple[int, str, bytes, bytes]
@@ -52,16 +51,9 @@ class TrackedIndex:
         self.ranges.append((self.actor_type, self.name, start, end))
         return keys
 
-    def keys_of(
-        self, names: tuple[str, ...], values: dict[str, Any], is_backward: bool, count: int
-    ) -> list[bytes] | None:
-        """Return the first keys with these values, or None if the index cannot encode them itself."""
-        span = self.index.span(names, values)
-        return None if span is None else self.keys(*span, is_backward, count)
-
-    def span(self, names: tuple[str, ...], values: dict[str, Any]) -> Span | None:
-        """Return the bounds of a range, which reads nothing."""
-        return self.index.span(names, values)
+    def encoding(self, field: int, value: object) -> bytes | None:
+        """Return the bytes of a value, which reads nothing."""
+        return self.index.encoding(field, value)
 
     def count(self, start: bytes, end: bytes, enough: int) -> int:
         """Return the number of entries in a range, up to `enough`."""
@@ -77,6 +69,7 @@ class TrackedLookup(Lookup):
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
+        self._read_ranges = self.reads.ranges
         self.indexes = {name: self._tracked(name) for name in self.indexes}
 
     def _tracked(self, name: str) -> _native.Index:

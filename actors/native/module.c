@@ -9,6 +9,7 @@
  *   send, ask, emit machine/context_calls.c           what a handler asks of its transaction
  *   Shape           transaction/                      the undo log, tracked containers, and declared types
  *   ActorBase, Method, Index  plain/                  actors as plain classes
+ *   Reader          indexes/reader.c                  the lookups of one plan
  *   HandlerTimes    machine/recording/handler_times.c           how often each handler was called, and how long it took
  *   intercept       determinism/handler_calls.c       the clock, files, `**` and `sum`, when a handler reaches them
  *                   determinism/sorted_sets.c         the order of sets
@@ -91,7 +92,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &shape_spec, &shape_type) && add_type(module, &transaction_spec, &transaction_type) &&
         add_type(module, &actor_base_spec, &actor_base_type) && add_type(module, &method_spec, &method_type) &&
         add_type(module, &index_spec, &index_type) && add_actor_functions(module) && add_method_functions(module) &&
-        add_index_functions(module) && add_condition_functions(module) &&
+        add_index_functions(module) && add_condition_functions(module) && add_reader(module) && add_reducers(module) &&
         add_build_change(module) && add_in_place(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_pop_orders(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&

@@ -12,7 +12,7 @@ struct actors *actors_of(struct transaction *transaction, PyObject *instance)
 static PyObject *actor_key(PyObject *self, void *unused)
 {
     (void)unused;
-    static PyObject *name;
+    static PyObject *name, *decode_name;
     PyObject *key = ((struct keyed_actor *)self)->key;
     if (!key && !active_log) /* in a handler, the text is replicated */
         return PyErr_Format(PyExc_AttributeError, "this object has no key: it was made by calling its class, or is a copy in a reply");
@@ -29,7 +29,9 @@ static PyObject *actor_key(PyObject *self, void *unused)
         memcpy(&number, PyBytes_AsString(key), sizeof number);
         return PyLong_FromLongLong(number);
     }
-    return PyObject_CallMethod(self, "__decode_key__", "OO", new_type, key);
+    if (!decode_name && !(decode_name = PyUnicode_InternFromString("__decode_key__")))
+        return NULL;
+    return PyObject_CallMethodObjArgs(self, decode_name, new_type, key, NULL);
 }
 
 static int is_same_key(PyObject *key, PyObject *other)

@@ -12,6 +12,8 @@ int add_actor_functions(PyObject *module);
 int add_method_functions(PyObject *module);
 int add_index_functions(PyObject *module);
 int add_condition_functions(PyObject *module);
+int add_reader(PyObject *module);
+int add_reducers(PyObject *module);
 /* The actor was just created, or is about to be deleted. */
 int index_actor(struct transaction *transaction, PyObject *instance, int adds);
 

@@ -111,7 +111,7 @@ def check_lookup(rng):
         statement = f"select key from bets where {where} order by {order}"
         expected = [key for (key,) in database.execute(statement, parameters)]
     found, after, limit = [], None, rng.choice([None, 7, 40])
-    if len(terms) < 2 and len(expected) % 3:  # These spellings take a shortcut.
+    if len(terms) < 2 and len(expected) % 3:  # An order by one field has several spellings.
         terms = terms[0] if terms else None
     while page := Bet.find(order_by=terms, limit=limit, after=after, **conditions):
         found += [bet.key for bet in page]

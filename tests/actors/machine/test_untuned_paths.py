@@ -228,4 +228,4 @@ def test_the_orders_that_clients_choose_take_bounded_memory():
     machine = Folded(app).machine
     machine.read(lambda: [Parcel.find(order_by=("key", str(n))) for n in range(2 * FORMS_MAX)])
 
-    assert 0 < len(machine.context._lookups[Parcel]._shortcuts) <= FORMS_MAX
+    assert 0 < len(machine.context._lookups[Parcel]._plans) <= FORMS_MAX

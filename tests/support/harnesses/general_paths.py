@@ -24,7 +24,7 @@ def _exists(cls, key):
     return _native.active_context()._exists(cls, key)
 
 
-def _declined(*arguments):
+def _declined(*arguments, **named):
     return None
 
 
@@ -39,7 +39,7 @@ SWITCHES = {
     ],
     "effects": [(simple_effects, "_is_simple", _declined)],
     "pending effects": [(pending_effects, "EFFECT_CODEC", SimpleNamespace(decode=_declined))],
-    "lookups": [(lookups, "shortcut_for", _declined)],
+    "lookups": [(lookups, "reader_for", _declined)],
     "plans": [(lookups.Lookup, "_plan", _declined)],
     "conditions in C": [(criteria, "COMPARED_IN_C", frozenset())],
     "plain sorting": [(criteria, "PLAIN_KEYS", frozenset())],

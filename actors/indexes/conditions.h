@@ -1,0 +1,27 @@
+/* One condition of a lookup, as conditions.c tests it. */
+#pragma once
+#include "plain.h"
+
+/* Besides Py_LT to Py_GE. These repeat `OPERATIONS` in criteria.py. */
+enum { OPERATION_IN = 6, OPERATION_IN_PYTHON = 7 };
+enum finding { FAILED = -1, DOES_NOT_HOLD, HOLDS, UNDECIDED };
+
+/* `compared_types` in criteria.py. */
+struct compared_types {
+    PyTypeObject *enum_class, *decimal_class;
+    PyObject *plain; /* a frozenset */
+};
+
+struct test {
+    PyObject *field;
+    int operation;
+    PyObject *wanted;  /* it has a plain type, and is no NaN; for OPERATION_IN, a tuple of any values */
+    PyObject *members; /* `Domain.members`, or NULL */
+};
+
+/* `comparable` in criteria.py. `members` may be NULL. */
+PyObject *new_comparable(const struct compared_types *types, PyObject *members, PyObject *value);
+/* `is_nan` in sortable.py, for a value of a plain type; -1: an exception is set. */
+int is_nan(const struct compared_types *types, PyObject *value);
+/* UNDECIDED: it takes `Condition.holds_for`. */
+enum finding test_actor(const struct compared_types *types, const struct test *test, PyObject *actor);

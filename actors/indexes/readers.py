@@ -1,0 +1,83 @@
+"""Describes a plan to reader.c, which runs its usual lookups without Python."""
+
+from collections.abc import Iterable
+from functools import partial
+from sys import intern
+from typing import Any
+
+from .. import _native
+from .criteria import IN_PYTHON, OPERATIONS, compared_types
+from .index_paths import FIRST_BATCH, RANGES_MAX
+from .indexes import KEY
+from .keys import KeyOrder, KeySet
+from .plans import Outline, Plan, Term
+
+
+def reader_for(
+    plan: Plan,
+    keys: KeyOrder,
+    indexes: dict[str, _native.Index],
+    read_ranges: list[Any] | None,
+    few: int,
+    scan_max: int,
+    *,
+    is_count: bool,
+) -> _native.Reader | None:
+    """None if the plan is too large. `read_ranges` gets what a live query has read."""
+    if max(len(plan.terms), len(plan.outlines)) > _native.READER_PARTS_MAX:
+        return None
+    return _native.Reader(
+        types=compared_types(),
+        cls=keys.actor.cls,
+        type_id=keys.actor.id,
+        terms=tuple(_term(term, keys) for term in plan.terms),
+        outlines=tuple(_outline(each, indexes[each.name], plan) for each in plan.outlines),
+        is_direct=plan.is_direct,
+        ordered=bytes(plan.ordered),
+        narrowed=bytes(plan.narrowed),
+        # Sorting decodes the keys, which can fail only if they are tuples or members of an enum.
+        sort=None if is_count and not keys.actor.has_text_keys else plan.order.sorted,
+        order_fields_count=len(plan.order.fields),
+        is_backward=plan.order.descending[0],
+        span_of_key=keys.span,
+        read_ranges=read_ranges,
+        scan_max=scan_max,
+        few=few,
+        first_batch=FIRST_BATCH,
+        ranges_max=RANGES_MAX,
+    )
+
+
+def _term(term: Term, keys: KeyOrder) -> tuple[Any, ...]:
+    """A `struct term`."""
+    name, field, operator, domain = term
+    if field == KEY:
+        return name, KEY, IN_PYTHON, None, None, None, partial(_key_set, keys, operator)
+    values = (domain.classes, domain.choices, domain.members) if domain else (None, None, None)
+    return name, intern(field), OPERATIONS[operator], *values, None
+
+
+def _key_set(keys: KeyOrder, operator: str, value: Any) -> KeySet | None:
+    try:
+        return keys.select(operator, value)
+    except (TypeError, ValueError, OverflowError):
+        return None  # The general code decides which mistake it reports.
+
+
+def _outline(outline: Outline, index: _native.Index, plan: Plan) -> tuple[Any, ...]:
+    """A `struct outline`."""
+
+    def positions(terms: Iterable[Term]) -> bytes:
+        return bytes(map(plan.terms.index, terms))
+
+    path = outline.path
+    return (
+        index,
+        outline.name,
+        len(path.declared.fields),
+        positions(term for _, term in outline.fixed),
+        positions(term for _, term in outline.limits),
+        positions(outline.on_keys),
+        path.is_exact,
+        path.has_whole(plan.order, may_mix=False),
+    )

@@ -1,0 +1,94 @@
+/* Repeats sortable.py for the usual decimals, datetimes and timedeltas. index.c calls these functions for each entry that
+ * it makes, and leaves the value to Python if one returns None or raises. tests/actors/indexes/test_plans.py compares the two.
+ */
+#include "plain.h"
+#include "sorted_entries.h"
+
+enum { NUMERAL_BYTES_MAX = 100, NEGATIVE = 1, ZERO = 2, POSITIVE = 3, DAYS_MAX = 100000000 };
+
+static PyObject *days_name, *seconds_name, *microseconds_name;
+
+/* `text` is a finite number as `str` writes it, such as -0.0150 or 1.5E+7. */
+static PyObject *encode_numeral(const char *text)
+{
+    int is_negative = *text == '-', has_point = 0;
+    uint8_t digits[NUMERAL_BYTES_MAX], bytes[NUMERAL_BYTES_MAX + 16];
+    size_t count = 0;
+    int64_t exponent = -1; /* of the first digit that is not zero */
+    for (text += is_negative; *text && *text != 'E' && *text != 'e'; text++) {
+        if (*text == '.') {
+            has_point = 1;
+        } else if (*text != '0' || count) {
+            digits[count++] = (uint8_t)*text;
+            exponent += !has_point;
+        } else {
+            exponent -= has_point;
+        }
+    }
+    while (count && digits[count - 1] == '0')
+        count--;
+    bytes[0] = !count ? ZERO : is_negative ? NEGATIVE : POSITIVE;
+    if (!count)
+        return bytes_from(bytes, 1);
+    size_t length = 1 + encode_integer(exponent + (*text ? strtoll(text + 1, NULL, 10) : 0), bytes + 1);
+    memcpy(bytes + length, digits, count);
+    length += count;
+    bytes[length++] = 0;
+    for (size_t at = 1; is_negative && at < length; at++)
+        bytes[at] ^= 0xff;
+    return bytes_from(bytes, length);
+}
+
+static PyObject *encode_decimal(PyObject *Py_UNUSED(module), PyObject *decimal)
+{
+    Py_ssize_t length;
+    PyObject *new_text = PyObject_Str(decimal), *new_bytes = NULL;
+    const char *text = new_text ? PyUnicode_AsUTF8AndSize(new_text, &length) : NULL;
+    if (text) {
+        char first = text[*text == '-'];
+        new_bytes = first >= '0' && first <= '9' && length <= NUMERAL_BYTES_MAX ? encode_numeral(text) : Py_NewRef(Py_None);
+    }
+    Py_XDECREF(new_text);
+    return new_bytes;
+}
+
+static int read_number(PyObject *span, PyObject *name, int *number)
+{
+    PyObject *new_number = PyObject_GetAttr(span, name);
+    *number = new_number ? (int)PyLong_AsLong(new_number) : -1;
+    Py_XDECREF(new_number);
+    return *number != -1 || !PyErr_Occurred();
+}
+
+static PyObject *microseconds_in(PyObject *Py_UNUSED(module), PyObject *span)
+{
+    int days, seconds, microseconds;
+    if (!read_number(span, days_name, &days) || !read_number(span, seconds_name, &seconds) ||
+        !read_number(span, microseconds_name, &microseconds))
+        return NULL;
+    if (days < -DAYS_MAX || days > DAYS_MAX) /* it would not fit into 64 bits */
+        Py_RETURN_NONE;
+    return PyLong_FromLongLong(((int64_t)days * 86400 + seconds) * 1000000 + microseconds);
+}
+
+static PyObject *microseconds_since(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count != 2)
+        return PyErr_Format(PyExc_TypeError, "it takes two datetimes");
+    PyObject *new_span = PyNumber_Subtract(arguments[1], arguments[0]);
+    PyObject *new_number = new_span ? microseconds_in(module, new_span) : NULL;
+    Py_XDECREF(new_span);
+    return new_number;
+}
+
+int add_reducers(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"encode_decimal", encode_decimal, METH_O, "(Decimal): its bytes in an index; None if it is long or not finite."},
+        {"microseconds_in", microseconds_in, METH_O, "(timedelta): None if it is huge."},
+        {"microseconds_since", (PyCFunction)(void (*)(void))microseconds_since, METH_FASTCALL, "(origin, datetime)"},
+        {NULL, NULL, 0, NULL},
+    };
+    return (days_name = PyUnicode_InternFromString("days")) && (seconds_name = PyUnicode_InternFromString("seconds")) &&
+           (microseconds_name = PyUnicode_InternFromString("microseconds")) && PyModule_AddFunctions(module, functions) == 0;
+}
