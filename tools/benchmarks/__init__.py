@@ -10,7 +10,8 @@ orders.py        a warehouse's whole order, against PostgreSQL
 effects.py       how soon an effect starts and what it costs, against Celery and Dramatiq
 
 The state machine alone:
-untuned.py       three apps that nobody has tuned, next to their own Python
+untuned.py       four apps that nobody has tuned, next to their own Python
+lookups.py       `find` and `count`, against SQLite
 everyday.py      Decimals, timers, effects, lookups and new actors, next to a deposit
 options.py       each option of a class, a method and a call, next to a plain transfer
 records.py       records in a dict and in a Table

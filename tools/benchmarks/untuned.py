@@ -86,7 +86,7 @@ def _measure(app: str, weeks: int, per_day: int, baseline: Path | None) -> dict[
 def run(
     only: Annotated[Sequence[str], Flag("these apps", choices=[*MIXES])] = (),
     weeks: Annotated[int, Flag("simulated weeks to measure")] = 3,
-    per_day: Annotated[int, Flag("orders or tickets, and so the calls in an entry")] = 100,
+    per_day: Annotated[int, Flag("orders, tickets or bets, and so the calls in an entry")] = 100,
     baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
 ) -> dict[str, Any]:
     """For each app: the calls of each step, and their CPU time on each side."""
@@ -96,7 +96,7 @@ def run(
     apps: dict[str, Any] = {}
     absent: dict[str, str] = {}
     for app in only or MIXES:
-        if app == "marketplace" and not find_spec("annotated_types"):
+        if app in ("marketplace", "sportsbook") and not find_spec("annotated_types"):
             absent[app] = "pip install annotated-types"
         else:
             print(f"Measuring {app}.", file=sys.stderr)

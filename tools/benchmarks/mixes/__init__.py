@@ -2,11 +2,12 @@
 
 The apps stand for what users write, so they are never changed to suit a benchmark.
 
-warehouse.py  marketplace.py  help_desk.py   the apps
+warehouse.py  marketplace.py  help_desk.py  sportsbook.py   the apps
 days.py       the calls of each day
 side.py       what runs those calls and times them, which is one of these two:
 machine_side.py  a state machine, as a replica builds it
 floor_side.py    bare Python objects, with the stand-ins of stand_ins.py
 worker.py     the process of one side
 partners.py   the warehouse's effects, for a real worker
+loans.py      the app of ../lookups.py, which is written for that benchmark
 """

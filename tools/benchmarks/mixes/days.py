@@ -1,16 +1,19 @@
-"""The mixes: each sets its app up, and then takes some orders or tickets a day through their lives.
+"""The mixes: each sets its app up, and then takes some orders, tickets or bets a day through
+their lives.
 
 They draw from a fixed seed, so every side gets the same calls.
 """
 
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from datetime import timedelta
 from decimal import Decimal
+from itertools import count
 from random import Random
 from typing import NamedTuple
 
 from .floor_side import FloorSide
-from .side import DAY, START, Partners, Side
+from .side import DAY, START, Call, Partners, Side
 
 SET_UP = "set up"
 
@@ -27,7 +30,7 @@ class Mix(ABC):
 
     @abstractmethod
     def run_day(self, day: int, numbers: range) -> None:
-        """Run the orders or tickets with these numbers."""
+        """Run the orders, tickets or bets with these numbers."""
 
 
 def draw_cart(rng: Random, skus: list[str]) -> dict[str, int]:
@@ -223,9 +226,91 @@ class HelpDesk(Mix):
             ask("enter, leave", [(*ticket, "leave") for ticket in tickets])
 
 
+class Sportsbook(Mix):
+    """A day has ten matches, one of them in play, and four sessions. For 100 bets, a session has 150
+    changes of odds and 300 queries. At night the markets are settled."""
+
+    customers = [f"c{number}" for number in range(200)]
+    selections, sessions, delay = ("home", "draw", "away"), 4, timedelta(seconds=6)
+
+    def set_up(self) -> None:
+        app, ask = self.app, self.side.ask
+        self._ids = (f"id-{number}" for number in count())
+        self._partners: Partners = dict.fromkeys([app.Charge, app.PayOut], lambda _: True)
+        ask(SET_UP, [(app.Staff, f"t{n}", "admin", "appoint", app.Role.TRADER) for n in range(5)])
+        everyone = [(app.Customer, name, name) for name in self.customers]
+        ask(SET_UP, [(*it, "register", it[1], f"{it[1]}@example.com") for it in everyone])
+        ask(SET_UP, [(*it, "deposit", next(self._ids), Decimal(400)) for it in everyone])
+        self.side.work(SET_UP, self._partners)
+
+    def _some(self, number: int) -> list[Call]:
+        names = self.rng.sample(self.customers, number)
+        return [(self.app.Customer, name, name) for name in names]
+
+    def run_day(self, day: int, numbers: range) -> None:
+        app, side, ask = self.app, self.side, self.side.ask
+        matches = [f"m{day}-{number}" for number in range(10)]
+        odds = {match: dict.fromkeys(self.selections, Decimal("2.90")) for match in matches}
+        for match in matches:
+            starts = START + day * DAY + timedelta(hours=-1 if match == matches[-1] else 20)
+            ask(SET_UP, [(app.Event, match, "t0", "announce", match, starts)])
+        markets = [(app.Market, match, "t0") for match in matches]
+        ask(SET_UP, [(*it, "open", it[1], {**odds[it[1]]}, Decimal(10**6)) for it in markets])
+        payments = [
+            (*it, "deposit" if number % 4 else "withdraw", next(self._ids), Decimal(20))
+            for number, it in enumerate(self._some(len(numbers) * 2 // 5))
+        ]
+        ask("deposit, withdraw", payments)
+        side.work("payment (effect)", self._partners)
+        for _ in range(self.sessions):
+            self._change_odds(odds, len(numbers) * 3 // 2)
+            self._bet(odds, len(numbers))
+            self._look(markets, len(numbers))
+        ask("settle", [(*it, "settle", self.rng.choice(self.selections)) for it in markets])
+        side.pass_day("settlement (visits)", DAY - self.sessions * self.delay)
+
+    def _change_odds(self, odds: dict[str, dict[str, Decimal]], changes: int) -> None:
+        rng, calls = self.rng, list[Call]()
+        for _ in range(changes):
+            match, selection = rng.choice([*odds]), rng.choice(self.selections)
+            odds[match][selection] = price = Decimal(rng.randint(250, 350)) / 100
+            calls.append((self.app.Market, match, "t0", "price", selection, price))
+        self.side.ask("change of odds", calls)
+
+    def _bet(self, odds: dict[str, dict[str, Decimal]], bets: int) -> None:
+        app, rng, (*later, in_play) = self.app, self.rng, odds
+
+        def place(step: str, number: int, matches: list[str], legs: int) -> list[Call]:
+            calls = list[Call]()
+            for it in self._some(number):
+                chosen = [
+                    (match, rng.choice(self.selections)) for match in rng.sample(matches, legs)
+                ]
+                picks = [app.Pick(match, name, odds[match][name]) for match, name in chosen]
+                calls.append((*it, "bet", next(self._ids), Decimal("2.50"), picks))
+            self.side.ask(step, calls)
+            return calls
+
+        singles = place("single bet", bets * 3 // 5, later, 1)
+        place("accumulator of 4", bets // 5, later, 4)
+        place("bet in play", bets // 5, [in_play], 1)
+        self.side.pass_day("bet delay (timer)", self.delay)
+        sold = [(app.Bet, id, name) for _, name, _, _, id, *_ in singles[: bets // 10]]
+        self.side.ask("cash out", [(*bet, "cash_out", Decimal(0)) for bet in sold])
+
+    def _look(self, markets: Sequence[Call], bets: int) -> None:
+        query = self.side.query
+        query("open bets (query)", [(*it, "open_bets") for it in self._some(bets)])
+        query("history (query)", [(*it, "history") for it in self._some(bets // 2)])
+        query("wallet (query)", [(*it, "wallet") for it in self._some(bets)])
+        query("liability (query)", [(*it, "liability") for it in markets])
+        query("today's events (query)", [(None, None, "", "todays_events")] * (bets * 2 // 5))
+
+
 MIXES: dict[str, type[Mix]] = {
     "warehouse": Warehouse,
     "marketplace": Marketplace,
     "help_desk": HelpDesk,
+    "sportsbook": Sportsbook,
 }
 """By the module of their app."""

@@ -1,6 +1,7 @@
 """Runs a mix on bare Python objects: only the app's handlers and its `allow` functions are timed."""
 
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from pathlib import Path
 from time import thread_time_ns
 from typing import Any
@@ -24,6 +25,10 @@ class FloorSide(Side):
     def ask(self, step: str, calls: list[Call], *, are_rejected: bool = False) -> None:
         context, rejections, prepared = self._context, 0, list[tuple[Any, ...]]()
         for cls, key, caller, method, *arguments in calls:
+            if cls is None:  # Such a function takes the context, and these allow anyone.
+                function, contexts = getattr(self.app, method), {key: context}
+                prepared.append((contexts.get, key, caller, function, arguments, None))
+                continue
             function = cls.__dict__[method]
             allow = function.options.get("allow", cls.allow)
             prepared.append((cls.at, key, caller, function, arguments, callable(allow) and allow))
@@ -51,9 +56,9 @@ class FloorSide(Side):
         context.effects, context.caller = [], None
         self._run(step, results)
 
-    def pass_day(self, step: str) -> None:
+    def pass_day(self, step: str, span: timedelta = DAY) -> None:
         context, due = self._context, list[Run]()
-        context.now += DAY
+        context.now += span
         for id, (since, delay, actor, message, recurs) in [*context.timers.items()]:
             if since + delay <= context.now:
                 _, function, arguments = message

@@ -6,6 +6,7 @@ including its garbage collections. The encoding of requests does not.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import timedelta
 from importlib import import_module
 from itertools import count
 from time import thread_time_ns
@@ -91,9 +92,9 @@ class MachineSide(Side):
         _, finishing_ns = self._request(results, is_query=False)
         self.note(step, len(keys), polling_ns + leasing_ns + finishing_ns)
 
-    def pass_day(self, step: str) -> None:
+    def pass_day(self, step: str, span: timedelta = DAY) -> None:
         machine, state = self._machine, self._machine.state
-        self._time_ns += int(DAY.total_seconds()) * SECOND_NS
+        self._time_ns += int(span.total_seconds()) * SECOND_NS
         self._sessions.clear()  # They expire.
         while True:
             due_ns = state.timers.next_deadline_ns
@@ -146,6 +147,8 @@ class MachineSide(Side):
 
     def _slot_of(self, call: Call, *, is_query: bool) -> bytes:
         cls, key, caller, method, *arguments = call
+        if cls is None:
+            return self._function_slot(getattr(self.app, method)(*arguments))
         message, actor = getattr(cls, method)(*arguments), self._machine.app.actor_type(cls)
         id, body = self._machine.app.encode(message)
         key, version = actor.encode_key(key), message_version(message.__class__)
@@ -157,6 +160,10 @@ class MachineSide(Side):
         command = EncodedCommand(cast(Any, actor.key.__name__), key, id, version, body)
         wrapper = QueryAs if is_query else AskAs
         return self._system_slot(wrapper(caller, by_name(command, message.__class__)), is_query)
+
+    def _function_slot(self, message: object) -> bytes:
+        (id, body), version = self._machine.app.encode(message), message_version(message.__class__)
+        return padded(pack_command(id, QUERY_SESSION, 1, 1, b"", body, version, SlotType.QUERY))
 
     def _system_slot(self, request: object, is_query: bool) -> bytes:
         body, number = encode_body(request), message_version(type(request))

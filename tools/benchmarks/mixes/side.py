@@ -16,7 +16,8 @@ TIMER_IDS = frozenset({"deadline", "schedule"})
 """These fields differ between the sides."""
 
 Call = tuple[Any, ...]
-"""An actor class, a key, a caller, the name of a method, and then its arguments."""
+"""An actor class, a key, a caller, the name of a method, and then its arguments. A query that
+is a function has None as its class and its key."""
 Partners = dict[type, Callable[[Any], object]]
 """By class: the function that gives an effect its result."""
 
@@ -50,8 +51,8 @@ class Side(ABC):
         """Give each pending effect its result."""
 
     @abstractmethod
-    def pass_day(self, step: str) -> None:
-        """Run the timers and the jobs of the next day."""
+    def pass_day(self, step: str, span: timedelta = DAY) -> None:
+        """Run the timers and the jobs of the next day, or of a part of it."""
 
     @abstractmethod
     def actors(self) -> Iterable[object]:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from inspect import get_annotations
 from itertools import islice
-from operator import attrgetter
+from operator import attrgetter, eq, ge, lt
 from types import SimpleNamespace
 from typing import Any, Generic, TypeVar
 
@@ -22,6 +22,7 @@ Message = tuple[Any, Callable[..., object], tuple[object, ...]]
 """An actor class, one of its functions, and the arguments."""
 Timer = tuple[datetime, timedelta, object, Message, bool]
 """When it was set, its delay, its actor, its message, and whether it recurs."""
+OPERATORS: dict[str, Callable[[Any, Any], bool]] = {"": eq, "gte": ge, "lt": lt}
 
 
 class Context:
@@ -35,6 +36,7 @@ class Context:
         self.effects: list[tuple[object, object]] = []
         self.visits: list[tuple[object, Message]] = []
         self.emit = deque[object](maxlen=1).append
+        self.job = SimpleNamespace(is_complete=True)
 
     def set_timer(self, message: Message, after: timedelta) -> int:
         self.last_id = id = self.last_id + 1
@@ -53,12 +55,13 @@ class Context:
     def cancel_timer(self, id: int) -> None:
         self.timers.pop(id, None)
 
-    def start(self, effect: object) -> str:
+    def start(self, effect: object, key: str = "key") -> str:
         self.effects.append((self.actor, effect))
-        return "key"
+        return key
 
-    def for_each(self, message: Message, then: Message) -> None:
-        self.visits += [(actor, message) for actor in message[0].instances.values()]
+    def for_each(self, message: Message, then: Message, **filters: object) -> None:
+        actors = message[0].find(**filters) if filters else message[0].instances.values()
+        self.visits += [(actor, message) for actor in actors]
         self.visits.append((self.actor, then))
 
 
@@ -164,19 +167,22 @@ class Recorder:
 
     def _matching(self, cls: Any, filters: dict[str, object]) -> list[Any]:
         """Actors are grouped by a lookup's first field, which never changes in these apps."""
-        if not filters:
-            return [*cls.instances.values()]
-        first = next(iter(filters))
-        for actor in islice(
-            reversed(cls.instances.values()), len(cls.instances) - self._grouped[cls, first]
-        ):
-            self._groups[cls, first, getattr(actor, first)].append(actor)
-        self._grouped[cls, first] = len(cls.instances)
-        return [
-            actor
-            for actor in self._groups[cls, first, filters[first]]
-            if all(getattr(actor, name) == value for name, value in filters.items())
-        ]
+        actors = cls.instances.values()
+        first = next(iter(filters), None)
+        if first and first.partition("__")[2] in ("", "startswith"):
+            for actor in islice(reversed(actors), len(actors) - self._grouped[cls, first]):
+                value = actor.key[:1] if first == "key__startswith" else getattr(actor, first)
+                self._groups[cls, first, value].append(actor)
+            self._grouped[cls, first] = len(actors)
+            actors = self._groups[cls, first, filters[first]]
+        return [actor for actor in actors if all(_meets(actor, *each) for each in filters.items())]
+
+
+def _meets(actor: Any, condition: str, value: Any) -> bool:
+    field, _, operator = condition.partition("__")
+    if operator == "startswith":
+        return actor.key[: len(value)] == value
+    return OPERATORS[operator](getattr(actor, field), value)
 
 
 def _decorator(**options: object) -> Callable[..., object]:
@@ -191,8 +197,12 @@ def _decorator(**options: object) -> Callable[..., object]:
     return decorate
 
 
-def _first_argument(first: object, *_: object) -> object:
+def _first_argument(first: object = None, *_: object, **_options: object) -> object:
     return first
+
+
+def _record(cls: type | None = None, **_: object) -> object:
+    return dataclass(cls) if cls else dataclass
 
 
 def stand_ins(actor: type) -> SimpleNamespace:
@@ -200,8 +210,8 @@ def stand_ins(actor: type) -> SimpleNamespace:
     kinds = "command", "query", "timer", "on_result", "invariant"
     return SimpleNamespace(
         **{kind: _decorator(kind=kind) for kind in kinds},
-        **dict.fromkeys(["effect", "event", "state"], dataclass),
-        **dict.fromkeys(["index", "Index", "Was"], _first_argument),
+        **dict.fromkeys(["effect", "event", "state"], _record),
+        **dict.fromkeys(["index", "Index", "Retry", "Was"], _first_argument),
         Actor=actor,
         App=dict,
         Context=Context,
