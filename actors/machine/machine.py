@@ -58,8 +58,8 @@ from .transaction_executor import TransactionExecutor
 from .upgrade import activation
 from .upgrade.converting.build_change import Indexes
 from .upgrade.converting.preparation import Preparation
-from .upgrade.judge_protocol import Judge
 from .upgrade.report import ReleaseReport
+from .upgrade.transfer import Transfer
 from .warnings.declaration_warnings import warn_about_declarations
 from .warnings.shared_counts import SharedCounts
 
@@ -290,7 +290,7 @@ class Machine:
         index_one(indexes, state, name, adds=True)
 
     def migrate(
-        self, names: list[str], handover: Judge | None = None, indexes: Indexes | None = None
+        self, names: list[str], handover: Transfer | None = None, indexes: Indexes | None = None
     ) -> str:
         """Run these migrations of the App, if any, and prepare for its commands. If one fails,
         nothing changes, and the reason is returned."""
