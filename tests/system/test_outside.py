@@ -1,6 +1,7 @@
 """Effects, exports and posts, with real replicas, real servers and the CLI. The campaigns kill each
 process repeatedly, and wait each time until the work resumes."""
 
+import asyncio
 import contextlib
 import http.server
 import json
@@ -18,9 +19,10 @@ from processes.cluster import cluster
 from processes.replica import DEADLINE_S, replica, wait_until
 from services.external_services import SERVERS, Nats, app_module, leftfold, page_module
 
-from leftfold import BlockingClient
+from leftfold import BlockingClient, Client
 from leftfold.actors.ledger import PayIn
-from leftfold.actors.system_messages.system_requests import NO_KEY, ReadOverview
+from leftfold.actors.system_messages.system_requests import NO_KEY, ReadOverview, ReadyEffects
+from leftfold.runtime.client.asyncio_client import long_poll
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.cli import call
 from leftfold.tools.replicas.admin_client import AdminClient
@@ -73,6 +75,31 @@ def charging_worker(directory, connect, *options):
     return leftfold(
         directory / "worker.log", *arguments, cwd=APPS, BANK_FILE=str(directory / "bank")
     )
+
+
+@pytest.mark.campaign
+def test_a_long_poll_outlasts_a_failover_and_is_answered_right_after_its_entry(tmp_path):
+    async def main():
+        async with Client.connect(running.addresses, connect_s=DEADLINE_S) as client:
+
+            async def wait_for_keys():
+                request = ReadyEffects([3], 9, wait_ms=10_000)
+                while not (ready := await long_poll(client, request, 10)).keys:
+                    pass
+                return ready.keys
+
+            waiting = asyncio.create_task(wait_for_keys())
+            await asyncio.to_thread(kill_leader, running)
+            for _ in range(20):  # Logic stays in its C loop for these.
+                await client.ask("a", Buy(1, after_s=3_600))
+            assert not waiting.done()
+            await client.ask("a", Buy(1))
+            for _ in range(2):  # The first gives a poll that has just timed out its turn.
+                await client.ask("a", Buy(1, after_s=3_600))
+            assert len(waiting.result()) == 1
+
+    with cluster(tmp_path, "charging:app") as running:
+        asyncio.run(main())
 
 
 @pytest.mark.campaign
