@@ -208,13 +208,13 @@ def _variable_blocks(name: str) -> list[str]:
 
 
 def _class_blocks(cls: type) -> Iterator[str]:
+    members = {} if cls.__name__ in CLIENT_NAMES else _member_blocks(cls)
     if cls.__name__ in SHOWN_WITH_ARGUMENTS:
         yield _constructor(cls)
     yield _class_docstring(cls)
     if issubclass(cls, BaseException):
         yield f"A subclass of {_bases(cls)}."
-    if cls.__name__ not in CLIENT_NAMES:
-        yield from _member_blocks(cls).values()
+    yield from members.values()
 
 
 def _class_docstring(cls: type) -> str:
@@ -383,10 +383,9 @@ def _option(argument: Any) -> str:
 def _default(argument: Any) -> str:
     """An option's default as it is typed; empty for a flag, or if it has none."""
     default = argument.field_info.default
-    if default in (inspect.Parameter.empty, None) or isinstance(default, bool):
+    if default in (inspect.Parameter.empty, None, (), []) or isinstance(default, bool):
         return ""
-    values: Any = default if isinstance(default, tuple | list) else [default]
-    return " ".join(f"{value:g}" if isinstance(value, float) else str(value) for value in values)
+    return f"{default:g}" if isinstance(default, float) else str(default)
 
 
 def metrics_page() -> str:

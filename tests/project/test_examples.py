@@ -494,8 +494,8 @@ def test_settings_and_deployment_files(reader: Reader):
 def test_browsers(reader: Reader):
     reader.follow(until="leftfold run leftfold.actors.game")
     lamps = dict(reader.actual)
-    for start in ("leftfold run leftfold.actors.", "leftfold run leftfold.actors.", "leftfold web"):
-        reader.follow(until=start)
+    for example in ("game", "cards"):
+        reader.follow(until=f"leftfold run leftfold.actors.{example}")
         reader.take_step()
         reader.stop(1)
         reader.actual = dict(lamps)
