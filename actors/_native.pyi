@@ -86,6 +86,7 @@ class Table:
     ) -> tuple[bytes, bytes] | None: ...
 
 class MessageCodec:
+    has_containers: bool
     def __init__(
         self,
         cls: type,

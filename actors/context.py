@@ -266,7 +266,7 @@ class Context:
     _checks_outgoing: bool = attrs.field(
         default=_by_rule("outgoing_values_checked", True, False), init=False, repr=False
     )
-    # Of the events, timers and replies that C cannot write.
+    # Of the events, timers and replies that C may be unable to write.
     _message_shapes: dict[type, _native.Shape | None] = attrs.field(
         factory=dict[type, Any], init=False, repr=False
     )
@@ -312,10 +312,11 @@ class Context:
     @property
     def rng(self) -> Random:
         """Deterministic random numbers, seeded by the log position. They are not secret."""
-        self._check_handler("rng")
-        position = self.position
+        if self._mode == "query":
+            self._check_handler("rng")
+        position = self._index, self._position[1]
         if self._rng is None or self._rng_position != position:
-            self._rng = Random(self._seed << 96 | self._index << 32 | position[1])
+            self._rng = seeded(self._seed << 96 | self._index << 32 | position[1])
             self._rng_position = position
             if self._uuid_position == position:
                 self._rng.getrandbits(128)
@@ -431,11 +432,7 @@ class Context:
                     f"not name it, write `class {actor.name}(Actor[...], emits=[{name}])`"
                 )
             raise ContextMisuse(f"{actor.name} emits {name}: declare it, @actor(emits=({name},))")
-        if checker(type(event)):
-            self._check_constraints(event)
-        body = self._encode_readable(event, id)
-        if len(body) > self._limits.message_bytes_max // 2:
-            self._check_size(event, body)
+        body = self._encode_output(event, id)
         if self._outputs_count() >= self._limits.outputs_per_command_max:
             self._check_room()
         if to is None and actor.audience is None:
@@ -729,24 +726,28 @@ class Context:
         self._check_size(message, body)
         return body
 
+    def _encode_output(self, message: object, id: int) -> bytes:
+        """The body of an event or a timer, after all checks. C calls it for what it cannot write."""
+        if checker(type(message)):
+            self._check_constraints(message)
+        body = self._encode_readable(message, id)
+        if len(body) > self._limits.message_bytes_max // 2:
+            self._check_size(message, body)
+        return body
+
     def _encode_readable(
         self, message: object, id: int, failure: type[TypeError] = Undecodable
     ) -> bytes:
         """The body of an event, a timer or a reply. Raises if its receiver could not decode it."""
         if not self._checks_outgoing:
             return self._encode_body(message)
-        shape = self._message_shapes.get(type(message))
-        if (
-            shape is None
-            and (codec := codec_for(type(message)))
-            and (body := codec.encode(message))
-        ):
+        if (codec := codec_for(type(message))) and (body := codec.encode(message)):
             return body  # C writes no wrong value.
-        body = self._encode_body(message)
+        body, shape = self._encode_body(message), self._message_shapes.get(type(message))
         if shape is not None and shape.fits(message):
             return body
         try:
-            self._app.decode(id, body)
+            self._app._decoders[id](body)  # pyright: ignore[reportPrivateUsage]
         except MemoryError:
             raise
         except Exception as error:
@@ -790,6 +791,14 @@ class Context:
         if self._outputs_count() >= (limit := self._limits.outputs_per_command_max):
             problem = f"one command has at most {limit} sends, events and timers"
             raise LimitExceeded(self._with_remedy(problem, OUTPUTS_REMEDY))
+
+
+def seeded(seed: int) -> Random:
+    """Return `Random(seed)`, without the checks of its `seed`, which take half as long as seeding."""
+    rng: Any = Random.__new__(Random)
+    super(Random, rng).__init__(seed)  # pyright: ignore[reportCallIssue]
+    rng.gauss_next = None
+    return rng
 
 
 def hash_of(identity: object) -> bytes:

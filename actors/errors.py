@@ -7,10 +7,13 @@ or read. Their messages name the class and the remedy. An error while applying t
 to the caller: it becomes the reply.
 """
 
-from contextlib import suppress
+from functools import lru_cache
 from typing import Any, ClassVar, get_origin
 
 from . import _native
+
+REMEMBERED_MAX = 4_096
+"""Of the classes of rejections, and of the names of their attributes."""
 
 
 class Rejected(Exception):
@@ -50,6 +53,7 @@ class Rejected(Exception):
         return Exception.__new__, (type(self), *self.args), vars(self)
 
 
+@lru_cache(REMEMBERED_MAX)
 def is_field_name(name: str) -> bool:
     """Whether an attribute with this name belongs to a subclass of `Rejected`, and is public."""
     return not name.startswith("_") and name != "reason" and not hasattr(Rejected, name)
@@ -73,17 +77,26 @@ def _is_class_variable(hint: object) -> bool:
     return (get_origin(hint) or hint) is ClassVar
 
 
+@lru_cache(REMEMBERED_MAX)
+def _declared_names(cls: type[Rejected]) -> dict[str, None]:
+    return dict.fromkeys(annotated_fields(cls))
+
+
 def _set_fields(error: Rejected, fields: dict[str, object]) -> None:
     cls = type(error)
-    declared = annotated_fields(cls)
-    with suppress(RuntimeError):  # No handler is running.
+    declared = _declared_names(cls)
+    try:
         context: Any = _native.active_context()
-        if not context._rules.typed_rejections:
-            raise TypeError(f"{cls.__qualname__} takes fields from cluster version 7 on")
-    if unknown := [name for name in fields if name not in declared]:
-        raise TypeError(f"{cls.__qualname__} has no field {unknown[0]}: annotate it in a subclass")
-    if missing := [name for name in declared if name not in fields and not hasattr(error, name)]:
-        raise TypeError(f"{cls.__qualname__} needs a value for {missing[0]}")
+    except RuntimeError:  # No handler is running.
+        context = None
+    if context is not None and not context._rules.typed_rejections:
+        raise TypeError(f"{cls.__qualname__} takes fields from cluster version 7 on")
+    for name in fields:
+        if name not in declared:
+            raise TypeError(f"{cls.__qualname__} has no field {name}: annotate it in a subclass")
+    for name in declared:
+        if name not in fields and not hasattr(error, name):
+            raise TypeError(f"{cls.__qualname__} needs a value for {name}")
     vars(error).update(fields)
 
 

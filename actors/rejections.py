@@ -18,9 +18,9 @@ import msgspec
 from . import _native
 from .app_warnings import warn
 from .class_scope import signature_of
-from .codec.integers import decode_untyped, decoder, encode
+from .codec.integers import decode_untyped, decoder, encode, encode_64_bits
 from .codec.json_values import to_plain
-from .codec.message_codec import CLASSES_MAX
+from .codec.message_codec import CLASSES_MAX, codec_for
 from .errors import Rejected, annotated_fields, is_field_name
 from .fields.field_rules import check_types
 from .message import make_message
@@ -38,11 +38,15 @@ class FieldCodec(NamedTuple):
 
     box: type
     decode_box: Callable[[bytes], Any]
+    in_c: _native.MessageCodec | None
 
     def encode(self, value: object) -> msgspec.Raw:
         """Raises if the value is not of the field's type."""
-        body = _native.with_sorted_sets(encode, self.box(value))
-        self.decode_box(body)
+        boxed = self.box(value)
+        body = self.in_c and self.in_c.encode(boxed)  # C writes no wrong value.
+        if body is None:
+            body = _native.with_sorted_sets(encode, boxed)
+            self.decode_box(body)
         return msgspec.Raw(body.removeprefix(_BOX_HEAD))
 
     def decode(self, raw: msgspec.Raw) -> object:
@@ -55,7 +59,7 @@ def _codec(module: str, name: str, hint: object) -> FieldCodec:
     with code_of_a_log():  # The verdict must not depend on where this replica got the code.
         box = make_message(type(name, (), body), None, (name,))
         check_types(box, is_last_try=True)
-    return FieldCodec(box, decoder(box))
+    return FieldCodec(box, decoder(box), codec_for(box))
 
 
 _PLAIN_CODEC = _codec(__name__, "attribute", PLAIN)
@@ -94,9 +98,21 @@ def name_of(cls: type) -> str:
     return cls.__qualname__.rpartition("<locals>.")[2]
 
 
-def _attribute_names(error: Rejected) -> list[str]:
+@lru_cache(CLASSES_MAX)
+def _head_of(cls: type[Rejected]) -> tuple[list[str], int]:
+    """The names of a class and of its bases, and the most that its details take without fields."""
+    classes = (base for base in cls.__mro__ if issubclass(base, Rejected) and base is not Rejected)
+    names = [*map(name_of, classes)]
+    return names, len(DETAILS_FOLLOW) + len(encode_64_bits(Details(names, {}))) + 4
+
+
+def _codecs_of(error: Rejected) -> dict[str, FieldCodec | str]:
     """Its declared fields, and then its other public attributes."""
-    return [*dict.fromkeys((*fields_of(type(error)), *filter(is_field_name, vars(error))))]
+    codecs = fields_of(type(error)).copy()
+    for name in vars(error):
+        if is_field_name(name):
+            codecs.setdefault(name, _PLAIN_CODEC)
+    return codecs
 
 
 def encode_rejection(error: Rejected, reason_bytes_max: int, bytes_max: int) -> bytes:
@@ -105,13 +121,15 @@ def encode_rejection(error: Rejected, reason_bytes_max: int, bytes_max: int) -> 
     reason, cls = encoded_text(reason_of(error), reason_bytes_max), type(error)
     if cls is Rejected:
         return reason
-    classes = (base for base in cls.__mro__ if issubclass(base, Rejected) and base is not Rejected)
-    details = Details([*map(name_of, classes)], {})
-    room = bytes_max - len(reason) - len(DETAILS_FOLLOW) - len(encode(details)) - 4
-    for name in _attribute_names(error):
+    names, head_bytes = _head_of(cls)
+    fields: dict[str, msgspec.Raw] = {}
+    room = bytes_max - len(reason) - head_bytes
+    for name, codec in _codecs_of(error).items():
         try:
-            raw = _encode_field(error, name)
-            size = len(raw) + len(encode(name))
+            if isinstance(codec, str):
+                raise TypeError(codec)
+            raw = codec.encode(getattr(error, name))
+            size = len(raw) + len(encode_64_bits(name))
             if size > room:
                 raise ValueError(f"a reply has at most {bytes_max:,} bytes")
         except MemoryError:
@@ -126,15 +144,8 @@ def encode_rejection(error: Rejected, reason_bytes_max: int, bytes_max: int) -> 
                 about=name,
             )
         else:
-            details.fields[name], room = raw, room - size
-    return reason + DETAILS_FOLLOW + encode(details) if room >= 0 else reason
-
-
-def _encode_field(error: Rejected, name: str) -> msgspec.Raw:
-    codec = fields_of(type(error)).get(name, _PLAIN_CODEC)
-    if isinstance(codec, str):
-        raise TypeError(codec)
-    return codec.encode(getattr(error, name))
+            fields[name], room = raw, room - size
+    return reason + DETAILS_FOLLOW + encode_64_bits((names, fields)) if room >= 0 else reason
 
 
 def decode_rejection(body: bytes, message: type | None = None) -> Rejected:

@@ -42,12 +42,10 @@ static PyObject *read_nested(const struct message_codec *codec, const struct cod
     if (!lists)
         return read_value(reader, field->holds);
     const uint8_t *head = next(reader, 1);
-    if (!head)
+    uint64_t count;
+    if (!head || !next_array(reader, *head, &count))
         return NULL;
-    uint64_t count = *head & 0x0f;
-    if (*head >> 4 != 9 && ((*head != 0xdc && *head != 0xdd) || !next_number(reader, *head == 0xdc ? 2 : 4, &count)))
-        return NULL;
-    PyObject *list = count <= (uint64_t)(reader->end - reader->at) ? PyList_New((Py_ssize_t)count) : NULL;
+    PyObject *list = PyList_New((Py_ssize_t)count);
     for (uint64_t at = 0; list && at < count; at++) {
         PyObject *item = read_nested(codec, field, reader, lists - 1);
         if (!item || PyList_SetItem(list, (Py_ssize_t)at, item) < 0)
@@ -198,8 +196,8 @@ static int set_form(struct message_codec *codec, size_t at, PyObject *descriptio
     uint8_t form;
     if (!PyArg_Parse(description, "(bO!OO)", &form, &PyType_Type, &field->type, &field->read, &field->write))
         return 0;
-    if (!PyTuple_Check(description) || !form || form > FORM_RECORD || (form == FORM_ENUM && !PyDict_Check(field->read)) ||
-        (form == FORM_RECORD &&
+    if (!PyTuple_Check(description) || !form || form > FORM_LIST || (form == FORM_ENUM && !PyDict_Check(field->read)) ||
+        (form >= FORM_RECORD &&
          (Py_TYPE(field->read) != message_codec_type || ((struct message_codec *)field->read)->type != field->type))) {
         PyErr_SetString(PyExc_TypeError, "a form is its number, its class, what reads it and what writes it");
         return 0;
@@ -329,6 +327,23 @@ static PyObject *check(PyObject *self, PyObject *actor)
     return has_slots(self) && codec_check(codec, actor) ? Py_NewRef(Py_None) : NULL;
 }
 
+static int has_containers(const struct message_codec *codec)
+{
+    for (size_t at = 0; at < codec->count; at++) {
+        const struct codec_field *field = &codec->fields[at];
+        if (field->lists || field->form > FORM_RECORD ||
+            (field->form == FORM_RECORD && has_containers((struct message_codec *)codec->typed[at].read)))
+            return 1;
+    }
+    return 0;
+}
+
+static PyObject *get_has_containers(PyObject *self, void *unused)
+{
+    (void)unused;
+    return PyBool_FromLong(has_containers((struct message_codec *)self));
+}
+
 static int traverse(PyObject *self, visitproc visit, void *arg)
 {
     Py_VISIT(Py_TYPE(self));
@@ -366,6 +381,11 @@ static PyMethodDef methods[] = {
     {NULL, NULL, 0, NULL},
 };
 
+static PyGetSetDef attributes[] = {
+    {"has_containers", get_has_containers, NULL, "Whether a field holds a list, a tuple or a dict, at any depth.", NULL},
+    {NULL, NULL, NULL, NULL, NULL},
+};
+
 static PyType_Slot parts[] = {
     {Py_tp_doc, "(class, ((field, what it holds[, lists[, default]]), ...) in the map's order[, {field: form}[, whether "
                 "the fields are in a __dict__[, {field: its name in the map}]]]): reads and writes its messages."},
@@ -374,6 +394,7 @@ static PyType_Slot parts[] = {
     {Py_tp_traverse, traverse},
     {Py_tp_clear, clear},
     {Py_tp_methods, methods},
+    {Py_tp_getset, attributes},
     {0, NULL},
 };
 

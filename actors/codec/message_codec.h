@@ -12,14 +12,18 @@ enum { CODEC_FIELDS_MAX = 15, CODEC_TEXT_BYTES = 512, CODEC_REPLY_BYTES = 16384 
 /* What a field may hold: a set of these. */
 enum { HOLDS_NONE = 1, HOLDS_BOOL = 2, HOLDS_INT = 4, HOLDS_FLOAT = 8, HOLDS_STR = 16, HOLDS_BYTES = 32 };
 
-/* How a class that is not plain is read and written (typed_values.c). msgspec does that for a TEXT or a MOMENT. */
-enum form { FORM_PLAIN, FORM_DECIMAL, FORM_ENUM, FORM_TEXT, FORM_MOMENT, FORM_RECORD };
+/* How a class that is not plain is read and written (typed_values.c). msgspec does that for a TEXT or a MOMENT.
+ * From RECORD on, a form has a codec of its own. That of a container has its parts as fields: the key and the value of a
+ * DICT, each position of a TUPLE, and the item of a SEQUENCE, which is a tuple of any length, or of an optional LIST. */
+enum form {
+    FORM_PLAIN, FORM_DECIMAL, FORM_ENUM, FORM_TEXT, FORM_MOMENT, FORM_RECORD, FORM_DICT, FORM_TUPLE, FORM_SEQUENCE, FORM_LIST,
+};
 
 struct typed_field {
     PyObject *name;
     PyObject *owned; /* everything below points into this */
     PyTypeObject *type;
-    PyObject *read; /* ENUM: the members or literals by value. RECORD: its codec. Others: a function, as is `write` */
+    PyObject *read; /* ENUM: the members or literals by value. TEXT, MOMENT: a function, as is `write`. Others: a codec */
     PyObject *write;
 };
 
@@ -39,7 +43,7 @@ struct message_codec {
     struct message_class *class; /* message_base.h; may be NULL */
     size_t count;
     int has_forms;  /* or lists. A message may then hold mutable values, and writing it may allocate objects */
-    int is_in_dict; /* of a nested record without slots, whose fields have no offsets */
+    int is_in_dict; /* of a container, or a nested record without slots, whose fields have no offsets */
     struct codec_field fields[CODEC_FIELDS_MAX];
     struct typed_field typed[CODEC_FIELDS_MAX]; /* apart, so that plain messages touch less memory */
 };

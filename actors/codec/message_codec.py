@@ -2,14 +2,14 @@
 msgspec.
 
 Their fields hold int, bool, float, str, bytes or None; or a Decimal, an enum, a literal, a date, a UUID
-or a record of such fields; or lists of these. No code of the app runs when a message is decoded. msgspec
-still defines the bytes: the order of the fields is taken from what it writes, and it gets every
-message that is unusual in any way.
+or a record of such fields; or lists, tuples and dicts of these. No code of the app runs when a message
+is decoded. msgspec still defines the bytes: the order of the fields is taken from what it writes, and
+it gets every message that is unusual in any way.
 """
 
 from decimal import Decimal
-from enum import EnumType, Flag, IntEnum
-from functools import lru_cache
+from enum import Enum, EnumType, Flag, IntEnum
+from functools import cache, lru_cache
 from inspect import getattr_static
 from types import FunctionType, MemberDescriptorType, NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin, get_type_hints
@@ -36,10 +36,13 @@ every id."""
 MOMENT: Any = BY_NAME["datetime"].cls  # freezegun replaces the name `datetime`.
 MOMENTS = (MOMENT, Annotated[MOMENT, msgspec.Meta(tz=True)])
 LEAVES: tuple[Any, ...] = (*MOMENTS, *(BY_NAME[name].cls for name in ("date", "timedelta", "UUID")))
+LIBRARY_HASHES = (Enum.__hash__, BY_NAME["UUID"].cls.__hash__)
 
-Form = IntEnum("Form", "DECIMAL ENUM TEXT MOMENT RECORD")
+Form = IntEnum("Form", "DECIMAL ENUM TEXT MOMENT RECORD DICT TUPLE SEQUENCE LIST")
 Typed = tuple[int, type, object, object]
 """A form, and the rest of a `struct typed_field`: the class, what reads it and what writes it."""
+Places = tuple[dict[str, tuple[Any, ...]], dict[str, Typed]]
+"""By name: what each field or part holds, as in `_described`, and the forms of those that have one."""
 
 
 @lru_cache(CLASSES_MAX)
@@ -56,19 +59,10 @@ def _codec(
     """`outer`: the classes in which this one is nested. A row is state, which has the newest names."""
     names, is_in_dict = field_names(cls), cls.__dictoffset__ != 0
     defaults = {} if outer else {field.name: field.default for field in attrs.fields(cls)}
-    holds = {name: _described(defaults.get(name, attrs.NOTHING), hints[name]) for name in names}
-    forms: dict[str, Typed] = {}
-    for name in [name for name in names if not holds[name]]:
-        item, lists = _without_lists(hints[name])
-        hint, is_optional = _without_none(item)
-        try:
-            form = _form_of(hint, (*outer, cls))
-        except Exception:  # noqa: BLE001 (such as a type that is not defined yet; C is optional)
-            return None
-        if form is None:
-            return None
-        default = [None] if is_optional and name in defaults and defaults[name] is None else []
-        forms[name], holds[name] = form, (KINDS[NoneType] * is_optional, lists, *default)
+    places = _places({name: hints[name] for name in names}, defaults, (*outer, cls))
+    if places is None:
+        return None
+    holds, forms = places
     is_stored = _is_dict_entry if is_in_dict else _has_own_slot
     if len(names) > FIELDS_MAX or (forms and vars(cls).get("__union_fields__")):
         return None
@@ -86,6 +80,26 @@ def _codec(
         return None
     fields = tuple((name, *holds[name]) for name in order)
     return _native.MessageCodec(cls, fields, forms, is_in_dict, written)
+
+
+def _places(
+    hints: dict[str, Any], defaults: dict[str, object], outer: tuple[type, ...]
+) -> Places | None:
+    """None if one of these types is left to msgspec."""
+    holds = {name: _described(defaults.get(name, attrs.NOTHING), hints[name]) for name in hints}
+    forms: dict[str, Typed] = {}
+    for name in [name for name in hints if not holds[name]]:
+        item, lists = _without_lists(hints[name])
+        hint, is_optional = _without_none(item)
+        try:
+            form = _form_of(hint, outer)
+        except Exception:  # noqa: BLE001 (such as a type that is not defined yet; C is optional)
+            return None
+        if form is None:
+            return None
+        default = [None] if is_optional and name in defaults and defaults[name] is None else []
+        forms[name], holds[name] = form, (KINDS[NoneType] * is_optional, lists, *default)
+    return holds, forms
 
 
 def _oldest_names(cls: type) -> dict[str, str]:
@@ -131,7 +145,37 @@ def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
     if type(hint) is type and hint not in outer and _is_passive_record(hint):
         codec = _codec(hint, get_type_hints(hint, include_extras=True), outer)
         return codec and (Form.RECORD, hint, codec, None)
-    return None
+    return _container_form(get_origin(hint), get_args(hint), outer)
+
+
+def _container_form(cls: Any, parts: tuple[Any, ...], outer: tuple[type, ...]) -> Typed | None:
+    """A container has a codec whose fields are its parts, such as a dict's key and value."""
+    if cls is dict and len(parts) == 2 and _is_simple_key(parts[0], outer):
+        form = Form.DICT
+    elif cls is tuple and parts[1:] == (...,):
+        form, parts = Form.SEQUENCE, parts[:1]
+    elif cls is tuple and 0 < len(parts) <= FIELDS_MAX:
+        form = Form.TUPLE
+    elif cls is list and len(parts) == 1:  # It is optional. Other lists need no form.
+        form = Form.LIST
+    else:
+        return None
+    places = _places({str(number): part for number, part in enumerate(parts)}, {}, outer)
+    if places is None:
+        return None
+    holds, forms = places
+    fields = tuple((name, *held) for name, held in holds.items())
+    return form, cls, _native.MessageCodec(cls, fields, forms, True), None
+
+
+def _is_simple_key(hint: Any, outer: tuple[type, ...]) -> bool:
+    """Whether no code of the app hashes such keys, and no two of them have the same bytes."""
+    if hint in (str, int, bytes):
+        return True
+    form = _form_of(hint, outer)
+    if form is None or form[0] not in (Form.ENUM, Form.TEXT):
+        return False
+    return not isinstance(form[1].__hash__, FunctionType) or form[1].__hash__ in LIBRARY_HASHES
 
 
 def _is_passive_record(cls: Any) -> bool:
@@ -162,9 +206,11 @@ def _is_dict_entry(cls: type, name: str) -> bool:
     return is_direct and name not in _slots_of(cls)
 
 
+@cache
 def record_codec(cls: type) -> _native.MessageCodec:
-    """The codec of one of leftfold's own records, which C must be able to read."""
-    codec = _codec(cls, get_type_hints(cls, include_extras=True))
+    """The codec of one of leftfold's own records, which C must be able to read. It checks none of the
+    bounds of their fields."""
+    codec = _codec(cls, get_type_hints(cls))
     assert codec is not None and _is_passive_record(cls)
     return codec
 

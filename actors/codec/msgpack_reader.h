@@ -83,6 +83,18 @@ static inline const uint8_t *next_bytes(struct reader *reader, uint8_t head, uin
     return head >= 0xc4 && head <= 0xc6 ? next_run(reader, head - 0xc4u, length) : NULL;
 }
 
+/* The number of items after the head of an array or a map. Each takes a byte or more, which bounds what is allocated. */
+static inline int next_count(struct reader *reader, uint8_t head, uint8_t short_head, uint8_t long_head, uint64_t *count)
+{
+    *count = head & 0x0f;
+    int is_long = head == long_head || head == long_head + 1;
+    int is_read = is_long ? next_number(reader, head == long_head ? 2 : 4, count) : (head & 0xf0) == short_head;
+    return is_read && *count <= (uint64_t)(reader->end - reader->at);
+}
+
+static inline int next_array(struct reader *reader, uint8_t head, uint64_t *count) { return next_count(reader, head, 0x90, 0xdc, count); }
+static inline int next_map(struct reader *reader, uint8_t head, uint64_t *count) { return next_count(reader, head, 0x80, 0xde, count); }
+
 static inline PyObject *read_str(struct reader *reader, uint8_t head)
 {
     uint64_t length;

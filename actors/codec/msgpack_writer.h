@@ -96,6 +96,12 @@ static inline int write_array_head(uint8_t **at, const uint8_t *end, size_t coun
                       : count <= UINT16_MAX && write_number(at, end, 0xdc, count, 2);
 }
 
+static inline int write_map_head(uint8_t **at, const uint8_t *end, size_t count)
+{
+    return count < 16 ? write_number(at, end, (uint8_t)(0x80 | count), 0, 0)
+                      : count <= UINT16_MAX && write_number(at, end, 0xde, count, 2);
+}
+
 /* `kind`: the value's `kind_of`, or 0 to decline it. */
 static inline int write_of_kind(uint8_t **at, const uint8_t *end, PyObject *value, unsigned int kind)
 {

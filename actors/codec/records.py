@@ -13,7 +13,7 @@ _ABSENT = object()
 
 def is_record(cls: type) -> bool:
     """Whether this is an attrs class or a dataclass."""
-    return attrs.has(cls) or hasattr(cls, "__dataclass_fields__")
+    return hasattr(cls, "__dataclass_fields__") or attrs.has(cls)
 
 
 def field_names(cls: type) -> list[str]:

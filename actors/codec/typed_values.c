@@ -1,10 +1,11 @@
-/* The values of message_codec.h that are not plain: decimals, enums, dates, UUIDs, nested records and lists.
+/* The values of message_codec.h that are not plain: decimals, enums, dates, UUIDs, nested records and containers.
  *
  * Only an instance of exactly the declared class is written, and only the form that msgspec writes is read. No code of
  * the app runs here, so whatever is declined can go to msgspec afterwards as if nothing had happened.
  */
 #include "msgpack_reader.h"
 #include "msgpack_writer.h"
+#include "shape.h"
 
 static PyObject *utc, *name_tzinfo, *name_fold, *name_value;
 
@@ -124,6 +125,35 @@ static PyObject *read_record(struct reader *reader, uint8_t head, const struct m
     return new_record;
 }
 
+static PyObject *read_dict(struct reader *reader, uint8_t head, const struct message_codec *parts)
+{
+    uint64_t count;
+    PyObject *new_dict = next_map(reader, head, &count) ? PyDict_New() : NULL;
+    for (uint64_t at = 0; new_dict && at < count; at++) {
+        PyObject *new_key = read_field(parts, &parts->fields[0], reader);
+        PyObject *new_value = new_key ? read_field(parts, &parts->fields[1], reader) : NULL;
+        if (!new_value || PyDict_SetItem(new_dict, new_key, new_value) < 0)
+            Py_CLEAR(new_dict);
+        Py_XDECREF(new_key);
+        Py_XDECREF(new_value);
+    }
+    return new_dict;
+}
+
+static PyObject *read_items(struct reader *reader, uint8_t head, enum form form, const struct message_codec *parts)
+{
+    uint64_t count;
+    if (!next_array(reader, head, &count) || (form == FORM_TUPLE && count != parts->count))
+        return NULL;
+    PyObject *new_items = (form == FORM_LIST ? PyList_New : PyTuple_New)((Py_ssize_t)count);
+    for (uint64_t at = 0; new_items && at < count; at++) {
+        PyObject *new_item = read_field(parts, &parts->fields[form == FORM_TUPLE ? at : 0], reader);
+        if (!new_item || (form == FORM_LIST ? PyList_SetItem : PyTuple_SetItem)(new_items, (Py_ssize_t)at, new_item) < 0)
+            Py_CLEAR(new_items);
+    }
+    return new_items;
+}
+
 /* Among a few members, comparing their text is faster than making a string and hashing it. */
 static PyObject *read_member(struct reader *reader, uint8_t head, PyObject *by_value)
 {
@@ -163,6 +193,12 @@ PyObject *read_typed(struct reader *reader, enum form form, const struct typed_f
         return read_member(reader, *start, field->read);
     case FORM_RECORD:
         return read_record(reader, *start, (const struct message_codec *)field->read);
+    case FORM_DICT:
+        return read_dict(reader, *start, (const struct message_codec *)field->read);
+    case FORM_TUPLE:
+    case FORM_SEQUENCE:
+    case FORM_LIST:
+        return read_items(reader, *start, form, (const struct message_codec *)field->read);
     case FORM_MOMENT: /* a timestamp has 4, 8 or 12 bytes after its type */
         length = *start == 0xd6 ? 5 : *start == 0xd7 ? 9 : *start == 0xc7 ? 14 : 0;
         text = length ? next(reader, (size_t)length) : NULL;
@@ -204,12 +240,38 @@ int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *cod
     return done;
 }
 
-/* A plain value that is not of a kind that its field holds, and yet is surely read back: a literal, the value of an enum's
- * member, or an integer for a float or a Decimal. */
+/* A key must have exactly its declared class: a member and its value are different keys with the same bytes. */
+static int write_dict(uint8_t **at, const uint8_t *end, const struct message_codec *parts, PyObject *dict)
+{
+    Py_ssize_t left = PyDict_Size(dict);
+    int done = left <= end - *at && write_map_head(at, end, (size_t)left);
+    PyObject *key, *value;
+    for (Py_ssize_t position = 0; done && PyDict_Next(dict, &position, &key, &value); left--) {
+        Py_INCREF(value); /* an allocation may run finalizers, which may change the dict */
+        done = (!parts->fields[0].form || Py_TYPE(key) == parts->typed[0].type) && write_field_value(at, end, parts, 0, key) &&
+               write_field_value(at, end, parts, 1, value);
+        Py_DECREF(value);
+    }
+    return done && !left;
+}
+
+static int write_tuple(uint8_t **at, const uint8_t *end, enum form form, const struct message_codec *parts, PyObject *tuple)
+{
+    size_t count = (size_t)Py_SIZE(tuple);
+    int done = (form == FORM_SEQUENCE || count == parts->count) && write_array_head(at, end, count);
+    for (size_t item = 0; done && item < count; item++)
+        done = write_field_value(at, end, parts, form == FORM_TUPLE ? item : 0, PyTuple_GetItem(tuple, (Py_ssize_t)item));
+    return done;
+}
+
+/* A value that is not of a class that its field holds, and yet is surely read back: a literal, the value of an enum's
+ * member, an integer for a float or a Decimal, or a container that is in the state. */
 int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *value)
 {
     const struct codec_field *field = &codec->fields[number];
     unsigned int kind = kind_of(value);
+    if (!kind && field->form && is_tracked(value) && shape_of(value)->type == codec->typed[number].type)
+        return write_typed(at, end, field->form, &codec->typed[number], value);
     int fits = field->form == FORM_ENUM ? kind & (HOLDS_INT | HOLDS_STR) && PyDict_Contains(codec->typed[number].read, value) == 1
                                         : kind == HOLDS_INT && (field->holds & HOLDS_FLOAT || field->form == FORM_DECIMAL);
     return fits && write_of_kind(at, end, value, kind);
@@ -252,8 +314,15 @@ int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct t
     PyObject *new_part = NULL;
     int done;
     Py_INCREF(value); /* an allocation may run finalizers, which may change its place */
+    const struct message_codec *parts = (const struct message_codec *)field->read;
     if (form == FORM_RECORD) {
-        done = write_record(at, end, (const struct message_codec *)field->read, value);
+        done = write_record(at, end, parts, value);
+    } else if (form == FORM_DICT) {
+        done = write_dict(at, end, parts, value);
+    } else if (form == FORM_TUPLE || form == FORM_SEQUENCE) {
+        done = write_tuple(at, end, form, parts, value);
+    } else if (form == FORM_LIST) {
+        done = write_list(at, end, parts, 0, value, parts->fields[0].lists + 1);
     } else if (form == FORM_DECIMAL) {
         done = write_decimal(at, end, value);
     } else if (form == FORM_ENUM) {

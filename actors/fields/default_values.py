@@ -9,9 +9,13 @@ Logs of older cluster versions (rules.py) were applied with the shared defaults,
 depend on that. A machine therefore sets the active rules before it creates or decodes any object.
 """
 
+import copyreg
 import dataclasses
 from collections import Counter, OrderedDict, deque
+from collections.abc import Callable
 from copy import deepcopy
+from decimal import Decimal
+from types import NoneType
 from typing import Any, cast
 
 import attrs
@@ -21,23 +25,70 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import Definitions
 from ..table import Table
 
+ATOMS = frozenset((NoneType, bool, int, float, str, bytes, Decimal))
+"""`deepcopy` returns the values of these classes as they are."""
+COPYING_METHODS = ("__new__", "__reduce__", "__reduce_ex__")
+
 
 class DefaultValue:
     """The factory of one field."""
-
-    _is_empty = False
-    """A new empty container is much faster to make than a copy."""
 
     def __init__(self, value: object) -> None:
         self._shared = value
         # Under older rules, handlers mutate the shared value.
         self.original = float(value) if isinstance(value, int) else deepcopy(value)
-        self._is_empty = type(value) in (list, dict, set) and not value
+        self._copy = _copier(self.original)
 
     def __call__(self) -> object:
         if not RUNNING_ENTRY.rules.defaults_copied:
             return self._shared
-        return self.original.__class__() if self._is_empty else deepcopy(self.original)
+        return self._copy(self.original)
+
+
+def _copier(value: Any) -> Callable[[Any], object]:
+    """The fastest function that does for this value what `deepcopy` does."""
+    cls = value.__class__
+    if cls in (list, dict, set) and not value:
+        return cls.copy
+    return _copy_tree if _is_tree(value, {}) else deepcopy
+
+
+def _is_tree(value: Any, seen: dict[int, object]) -> bool:
+    """Whether all that can change in it are lists, dicts and ordinary records, each in one place."""
+    cls = value.__class__
+    if not can_change(value):
+        return True
+    if id(value) in seen:
+        return False
+    seen[id(value)] = value
+    if cls is list:
+        return all(_is_tree(item, seen) for item in value)
+    if cls is dict:
+        return all(not can_change(key) and _is_tree(item, seen) for key, item in value.items())
+    if not is_record(cls) or hasattr(cls, "__deepcopy__") or cls in copyreg.dispatch_table:
+        return False
+    if any(getattr(cls, name) is not getattr(object, name) for name in COPYING_METHODS):
+        return False
+    state = value.__getstate__()
+    return state.__class__ is dict and not isinstance(value, list | dict) and _is_tree(state, seen)
+
+
+def _copy_tree(value: Any) -> Any:
+    cls = value.__class__
+    if cls is list or cls is dict:
+        copy = value.copy()
+        for place, item in enumerate(value) if cls is list else value.items():
+            if item.__class__ not in ATOMS:
+                copy[place] = _copy_tree(item)
+        return copy
+    if not is_record(cls):
+        return deepcopy(value)
+    copy, state = object.__new__(cls), _copy_tree(value.__getstate__())
+    if hasattr(copy, "__setstate__"):
+        copy.__setstate__(state)
+    else:
+        vars(copy).update(state)
+    return copy
 
 
 def with_own_defaults(

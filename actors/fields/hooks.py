@@ -36,6 +36,10 @@ class DataOrigin(Enum):
     OTHER = auto()
 
 
+_SNAPSHOT = DataOrigin.SNAPSHOT
+"""Reading a member from its enum is slow."""
+
+
 class Decoding:
     """Class variables are safe: one thread runs all handlers of a process."""
 
@@ -102,6 +106,8 @@ class Hook:
         """The attributes that it is known to assign."""
         self.is_needed = (attrs.has(cls) and cls.__dictoffset__ != 0) or _has_other_slots(cls)
         """Whether it may compute attributes that are not fields, which no snapshot holds."""
+        self.has_only_fields = cls.__dictoffset__ != 0 and not attrs.has(cls)
+        """Whether an instance's `__dict__` may hold nothing else."""
 
     @cached_property
     def decode(self) -> Callable[[Any], Any]:
@@ -110,13 +116,22 @@ class Hook:
 
     def values(self, instance: object) -> dict[str, Any]:
         """The fields of an instance."""
-        return {name: getattr(instance, name, UNSET) for name in self.names}
+        values: dict[str, Any] = {}
+        for name in self.names:  # On Python 3.11, a comprehension would cost a call.
+            values[name] = getattr(instance, name, UNSET)
+        return values
 
     def run(self, instance: object, is_kept: Callable[[str], bool]) -> dict[str, Any]:
         """Run it, and undo its initialization of the fields that are to be kept. Returns the former
         values of the fields that it has changed."""
         before = self.values(instance)
         self.function(instance)
+        return self.changes(instance, before, is_kept)
+
+    def changes(
+        self, instance: object, before: dict[str, Any], is_kept: Callable[[str], bool]
+    ) -> dict[str, Any]:
+        """The part of `run` that follows the hook. `before` has the values that it found."""
         changed: dict[str, Any] = {}
         for name, now in self.values(instance).items():
             old = before[name]
@@ -150,9 +165,9 @@ class Hook:
     def on_decoding(self, instance: object) -> None:
         """What msgspec calls in its place."""
         source, rules = Decoding.source, RUNNING_ENTRY.rules
-        if rules.hooks_keep_writes and source is DataOrigin.SNAPSHOT and not self.is_needed:
+        if source is _SNAPSHOT and rules.hooks_keep_writes and not self.is_needed:
             return
-        if not rules.hooks_keep_writes or not self.computed:
+        if not self.computed or not rules.hooks_keep_writes:
             self.function(instance)
         elif source is DataOrigin.CLIENT:
             for name, sent in self.run(instance, lambda _: False).items():
@@ -185,13 +200,14 @@ class Hook:
 
 def hook_of(cls: type) -> Hook | None:
     """The hook of a record class, if it has one."""
-    if "__hook__" not in vars(cls):
-        name = next((name for name in HOOKS if hasattr(cls, name)), None)
-        if name is None:
-            return None
-        function = getattr(cls, name)
-        cast(Any, cls).__hook__ = Hook(cls, getattr(function, "written", function))
-    return vars(cls)["__hook__"]
+    if hook := cls.__dict__.get("__hook__"):
+        return hook
+    name = next((name for name in HOOKS if hasattr(cls, name)), None)
+    if name is None:
+        return None
+    function = getattr(cls, name)
+    hook = cast(Any, cls).__hook__ = Hook(cls, getattr(function, "written", function))
+    return hook
 
 
 class _HookMethod(staticmethod):  # pyright: ignore[reportMissingTypeArgument]

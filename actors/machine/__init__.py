@@ -21,6 +21,7 @@ query_loop.c      a batch of queries
 guards.c          admits the callers that `allow=` names
 named_callers.c   the commands and queries for which a client names a caller
 web_calls.c       those within a web server's requests
+live_queries.c    a live query, and the report of what it has read
 reply_slots.h     the slots of replies and answers
 targets.py        for each message: its decoder, its method and its checks
 quarantines.py    quarantines for divergence, and when quarantines end

@@ -433,7 +433,7 @@ static PyObject *loop_new(PyTypeObject *type, PyObject *arguments, PyObject *nam
     if (!self)
         return NULL;
     if (!add_executor(self, executor) || !add_fast_path(self, executor) || !add_cursor(self, cursor) ||
-        !add_sessions(self, sessions) || !introduce_to_executor(self)) {
+        !add_sessions(self, sessions) || !read_live_calls(self, executor) || !introduce_to_executor(self)) {
         Py_DECREF((PyObject *)self);
         return NULL;
     }
@@ -525,6 +525,7 @@ static void loop_end(PyObject *object)
     Py_XDECREF(self->rejected);
     Py_XDECREF(self->is_among);
     Py_XDECREF(self->ids_by_name);
+    Py_XDECREF(self->live.owned);
     for (size_t at = 0; at < STATUSES; at++)
         Py_XDECREF(self->refusals[at]);
     if (self->position.obj)

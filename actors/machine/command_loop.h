@@ -36,6 +36,18 @@ struct target {
     struct table_path tables[TARGET_TABLES_MAX]; /* where an actor keeps its first tables */
 };
 
+/* What live_queries.c needs; see recording/read_log.py. */
+struct live_calls {
+    PyObject *owned; /* everything below points into this */
+    PyObject *reads, *actors, *ranges, *has_read;
+    PyObject *whole_types, *follow, *crc32, *without_details, *encode;
+    PyTypeObject *noting_class;
+    const struct message_codec *request_codec, *report_codec; /* NULL: every live query is left to Python */
+    struct output_class request, outcome, tracked, context_reads;
+    Py_ssize_t reads_max;
+    size_t live_reads_at; /* a slot of the context */
+};
+
 struct command_loop {
     PyObject_HEAD
         /* What `Executor` has, see execution.py. */
@@ -70,6 +82,7 @@ struct command_loop {
     PyObject *context_key;               /* ... which key the context holds; NULL: unknown */
     struct key table_key;                /* the same, for the table of actors */
     const struct execution *enclosing;   /* the system request that Python is running, if C may run the command in it */
+    struct live_calls live;
     PyObject *weak_references;           /* the executor has one */
 };
 
@@ -136,10 +149,14 @@ struct target *unwrap(struct command_loop *self, const struct execution *wrapper
 int run_system_request(struct command_loop *self, const struct execution *execution, int has_skips);
 PyObject *answer_system_query(struct command_loop *self, const struct execution *execution);
 
-/* web_calls.c */
+/* live_queries.c */
 
 /* Like `answer_execution`, for a TrackQuery. */
 PyObject *answer_live_query(struct command_loop *self, const struct execution *execution);
+int read_live_calls(struct command_loop *self, PyObject *executor);
+
+/* web_calls.c */
+
 /* _native.pyi describes these. */
 PyObject *run_enclosed(PyObject *self, PyObject *arguments);
 PyObject *admit_enclosed(PyObject *self, PyObject *arguments);

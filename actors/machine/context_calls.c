@@ -15,6 +15,17 @@ PyObject *call_context_method(PyObject *context, const char *name, PyObject *con
     return new_result;
 }
 
+PyObject *encode_in_python(struct transaction *self, PyObject *message, PyObject *id)
+{
+    static PyObject *name;
+    PyObject *new_body = name || (name = PyUnicode_InternFromString("_encode_output"))
+                             ? PyObject_CallMethodObjArgs(self->context, name, message, id, NULL)
+                             : NULL;
+    if (new_body && !PyBytes_AsString(new_body))
+        Py_CLEAR(new_body);
+    return new_body;
+}
+
 static int is_plain_tuple_key(const struct actors *actors, PyObject *key)
 {
     if (!PyTuple_CheckExact(key) || !Py_SIZE(key) || Py_SIZE(key) != Py_SIZE(actors->key_parts))
@@ -376,6 +387,21 @@ static PyObject *emit_to_listed(struct transaction *self, PyObject *id, const st
     return PyObject_CallMethod(self->context, "_emit_to", "O(OOOy#)O", message, self->current->id, key, id, body, length, Py_None);
 }
 
+static PyObject *emit_without_codec(struct transaction *self, PyObject *id, PyObject *message, PyObject *to)
+{
+    const struct actors *actors = self->current;
+    PyObject *new_body = encode_in_python(self, message, id);
+    PyObject *new_event = new_body ? PyTuple_Pack(4, actors->id, *context_slot(self, self->key_at), id, new_body) : NULL;
+    PyObject *new_none = NULL;
+    if (new_event && (to != Py_None || actors->has_audience))
+        new_none = PyObject_CallMethod(self->context, "_emit_to", "OOO", message, new_event, to);
+    else if (new_event && PyList_Append(self->outputs, new_event) == 0)
+        new_none = Py_NewRef(Py_None);
+    Py_XDECREF(new_event);
+    Py_XDECREF(new_body);
+    return new_none;
+}
+
 /* A public event is buffered, unless it follows an output that is not. */
 static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
@@ -390,6 +416,8 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
         return call_context_method(self->context, "_emit", arguments, count, names);
     PyObject *id = PyTuple_GetItem(id_and_codec, 0);
     const struct message_codec *codec = (struct message_codec *)PyTuple_GetItem(id_and_codec, 1);
+    if ((PyObject *)codec == Py_None)
+        return emit_without_codec(self, id, arguments[0], names ? arguments[1] : Py_None);
     if (!names && self->current->has_audience && !self->current->emits_to_owner)
         return emit_to_listed(self, id, codec, arguments[0]);
     if (names || self->current->has_audience || Py_SIZE(self->outputs)) {

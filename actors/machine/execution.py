@@ -16,7 +16,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, TypeVar
 
 import attrs
@@ -71,6 +71,7 @@ from .failures import Failure, frames_of_the_app, stack_of
 from .program import Program
 from .recording.change_log import ChangeLog
 from .recording.observers import Observers
+from .recording.read_log import ReadLog
 from .recording.witness import Witness
 from .self_test import check_interpreter
 from .targets import Target, Targets, from_clients
@@ -485,6 +486,15 @@ class Executor(ABC):
             return self._answer_query(target, key, message)
         finally:
             self.context._asking = nobody
+
+    @cached_property
+    def read_log(self) -> ReadLog:
+        """What the running live query has read."""
+        return ReadLog(self.live_reads, self.change_log, self.indexes or {}, self._app.actor_types)
+
+    def describe_live_queries(self) -> dict[str, Any]:
+        """What live_queries.c needs."""
+        return self.read_log.describe(self.context)
 
     def answer_system_query(self, number: int, body: bytes) -> Answer:
         """Answer a query for the machine itself, within a batch that C is answering."""

@@ -1,6 +1,6 @@
 /* `set_timer` and `cancel_timer` of a handler's context, their commit, and the firing of timers.
  *
- * As in context_calls.c, the common case is done here: a delay, and a message that C can encode. Everything else goes to
+ * As in context_calls.c, the common case is done here: a timer that needs no cause of its own. Everything else goes to
  * context.py, execution.py and due_timers.py, which define the behavior and every error.
  */
 #include "tracked.h"
@@ -8,7 +8,7 @@
 
 #include <structmember.h>
 
-enum { AFTER, AFTER_NS, COMMIT, NAMES };
+enum { AFTER, AFTER_NS, AT, AT_NS, COMMIT, NAMES };
 static PyObject *names[NAMES];
 
 enum { DAYS, SECONDS, MICROSECONDS, DELAY_PARTS };
@@ -19,7 +19,7 @@ static int64_t part_of_delay(const struct transaction *self, PyObject *delay, in
 }
 
 /* Negative: it is left to Python. */
-static int64_t deadline_of(const struct transaction *self, PyObject *name, PyObject *delay)
+static int64_t deadline_after(const struct transaction *self, PyObject *name, PyObject *delay)
 {
     enum { DAYS_MAX = 100000 }; /* so that nanoseconds do not overflow */
     int64_t delay_ns = -1, days, deadline_ns;
@@ -30,6 +30,23 @@ static int64_t deadline_of(const struct transaction *self, PyObject *name, PyObj
         delay_ns = ((days * 86400 + part_of_delay(self, delay, SECONDS)) * 1000000 + part_of_delay(self, delay, MICROSECONDS)) * 1000;
     int64_t time_ns = delay_ns < 0 ? -1 : read_counter(self->context, self->timers.time_at);
     return time_ns < 0 || __builtin_add_overflow(time_ns, delay_ns, &deadline_ns) ? -1 : deadline_ns;
+}
+
+/* The same for a time, or an exception is set. Only Python passes on a cause, or shows a migration's timers to its judge. */
+static int64_t deadline_at(const struct transaction *self, PyObject *name, PyObject *time)
+{
+    PyObject *cause = *context_slot(self, self->timers.cause_at);
+    if (self->timers.is_witnessed || (cause != Py_None && !PyUnicode_CheckExact(cause)) || time == Py_None)
+        return -1;
+    PyObject *new_ns = name == names[AT_NS] ? Py_NewRef(time) : PyObject_Vectorcall(self->timers.instant_ns, (PyObject *[]){time, name}, 2, NULL);
+    int64_t deadline_ns = new_ns ? natural_number(new_ns) : -1;
+    Py_XDECREF(new_ns);
+    return deadline_ns;
+}
+
+static int64_t deadline_of(const struct transaction *self, PyObject *name, PyObject *value)
+{
+    return (name == names[AT] || name == names[AT_NS] ? deadline_at : deadline_after)(self, name, value);
 }
 
 int64_t next_timer_id(const struct transaction *self)
@@ -95,27 +112,44 @@ PyObject *unbuffered_timer(const struct transaction *self, const struct buffered
                                                            Py_NewRef(no_cause)});
 }
 
+/* Returns the timer's id. NULL, without an exception: it is left to Python. */
+static PyObject *add_new_timer(struct transaction *self, PyObject *message_id, int64_t deadline_ns, const uint8_t *body, size_t length)
+{
+    int64_t id = next_timer_id(self);
+    struct buffered_timer timer = {{.id = (uint16_t)PyLong_AsSize_t(message_id), .kind = BUFFERED_TIMER}, id, deadline_ns};
+    int done = id >= 0 && write_counter(&self->log, self->timers.all, self->timers.next_id_at, id + 1) &&
+               add_timer_output(self, timer, body, length);
+    return done ? PyLong_FromLongLong(id) : NULL;
+}
+
+/* The same from its message, and what `struct actors` has for that. */
+static PyObject *encode_new_timer(struct transaction *self, PyObject *id_and_codec, int64_t deadline_ns, PyObject *message)
+{
+    PyObject *message_id = PyTuple_GetItem(id_and_codec, 0);
+    const struct message_codec *codec = (struct message_codec *)PyTuple_GetItem(id_and_codec, 1);
+    if ((PyObject *)codec == Py_None) {
+        PyObject *new_body = encode_in_python(self, message, message_id);
+        const uint8_t *body = new_body ? (const uint8_t *)PyBytes_AsString(new_body) : NULL;
+        PyObject *new_id = body ? add_new_timer(self, message_id, deadline_ns, body, (size_t)Py_SIZE(new_body)) : NULL;
+        Py_XDECREF(new_body);
+        return new_id;
+    }
+    uint8_t body[CODEC_TEXT_BYTES];
+    size_t length = codec_encode(codec, message, body);
+    if (!length || (Py_ssize_t)length > self->message_bytes_max)
+        return NULL;
+    if (!codec->has_forms) /* as in `emit` */
+        reuse_later(self, message);
+    return add_new_timer(self, message_id, deadline_ns, body, length);
+}
+
 PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
     struct transaction *self = count == 1 && keywords && Py_SIZE(keywords) == 1 ? ready_for_output(context) : NULL;
     PyObject *id_and_codec = self ? look_up_class(self, self->current->timers, (PyObject *)Py_TYPE(arguments[0])) : NULL;
-    const struct message_codec *codec = id_and_codec ? (struct message_codec *)PyTuple_GetItem(id_and_codec, 1) : NULL;
-    uint8_t body[CODEC_TEXT_BYTES];
-    size_t length = 0;
-    int64_t deadline_ns = -1, id = -1;
-    if (codec && is_below_limit(self))
-        length = codec_encode(codec, arguments[0], body);
-    if (!length || (Py_ssize_t)length > self->message_bytes_max ||
-        (deadline_ns = deadline_of(self, PyTuple_GetItem(keywords, 0), arguments[1])) < 0 || (id = next_timer_id(self)) < 0) {
-        PyErr_Clear();
-        return call_context_method(context, "_set_timer", arguments, count, keywords);
-    }
-    if (!codec->has_forms) /* as in `emit` */
-        reuse_later(self, arguments[0]);
-    uint16_t message_id = (uint16_t)PyLong_AsSize_t(PyTuple_GetItem(id_and_codec, 0));
-    struct buffered_timer timer = {{.id = message_id, .kind = BUFFERED_TIMER}, id, deadline_ns};
-    int done = write_counter(&self->log, self->timers.all, self->timers.next_id_at, id + 1) && add_timer_output(self, timer, body, length);
-    return done ? PyLong_FromLongLong(id) : NULL;
+    int64_t deadline_ns = id_and_codec && is_below_limit(self) ? deadline_of(self, PyTuple_GetItem(keywords, 0), arguments[1]) : -1;
+    PyObject *new_id = deadline_ns < 0 ? NULL : encode_new_timer(self, id_and_codec, deadline_ns, arguments[0]);
+    return new_id || PyErr_Occurred() ? new_id : call_context_method(context, "_set_timer", arguments, count, keywords);
 }
 
 PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
@@ -326,18 +360,18 @@ static int find_delay_parts(struct timer_calls *self)
 
 int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject *context_type)
 {
-    static const char *strings[NAMES] = {"after", "after_ns", "commit"};
+    static const char *strings[NAMES] = {"after", "after_ns", "at", "at_ns", "commit"};
     static char *parameters[] = {"all",        "by_id",    "parked",     "schedules",     "timer",       "cancellation",
                                  "delay_type", "position", "timers_max", "ordinal_shift", "index_shift", "late_index",
-                                 "late_shift", "setting", NULL};
+                                 "late_shift", "setting",  "instant_ns", NULL};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return 0;
-    return parse_named(described, "OO!O!O!O!O!O!y*niiLiO!", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
+    return parse_named(described, "OO!O!O!O!O!O!y*niiLiO!O", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
                        &self->parked, table_type, &self->schedules, &PyType_Type,
                        &self->timer.type, &PyType_Type, &self->cancellation.type, &PyType_Type, &self->delay_type, &self->position,
                        &self->timers_max, &self->ordinal_shift, &self->index_shift, &self->late_index, &self->late_shift,
-                       &PyType_Type, &self->setting.type) &&
+                       &PyType_Type, &self->setting.type, &self->instant_ns) &&
            find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause", NULL}) &&
            find_output_fields(&self->setting, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body",
                                                                "schedule", "effect", "cause", NULL}) &&

@@ -18,7 +18,7 @@ struct actors {
     PyObject *actor, *id, *class, *instances, *create;
     PyObject *indexes; /* a tuple (indexes/index.c) */
     uint64_t indexed_slots; /* the fields in those */
-    PyObject *emits; /* (message id, codec) by class, for the events that need no Python */
+    PyObject *emits; /* by the class of an event: (message id, codec or None) */
     PyObject *timers; /* the same for timers */
     PyObject *field_names; /* a tuple */
     PyTypeObject *key_type;
@@ -86,6 +86,7 @@ struct timer_calls {
     struct output_class timer, cancellation;
     struct output_class setting; /* `SetTimer` of context.py, for effects and for the timers that Python sets */
     PyTypeObject *delay_type;
+    PyObject *instant_ns; /* of clock/instants.py */
     Py_buffer position;
     Py_ssize_t timers_max;
     int ordinal_shift, index_shift, late_shift; /* as in timers.py; `late_shift` is 0 under older rules */
@@ -302,6 +303,8 @@ PyObject *first_uuid(PyObject *module, PyObject *const *arguments, Py_ssize_t co
 /* context_calls.c */
 
 PyObject *call_context_method(PyObject *context, const char *name, PyObject *const *arguments, Py_ssize_t count, PyObject *names);
+/* The body of an event or a timer that has no codec; NULL: an exception is set. */
+PyObject *encode_in_python(struct transaction *self, PyObject *message, PyObject *id);
 /* Whether the command may have another output. */
 int has_room(const struct transaction *self);
 /* The running transaction, if it is this context's and its handler may add an output; otherwise NULL, without an exception. */

@@ -110,7 +110,7 @@ class TransactionContext(Context):
         if any("__record_types__" in vars(cls) for cls in self._app.messages.values()):
             self._encode_body = _encode_and_warn
         if self._checks_outgoing:
-            classes = (cls for cls in _outgoing_classes(self._app) if not codec_for(cls))
+            classes = (cls for cls in _outgoing_classes(self._app) if _may_need_python(cls))
             self._message_shapes = {cls: message_shape(cls) for cls in classes}
         actors, results = self._app.actor_types, self._app.results
         self._indexes = self._indexes or {
@@ -544,6 +544,12 @@ def _outgoing_classes(app: App) -> Iterator[type]:
     yield from (route.message for route in app.timers.values())
     for route in (*app.commands.values(), *app.queries.values()):
         yield from (cls for cls, id in route.replies.items() if id and not is_boxed(cls))
+
+
+def _may_need_python(cls: type) -> bool:
+    """Whether C lacks a codec for such messages, or their containers may be too large for it."""
+    codec = codec_for(cls)
+    return codec is None or codec.has_containers
 
 
 def _encode_and_warn(message: object) -> bytes:

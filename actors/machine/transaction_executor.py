@@ -27,7 +27,7 @@ from .. import _native
 from ..access import Guard
 from ..access.private_events import only_the_owner
 from ..app_warnings import warn
-from ..clock.instants import MICROSECOND
+from ..clock.instants import MICROSECOND, instant_ns
 from ..codec.message_codec import codec_for
 from ..codec.records import field_names
 from ..context import CancelTimer, JobSteps, Lifetime, OnTimerSet, Output, SetTimer
@@ -158,17 +158,16 @@ class TransactionExecutor(Executor):
             "late_index": LATE_INDEX,
             "late_shift": LATE_SHIFT if self._rules.late_ids_packed else 0,
             "setting": SetTimer,
+            "instant_ns": instant_ns,
         }
 
     def _describe_actors(self, actor: ActorType) -> dict[str, Any]:
         """A `struct actors`."""
-        codecs = {cls: (id, codec_for(cls)) for cls, id in actor.emits.items()}
-        emits = {cls: known for cls, known in codecs.items() if known[1]}
+        emits = {cls: (id, codec_for(cls)) for cls, id in actor.emits.items()}
         timers = {
-            route.message: (id, codec)
+            route.message: (id, None if checker(route.message) else codec_for(route.message))
             for id, route in self._app.timers.items()
-            if route.actor is actor and (codec := codec_for(route.message))
-            if not checker(route.message)
+            if route.actor is actor
         }
         text_key = text_key_of(actor.cls)
         return {

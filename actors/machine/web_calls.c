@@ -1,11 +1,10 @@
-/* Runs the app's command within a RunOnce, and its query within a TrackQuery.
+/* Runs the app's command within a RunOnce, and its query within a TrackQuery that live_queries.c has left.
  *
  * Python opens these requests of web servers, and keeps their receipts and their reads (requests/web_requests.py and
  * requests/tracked_queries.py). It calls this file for the guard and the handler, which take the same path as those of any
  * other message. Each function returns None if the message is unusual. Nothing has changed then, and Python runs it.
  */
 #include "guards.h"
-#include "reply_slots.h"
 
 /* Fill in the message of an execution. 0: its key is too long for any slot. */
 static int enclose(struct execution *execution, struct command *message, Py_ssize_t key_bytes, Py_ssize_t body_bytes)
@@ -46,16 +45,6 @@ PyObject *run_enclosed(PyObject *object, PyObject *arguments)
     if (done && !new_answer)
         Py_RETURN_NONE;
     return new_answer;
-}
-
-/* Python has to open it, but calling that from here lets the batch go on. */
-PyObject *answer_live_query(struct command_loop *self, const struct execution *execution)
-{
-    if (self->transaction == Py_None || self->slow)
-        Py_RETURN_NONE;
-    PyObject *new_parts = PyObject_CallMethod(self->executor, "answer_system_query", "iy#", TRACK_QUERY, execution->body,
-                                              (Py_ssize_t)execution->body_bytes);
-    return new_parts == Py_None ? new_parts : make_answer_from(self, execution, new_parts);
 }
 
 typedef PyObject *query_step(struct command_loop *self, struct target *target, const struct execution *execution, PyObject *instance);

@@ -6,10 +6,10 @@ shrinks, so that a few callers cannot use up the keys of all others. Guests can 
 names, so the same rule applies to their half of the units.
 """
 
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from itertools import takewhile
 
-from attrs import Factory, define, evolve, frozen
+from attrs import Factory, define, evolve, setters
 
 from ..limits import SECOND_NS
 from ..protocol.slot_layout import Status
@@ -28,7 +28,9 @@ GUEST = "\0guest "
 """How the name of a guest begins."""
 
 
-@frozen
+@define(
+    unsafe_hash=True, on_setattr=setters.NO_OP
+)  # A frozen one takes three times as long to make.
 class Receipt:
     """The reply to a command."""
 
@@ -52,16 +54,16 @@ class Receipts:
     """All receipts, oldest first."""
 
     by_key: OrderedDict[bytes, Receipt] = Factory(OrderedDict[bytes, Receipt])
-    _units: Counter[str] = Factory(Counter[str])
+    _units: dict[str, int] = Factory(dict[str, int])
     _total: int = 0
     _guests_total: int = 0
 
     def has_room(self, caller: str, quota: int) -> bool:
         """Whether the caller may use another key."""
-        used = max(self._total, 2 * self._guests_total if caller.startswith(GUEST) else 0)
+        used = max(self._total, 2 * self._guests_total) if caller.startswith(GUEST) else self._total
         if used >= UNITS_LOW:
             quota = min(quota, QUOTA_WHEN_LOW)
-        return used < UNITS_MAX and self._units[caller] < quota
+        return used < UNITS_MAX and self._units.get(caller, 0) < quota
 
     def add(self, receipt: Receipt) -> None:
         """Keep the newest receipt, or replace one in its place."""
@@ -70,9 +72,9 @@ class Receipts:
 
     def expire(self, clock_ns: int) -> None:
         """Remove expired receipts."""
-        for _ in range(min(len(self.by_key), EXPIRED_PER_STEP_MAX)):
-            oldest = next(iter(self.by_key.values()))
-            if oldest.expires_ns > clock_ns:
+        for _ in range(EXPIRED_PER_STEP_MAX):
+            oldest = next(iter(self.by_key.values()), None)
+            if oldest is None or oldest.expires_ns > clock_ns:
                 return
             del self.by_key[oldest.key]
             self._charge(oldest.caller, -oldest.units)
@@ -96,6 +98,7 @@ class Receipts:
         self._total += units
         if caller.startswith(GUEST):
             self._guests_total += units
-        self._units[caller] += units
-        if not self._units[caller]:
+        if held := self._units.get(caller, 0) + units:
+            self._units[caller] = held
+        else:
             del self._units[caller]

@@ -184,6 +184,10 @@ PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_
     if (!new_reply || !unpacking->box)
         return new_reply;
     int is_plain = kind_of(new_reply) & unpacking->holds || fits_exactly(unpacking->declared, new_reply);
+    if (!is_plain && PyErr_Occurred()) {
+        Py_DECREF(new_reply);
+        return NULL;
+    }
     PyObject *new_box = is_plain ? empty_message(unpacking->box_class, unpacking->box)
                                  : PyObject_Vectorcall(unpacking->box_reply, &new_reply, 1, NULL);
     if (is_plain && new_box)

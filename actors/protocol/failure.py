@@ -5,7 +5,7 @@ The message contains no traceback and no memory addresses, since both differ bet
 
 import re
 from enum import StrEnum
-from typing import Any, cast
+from typing import Any
 
 from ..limits import NOTE_BYTES_MAX
 from .plain_text import str_of
@@ -67,10 +67,10 @@ def describe_error(error: BaseException) -> str:
     return f"{type(error).__name__}: {ADDRESS.sub('0x', text)}"
 
 
-def reason_of(rejected: BaseException) -> object:
+def reason_of(rejected: Any) -> object:
     """The reason of a `Rejected`. A subclass with its own `__init__` may not have set one."""
     try:
-        return cast(Any, rejected).reason
+        return rejected.reason
     except Exception:  # noqa: BLE001 (it may be a property of the application)
         return rejected
 

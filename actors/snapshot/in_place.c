@@ -37,13 +37,6 @@ static int write_encoded(struct in_place *walk, PyObject *bytes)
     return write_run(walk->at, walk->end, (const uint8_t *)PyBytes_AsString(bytes), (size_t)Py_SIZE(bytes));
 }
 
-static int write_map_head(struct in_place *walk, Py_ssize_t count)
-{
-    if (count < 16)
-        return write_number(walk->at, walk->end, (uint8_t)(0x80 | count), 0, 0);
-    return count <= UINT16_MAX && write_number(walk->at, walk->end, 0xde, (uint64_t)count, 2);
-}
-
 /* Scalars */
 
 /* `write_value` would store the UTF-8 in a string that is not ASCII. */
@@ -113,7 +106,7 @@ static int write_array(struct in_place *walk, Py_ssize_t kind, PyObject *details
 static int write_map(struct in_place *walk, PyObject *places, PyObject *dict, Py_ssize_t holders)
 {
     PyObject *key, *value;
-    int done = write_map_head(walk, PyDict_Size(dict));
+    int done = write_map_head(walk->at, walk->end, (size_t)PyDict_Size(dict));
     for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);)
         done = write_in_place(walk, PyTuple_GetItem(places, 0), key, holders) &&
                write_in_place(walk, PyTuple_GetItem(places, 1), value, holders);
@@ -123,7 +116,7 @@ static int write_map(struct in_place *walk, PyObject *places, PyObject *dict, Py
 static int write_typed_dict(struct in_place *walk, PyObject *places, PyObject *dict)
 {
     PyObject *key, *value;
-    int done = write_map_head(walk, PyDict_Size(dict));
+    int done = write_map_head(walk->at, walk->end, (size_t)PyDict_Size(dict));
     for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);) {
         PyObject *place = PyUnicode_CheckExact(key) ? PyDict_GetItem(places, key) : NULL;
         done = place && write_text(walk, key) && write_in_place(walk, place, value, 1);
@@ -142,7 +135,7 @@ static int write_container(struct in_place *walk, PyObject *form, PyObject *cont
     if (convert == Py_None)
         return kind == AS_MAP ? write_map(walk, details, container, 1) : write_array(walk, kind, details, container, 1);
     if (!count)
-        return kind == AS_MAP ? write_map_head(walk, 0) : write_array_head(walk->at, walk->end, 0);
+        return kind == AS_MAP ? write_map_head(walk->at, walk->end, 0) : write_array_head(walk->at, walk->end, 0);
 
     /* The copy is a second holder of each item. */
     PyObject *new_copy = PyObject_Vectorcall(convert, &container, 1, NULL);
@@ -180,7 +173,7 @@ static int write_record(struct in_place *walk, PyObject *details, PyObject *reco
     if (PyTuple_GetItem(details, RECORD_HAS_DICT) == Py_True && !(dict = borrow_dict(record)))
         return 0;
     Py_ssize_t unwritten = dict ? PyDict_Size(dict) : 0;
-    int done = write_map_head(walk, Py_SIZE(fields) + (Py_SIZE(tag) > 0)) && write_encoded(walk, tag);
+    int done = write_map_head(walk->at, walk->end, (size_t)Py_SIZE(fields) + (Py_SIZE(tag) > 0)) && write_encoded(walk, tag);
     for (Py_ssize_t at = 0; done && at < Py_SIZE(fields); at++) {
         PyObject *field = PyList_GetItem(fields, at);
         PyObject *name = PyTuple_GetItem(field, FIELD_NAME);

@@ -12,27 +12,6 @@ static int is_settled_moment(const struct shape *declared, PyObject *value)
     return Py_TYPE(value) == declared->type && is_in_utc(value) && !has_fold(value);
 }
 
-int fits_exactly(const struct shape *declared, PyObject *value)
-{
-    if (is_settled(declared, value))
-        return 1;
-    if (declared->constraint || declared->flags & IS_RECURSIVE)
-        return 0;
-    const struct shape *shape = shape_for(declared, value);
-    if (!shape)
-        return is_settled_moment(declared, value);
-    if (shape->kind != OBJECT || shape->function)
-        return shape->kind == LEAF;
-    for (Py_ssize_t at = 0; at < shape->count; at++) {
-        PyObject *new_field = Py_XNewRef(get_field(value, &shape->parts[at]));
-        int fits = new_field && fits_exactly(shape->parts[at].shape, new_field);
-        Py_XDECREF(new_field);
-        if (!fits)
-            return 0;
-    }
-    return 1;
-}
-
 /* Anything deeper is left to a decoder. */
 enum { FITTING_DEPTH_MAX = 16 };
 
@@ -45,6 +24,8 @@ static int place_fits(const struct shape *declared, PyObject *value, size_t dept
     const struct shape *shape = shape_for(declared, value);
     return shape ? shape->kind == LEAF || fits_throughout(shape, value, depth + 1) : is_settled_moment(declared, value);
 }
+
+int fits_exactly(const struct shape *declared, PyObject *value) { return place_fits(declared, value, 0); }
 
 static int items_fit(const struct shape *shape, PyObject *container, size_t depth)
 {

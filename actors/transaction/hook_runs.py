@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, cast
 
 import attrs
+from msgspec import Raw
 
 from .. import _native
 from ..codec.integers import encode
@@ -22,6 +23,7 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 
 PASSES_MAX = 8
 """Hooks that depend on each other in another order than that of nesting need more than one."""
+UNENCODABLE = object()
 
 
 class Baseline:
@@ -29,7 +31,8 @@ class Baseline:
 
     def __init__(self, hook: Hook, instance: object) -> None:
         self.hook, self.instance = hook, instance
-        self.prints: dict[str, object] = {}
+        self.noted: dict[str, object] = {}
+        """By field: its value if that is plain, and otherwise its encoding."""
         self.body = _fingerprint(instance) if hook.computed else None
         self.is_settled = False
         self.rebase(hook.names)
@@ -38,12 +41,17 @@ class Baseline:
         """Note these fields as they are. Containers that the hook leaves alone may be large."""
         for name in names:
             value = getattr(self.instance, name, None)
-            if type(value) in KINDS or name in self.hook.computed or name in self.hook.assigned:
-                self.prints[name] = _fingerprint(value)
+            if type(value) in KINDS:
+                self.noted[name] = value
+            elif name in self.hook.computed or name in self.hook.assigned:
+                body = _fingerprint(value)
+                self.noted[name] = UNENCODABLE if body is None else Raw(body)
 
     def was_written(self, name: str, value: object) -> bool:
         """Whether the handler has given the field this value."""
-        return name in self.prints and self.prints[name] != _native.unlogged(_fingerprint, value)
+        if name not in self.noted:
+            return False
+        return _fingerprint(self.noted[name]) != _native.unlogged(_fingerprint, value)
 
     def differed(self, name: str) -> bool:
         """Whether an earlier handler has given the field a value that the hook would not."""
@@ -59,7 +67,7 @@ class Baseline:
             return False
 
 
-def _fingerprint(value: object) -> object:
+def _fingerprint(value: object) -> bytes | None:
     try:
         return encode(value)
     except MemoryError:
@@ -78,14 +86,16 @@ class HookRuns:
 
     def touch(self, instance: object) -> None:
         """The object, or something inside it, may be about to change."""
-        if id(instance) not in self._baselines and id(instance) not in self.running:
+        identity = id(instance)
+        if identity not in self._baselines and identity not in self.running:
             self._note(instance)
 
     def _note(self, instance: object) -> None:
         if (hook := hook_of(type(instance))) is not None:
-            if id(instance) not in self._baselines:
-                _native.on_rollback(self._forget, id(instance), True)
-            self._baselines[id(instance)] = _native.unlogged(partial(Baseline, hook), instance)
+            identity = id(instance)
+            if identity not in self._baselines:
+                _native.on_rollback(self._forget, identity, True)
+            self._baselines[identity] = _native.unlogged(partial(Baseline, hook), instance)
 
     def _forget(self, identity: int) -> None:
         self._baselines.pop(identity, None)
@@ -94,16 +104,13 @@ class HookRuns:
         """Run the hook for `__init__`. What it leaves is the object's baseline."""
         if id(instance) in self.running:
             return hook()
-        result = self._guarded(instance, hook)
-        self._note(instance)
-        return result
-
-    def _guarded(self, instance: object, run: Callable[[], Any]) -> Any:
         self.running.add(id(instance))
         try:
-            return run()
+            result = hook()
         finally:
             self.running.discard(id(instance))
+        self._note(instance)
+        return result
 
     def settle(self) -> None:
         """Run the hooks of all touched objects, before the commit checks them. An object is reached
@@ -125,40 +132,51 @@ class HookRuns:
 
     def rerun(self, hook: Hook, instance: object) -> bool:
         """Run a hook until it changes nothing. Returns whether it has changed something."""
-        baseline = self._baselines.get(id(instance))
+        identity = id(instance)
+        baseline = self._baselines.get(identity)
         if baseline is not None and baseline.is_settled:
             return False
-        return self._guarded(instance, partial(_rerun, hook, instance, baseline))
+        self.running.add(identity)
+        try:
+            return _rerun(hook, instance, baseline)
+        finally:
+            self.running.discard(identity)
 
 
 def _rerun(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
-    for run in range(2):
+    for is_repeated in (False, True):
         before = hook.values(instance)
         sizes = _sizes(before)
-
-        def is_kept(name: str, before: dict[str, Any] = before) -> bool:
-            if baseline is None or baseline.was_written(name, before[name]):
-                return True
-            return _native.unlogged(baseline.differed, name)
-
-        changed = hook.run(instance, is_kept)
+        hook.function(instance)
+        changed = hook.changes(instance, before, partial(_is_kept, baseline, before))
         _check_attributes(hook, instance)
         if baseline is not None and changed:
             for name, old in changed.items():
                 if baseline.was_written(name, old) and not _is_reordered(old, instance, name):
                     hook.warn_of_overwriting(instance, name, old, "the handler wrote")
             _native.unlogged(baseline.rebase, [*changed])
-        sizes_after = _sizes(before)
-        for name in (name for name in sizes if sizes_after[name] < sizes[name]):
-            hook.warn_of_removing(name, sizes[name] - sizes_after[name])
+        sizes_after = sizes and _sizes(before)
+        for name, size in sizes.items():
+            if sizes_after[name] < size:
+                hook.warn_of_removing(name, size - sizes_after[name])
         if not changed and sizes == sizes_after:
-            return run > 0
+            return is_repeated
     raise _never_settles(hook)
+
+
+def _is_kept(baseline: Baseline | None, before: dict[str, Any], name: str) -> bool:
+    if baseline is None or baseline.was_written(name, before[name]):
+        return True
+    return _native.unlogged(baseline.differed, name)
 
 
 def _sizes(values: dict[str, Any]) -> dict[str, int]:
     """Shows whether a hook has added to a container in place, or removed from it."""
-    return {name: len(each) for name, each in values.items() if hasattr(each.__class__, "__len__")}
+    sizes: dict[str, int] = {}
+    for name, value in values.items():
+        if type(value) not in KINDS and hasattr(value.__class__, "__len__"):
+            sizes[name] = len(value)
+    return sizes
 
 
 def _is_reordered(old: Any, instance: object, name: str) -> bool:
@@ -177,9 +195,7 @@ def _is_reordered(old: Any, instance: object, name: str) -> bool:
 
 
 def _check_attributes(hook: Hook, instance: object) -> None:
-    if hook.cls.__dictoffset__ == 0 or attrs.has(hook.cls):
-        return
-    if extra := set[str](_native.unlogged(vars, instance)).difference(hook.names):
+    if hook.has_only_fields and (extra := _native.unlogged(vars, instance).keys() - hook.names):
         raise TypeError(f"{hook.cls.__qualname__}.{min(extra)} is not a field: declare it")
 
 
@@ -226,9 +242,10 @@ def validator(cls: type) -> Callable[[Any], None] | None:
     if not any(is_validated(cls, name) for name in field_names(cls)):
         return None
     hook = hook_of(cls)
+    has_validators = attrs.has(cls) and any(f.validator is not None for f in attrs.fields(cls))
 
     def validate(instance: Any) -> None:
-        if attrs.has(cls):
+        if has_validators:
             attrs.validate(instance)
         if hook is None:
             return

@@ -14,6 +14,7 @@ from attrs import evolve, fields, frozen
 
 from ...app import App
 from ...codec.integers import encode_64_bits
+from ...codec.message_codec import record_codec
 from ...errors import Rejected
 from ...limits import ANSWER_BYTES_MAX, HOLD_BYTES, HOLDS_MAX, OUTSIDE_BYTES_MAX
 from ...machine_state.state import State
@@ -26,7 +27,7 @@ from ...schema.routes import encode_body
 from ...system_messages import effect_requests, job_requests, operator_requests, web_requests
 from ...system_messages import system_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
-from ..execution import Answer, Executor
+from ..execution import OK, Answer, Executor
 from .effects import Effects
 from .given_up_effects import GivenUpEffects
 from .imports import Imports, check_name
@@ -77,16 +78,19 @@ def answer(
         reply = method(state if owner is None else owner(app, state, executor), request)
     except Rejected as rejected:
         return Status.REJECTED, 0, shortened(rejected.reason).encode()
+    if type(reply) is web_requests.Outcome:  # The most frequent reply, which C can mostly write.
+        return OK, SYSTEM, record_codec(type(reply)).encode(reply) or encode_64_bits(reply)
     if isinstance(reply, Refusal):
         return reply.status, 0, reply.body
     if type(reply) is tuple:  # The answer of the application's message within it.
         return cast(Answer, reply)
-    # The most frequent answer needs none of the conversions of the app's messages.
-    encoded = encode_64_bits(reply) if owner is TrackedQueries else encode_body(reply)
+    if owner is TrackedQueries:  # It needs none of the app's conversions.
+        return OK, SYSTEM, encode_64_bits(reply)
+    encoded = encode_body(reply)
     if owner in (TerminalQueries, RowQueries) and len(encoded) > ANSWER_BYTES_MAX:
         sizes = len(encoded), ANSWER_BYTES_MAX
         return Status.REPLY_TOO_LARGE, 0, b"the answer has %d bytes, and %d are allowed" % sizes
-    return Status.OK, SYSTEM, encoded
+    return OK, SYSTEM, encoded
 
 
 @cache

@@ -2,40 +2,22 @@
 
 Guarantees: the guard is checked for every caller. The body runs once, as the first caller who is
 admitted, and its answer is marked as shared only if it has not read who is calling. None of this is
-replicated state.
+replicated state. live_queries.c does the same for one caller who is admitted.
 """
-
-from functools import cache
-from typing import Any
 
 from attrs import define
 
 from ...app import App
-from ...context import Context
-from ...indexes.tracked_lookups import ReadRange
 from ...machine_state.state import State
 from ...protocol.rejection import without_details
 from ...protocol.slot_layout import Status
 from ...system_messages.system_requests import SYSTEM
-from ...system_messages.web_requests import IndexRange, Outcome, Tracked, TrackQuery, actor_hash
+from ...system_messages.web_requests import Outcome, Tracked, TrackQuery, actor_hash
 from ..execution import Answer, Executor
-from ..recording.change_log import OBSERVED_MAX
+from ..recording.read_log import ContextReads, noting_reads
 from .access_verdicts import named_callers, verdict
 
-READS_MAX = 2_048
-"""A query that reads more actors and ranges depends on their whole types, since the web server keeps
-each of them in memory."""
-
-
 Refusals = dict[str, Outcome]
-
-
-@define
-class ContextReads:
-    """What the running live query has asked of its context."""
-
-    time_ns: bool = False
-    caller: bool = False
 
 
 @define(eq=False)
@@ -50,7 +32,7 @@ class TrackedQueries:
         """Answer a query for all of its callers."""
         executor, reads = self.executor, self.executor.live_reads
         original = type(executor.context)
-        executor.context.__class__, has_read = _noting_reads(original)
+        executor.context.__class__, has_read = noting_reads(original)
         has_read.time_ns = False
         executor.observe(reads.actors, executor.change_log.changed)
         executor.observe_ranges(request.with_ranges)
@@ -87,19 +69,18 @@ class TrackedQueries:
             actors.add((route.actor.id, request.key))
 
     def _report(self, outcome: Outcome, refusals: Refusals, has_read: ContextReads) -> Tracked:
-        reads = self.executor.live_reads
-        types = {read[0] for read in (*reads.actors, *reads.ranges)}
-        whole_types = self._whole_types(types)
+        reads, log = self.executor.live_reads, self.executor.read_log
+        whole_types = {*log.whole_types()}
         actors = [
             actor_hash(id, key)
             for id, key in reads.actors
             if key is not None and id not in whole_types
         ]
-        ranges = [self._follow(read) for read in reads.ranges if read[0] not in whole_types]
+        ranges = [log.follow(read) for read in reads.ranges if read[0] not in whole_types]
         return Tracked(
             outcome,
             actors,
-            [*types - whole_types],
+            [*log.types() - whole_types],
             [*whole_types],
             has_read.time_ns,
             tuple(ranges),
@@ -148,38 +129,3 @@ class TrackedQueries:
         if not request.with_details and status == Status.REJECTED:
             body = without_details(body)
         return Outcome(int(status), id, self.app.versions.get(id, 0), body)
-
-    def _whole_types(self, types: set[int]) -> set[int]:
-        """Return the types of which any actor may affect the answer."""
-        reads = self.executor.live_reads
-        if len(reads.actors) >= OBSERVED_MAX - 1:  # The set was full, perhaps with a keyless actor.
-            return {*self.app.actor_types}
-        if len(reads.actors) + len(reads.ranges) > READS_MAX:
-            return types
-        return {id for id, key in reads.actors if key is None}
-
-    def _follow(self, read: ReadRange) -> IndexRange:
-        """Have the changes of a range's index recorded from now on."""
-        assert self.executor.indexes is not None
-        actor_type, name, start, end = read
-        index = self.executor.indexes[actor_type][name]
-        return self.executor.change_log.follow(actor_type, name, index), start, end
-
-
-@cache
-def _noting_reads(cls: type[Context]) -> tuple[Any, ContextReads]:
-    """Make a subclass that notes reads of the time and the caller, so that commands need not. The
-    notes are kept apart, since each write to a class empties the interpreter's caches for it."""
-    has_read = ContextReads()
-
-    def noting(name: str) -> property:
-        descriptor = getattr(cls, name)
-
-        def read(context: Context) -> object:
-            setattr(has_read, name, True)
-            return descriptor.__get__(context)
-
-        return property(read)
-
-    members = {"__slots__": (), "time_ns": noting("time_ns"), "caller": noting("caller")}
-    return type(cls.__name__, (cls,), members), has_read

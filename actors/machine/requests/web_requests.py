@@ -16,19 +16,19 @@ from ...protocol.slot_layout import REPLY, Status
 from ...system_messages import web_requests as requests
 from ...system_messages.system_requests import Done
 from ...system_messages.web_requests import DIGEST_BYTES, OWNER_BYTES, Outcome
-from ..execution import Answer, Executor
+from ..execution import REJECTED, Answer, Executor
 from ..recording.creation_log import CreationLog
 from ..transaction_context import TransactionContext
 
 OWNERS_PER_ENTRY_MAX = 128
 """One TIME entry runs the wills of at most this many owners."""
-NOT_RUN = (
+NOT_RUN = {
     Status.UNKNOWN_MESSAGE,
     Status.BAD_REQUEST,
     Status.TOO_MANY_ACTORS,
     Status.QUARANTINED,
     Status.FORBIDDEN,
-)
+}
 """No handler has seen the command, so a retry with the same key may still run it."""
 _checksum = lru_cache(1)(crc32)
 """Every poll asks for that of the active build, whose record may have megabytes."""
@@ -47,11 +47,12 @@ class WebRequests:
         return _for_server(self._run_once(request), request.with_details)
 
     def _run_once(self, request: requests.RunOnce) -> Outcome:
-        state, caller = self.state, self.executor.context.caller or ""
-        if request.guest:
-            caller = GUEST + request.guest.hex()
-        state.receipts.expire(state.clock_ns)
-        receipt = state.receipts.by_key.get(request.key)
+        state, receipts, clock_ns = self.state, self.state.receipts, self.state.clock_ns
+        caller = (
+            GUEST + request.guest.hex() if request.guest else self.executor.context.caller or ""
+        )
+        receipts.expire(clock_ns)
+        receipt = receipts.by_key.get(request.key)
         if receipt is not None and receipt.fingerprint != request.fingerprint:
             return Outcome(requests.KEY_REUSED, 0, 0, b"")
         if receipt is not None:
@@ -61,7 +62,7 @@ class WebRequests:
         if session is not None and session.replies:
             length, _, id, *_, status, version = REPLY.unpack_from(session.replies[0])
             return Outcome(status, id, version, session.replies[0][REPLY.size : length])
-        if not state.receipts.has_room(caller, request.keys_max):
+        if not receipts.has_room(caller, request.keys_max):
             return Outcome(requests.NO_KEYS_LEFT, 0, 0, b"")
         command = request.command
         answer = self.executor.command_loop.run_enclosed(
@@ -70,10 +71,8 @@ class WebRequests:
         outcome = self._outcome(answer or self._run(command, None))
         if outcome.status not in NOT_RUN:
             reply = outcome.status, outcome.message_id, outcome.version, outcome.body
-            expires_ns = state.clock_ns + RETENTION_NS
-            state.receipts.add(
-                Receipt(request.key, request.fingerprint, caller, expires_ns, *reply)
-            )
+            expires_ns = clock_ns + RETENTION_NS
+            receipts.add(Receipt(request.key, request.fingerprint, caller, expires_ns, *reply))
         return outcome
 
     def set_will(self, request: requests.SetWill) -> Done:
@@ -199,6 +198,6 @@ class WebRequests:
 
 
 def _for_server(outcome: Outcome, with_details: bool) -> Outcome:
-    if with_details or outcome.status != Status.REJECTED:
+    if with_details or outcome.status != REJECTED:
         return outcome
     return evolve(outcome, body=without_details(outcome.body))

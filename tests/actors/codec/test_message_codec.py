@@ -51,7 +51,7 @@ class Chosen:
 
 @message(id=6)
 class Listed:
-    a: list[int] | None
+    a: set[int]
 
 
 @message(id=7)

@@ -1,15 +1,16 @@
-"""What C reads and writes of decimals, enums, dates, UUIDs, records and lists is what msgspec does."""
+"""What C reads and writes of decimals, enums, dates, UUIDs, records and containers is as in msgspec."""
 
 import decimal
 import gc
 import random
 import sys
+from collections import Counter, OrderedDict
 from dataclasses import dataclass, field, fields, is_dataclass
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag, IntEnum, StrEnum
 from itertools import product
-from typing import Annotated, Any, ClassVar, Literal, Optional
+from typing import Annotated, Any, ClassVar, Literal, NamedTuple, Optional
 from uuid import UUID
 
 import attrs
@@ -92,6 +93,11 @@ class Renamed:
     lines: list[Line]
 
 
+class Pair(NamedTuple):
+    left: int
+    right: int
+
+
 def holder(hint):
     return message(id=1)(type("Holder", (), {"__annotations__": {"value": hint, "after": int}}))
 
@@ -124,6 +130,19 @@ USUAL = {
     list[Line]: [[LINE, LINE]],
     Annotated[str, Was("text")]: ["value", "text"],
     list[Renamed]: [[Renamed(Decimal(1), moment, [LINE])] for moment in MOMENTS],
+    dict[str, int]: [{}, {"b": 1, "a": -1}, {str(number): number for number in range(20)}],
+    dict[int, list[Line]] | None: [None, {-1: [LINE], 0: []}],
+    dict[Color, dict[bytes, float | None]]: [{Color.LONG: {b"": 0.5, b"1": None}, Color.RED: {}}],
+    dict[Literal["red", "1"], Decimal]: [{"1": Decimal(1), "red": Decimal(0)}],
+    dict[UUID, date]: [{UUID(int=0): date.min}],
+    dict[date, tuple[int, str]]: [{date.max: (1, "a")}],
+    Annotated[dict[str, Renamed], Was("text")]: [{"price": Renamed(Decimal(1), NOON, [LINE])}],
+    Annotated[dict[Color, int], Was("text")]: [{Color.RED: 1}],
+    tuple[int, int]: [(1, 2)],
+    tuple[Renamed, list[int], None] | None: [None, (Renamed(Decimal(1), NOON, []), [1], None)],
+    tuple[Level, ...]: [(), (Level.LOW,) * 20],
+    list[list[int]] | None: [None, [], [[1], []]],
+    list[list[Color] | None]: [[None, [Color.RED]]],
 }
 HOLDERS = {hint: holder(hint) for hint in USUAL}
 INCOMPLETE, EXTENDED = Line(Decimal(1)), Line(Decimal(1))
@@ -138,6 +157,16 @@ ANY: list[Any] = [
     *(Line(Decimal(1), None, 1 << 70), Line(LINE), Line(msgspec.UNSET), Stamp(NOON, "\ud800")),
     *((1, 2), [True], [1 << 70], [Special(Decimal(1))], [INCOMPLETE], [LINE] * 50),
     [Renamed(1, datetime.max.replace(tzinfo=UTC), None)],
+    *({Color.RED: 1, "red": 2}, {1: 1}, {True: []}, {None: 1}, {"a": None}, {"a": 1 << 70}),
+    *(
+        {"\ud800": 1},
+        {(1, 2): 1},
+        {Suit.HEARTS: 1},
+        {"1": 1},
+        {date.min: [1, "a"]},
+        {NOON: (1, "")},
+    ),
+    *(Counter("aab"), OrderedDict(a=1), (1,), (1, 2, 3), (1, "2"), (True, 1), {1, 2}, Pair(1, 2)),
     *(True, 1, 1.0, b"red", "red", "1", "", "-", "1e3", " 1", "1_0", "1E+" + "9" * 30, "\ud800"),
 ]
 
@@ -148,8 +177,10 @@ def exactly(value):
         declared = fields(value) if is_dataclass(value) else attrs.fields(type(value))
         parts = [exactly(getattr(value, each.name)) for each in declared]
         return type(value), parts, list(getattr(value, "__dict__", ()))
-    if type(value) is list:
-        return [*map(exactly, value)]
+    if type(value) in (list, tuple):
+        return type(value), [*map(exactly, value)]
+    if type(value) is dict:
+        return dict, [*map(exactly, value.items())]
     return type(value), repr(value)
 
 
@@ -189,6 +220,7 @@ def test_any_value_in_any_field_ends_as_with_msgspec_or_is_left_to_it(hint, trap
                 assert written is None, value
                 continue
             assert written in (None, body), value
+            assert written is None or decode(written), value
             is_read_like_msgspec(cls, decode, body)
 
 
@@ -219,11 +251,19 @@ def test_a_decimal_is_written_as_by_str_whatever_text_it_was_read_from():
             assert not parts[1] and len(parts[2]) < 2
 
 
-def test_no_reference_is_kept_or_lost():
-    cls = HOLDERS[Parcel]
+@pytest.mark.parametrize(
+    ("hint", "around"),
+    [
+        (Parcel, lambda parcel: parcel),
+        (dict[Color, tuple[Parcel, ...]], lambda parcel: {Color.LONG: (parcel, parcel)}),
+        (tuple[int, list[Parcel] | None], lambda parcel: (1, [parcel])),
+    ],
+)
+def test_no_reference_is_kept_or_lost(hint, around):
+    cls = holder(hint)
     price = Decimal("5E+1")  # The codec keeps a few decimals, but none with an exponent.
     codec, line = codec_for(cls), Line(price, Color.LONG)
-    good, bad = (cls(Parcel(1.0, line, Stamp(NOON, by)), 7) for by in ("ann", "\ud800"))
+    good, bad = (cls(around(Parcel(1.0, line, Stamp(NOON, by))), 7) for by in ("ann", "\ud800"))
     body, watched = encode(good), (line, vars(line), line.price, Color.LONG, NOON, UTC, Line, Stamp)
 
     def use():
@@ -260,9 +300,18 @@ class Hidden:
     _count: int = field(default=0)
 
 
+class Hashed(Enum):
+    ONE = 1
+
+    def __hash__(self):
+        return 1
+
+
 @pytest.mark.parametrize(
     "hint",
     [
+        *(dict[str, Hooked], dict[Decimal, int], dict[float, int], dict[Hashed, int], set[int]),
+        *(Counter[str], Pair, tuple[int, Hooked], tuple[Hooked, ...]),
         *(Hooked, Validated, Chain, Hidden, Rights, list[Hooked], Line | Stamp, Decimal | int),
         *(Annotated[int, msgspec.Meta(ge=0)] | None, Literal[1, "1"], list[Line | Stamp]),
     ],

@@ -1,12 +1,19 @@
 """A mutable default, such as `{}`, is not shared between instances. Logs of older cluster versions
 still replay with shared defaults."""
 
+from collections import deque
 from collections.abc import Iterator
+from copy import deepcopy
+from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
+from random import Random
 
 import attrs
 import pytest
 
 from leftfold.actors import App, Command, Context, actor, handler, message, state
+from leftfold.actors.fields.default_values import DefaultValue, can_change
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
@@ -139,3 +146,57 @@ def test_an_int_default_for_a_float_becomes_a_float_as_in_a_snapshot() -> None:
     assert type(Rate().percent) is float
     RUNNING_ENTRY.rules = Rules(UNKNOWN_FIELDS_REFUSED)
     assert type(Rate().percent) is int
+
+
+@dataclass
+class Box:
+    content: object
+
+
+@dataclass(slots=True)
+class Slotted:
+    content: object
+
+
+@attrs.frozen
+class Sealed:
+    content: object
+
+
+@dataclass
+class Marking:
+    content: object
+
+    def __deepcopy__(self, memo):
+        return Marking([deepcopy(self.content, memo)])
+
+
+def any_value(rng, made, depth=0):
+    """Some of its parts occur twice."""
+    if depth == 3 or rng.random() < 0.2:
+        return rng.choice([1, "a", None, Decimal(1), date.max, (1, 2), *made[-2:]])
+    parts = [any_value(rng, made, depth + 1) for _ in range(rng.randrange(3))]
+    usual = [parts, dict(enumerate(parts)), Box(parts), Sealed(parts)]
+    made.append(rng.choice([*usual * 4, Slotted(parts), Marking(parts), (parts,), deque(parts)]))
+    return made[-1]
+
+
+def parts_of(value):
+    """The value, and all that is mutable inside it."""
+    inside = [value.content] if hasattr(value, "content") else value
+    inside = [*inside.values()] if isinstance(inside, dict) else inside
+    return [value, *(part for each in inside if can_change(each) for part in parts_of(each))]
+
+
+def test_a_default_is_copied_as_by_deepcopy():
+    def sharing(value):
+        identities = [*map(id, parts_of(value))]
+        return [*map(identities.index, identities)]
+
+    rng = Random(1)
+    for value in filter(can_change, (any_value(rng, []) for _ in range(1_000))):
+        default = DefaultValue(value)
+        copy, expected = default(), deepcopy(default.original)
+
+        assert (repr(copy), sharing(copy)) == (repr(expected), sharing(expected))
+        assert {*map(id, parts_of(copy))}.isdisjoint(map(id, parts_of(default.original)))

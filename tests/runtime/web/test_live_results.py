@@ -7,8 +7,7 @@ import pytest
 from harnesses.live_pages import LivePages
 
 from leftfold import Actor, App, Folded, Index, command, index, query
-from leftfold.actors.machine.recording import change_log
-from leftfold.actors.machine.requests import tracked_queries
+from leftfold.actors.machine.recording import change_log, read_log
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.web import live_queries
 
@@ -189,7 +188,7 @@ SMALL_LIMITS = [
     (change_log, "ENTRIES_MAX", 3),
     (change_log, "ENTRIES_BYTES_MAX", 40),
     (change_log, "REPORTED_MAX", 1),
-    (tracked_queries, "READS_MAX", 3),
+    (read_log, "READS_MAX", 3),
     (live_queries, "IN_FLIGHT_MAX", 2),
 ]
 

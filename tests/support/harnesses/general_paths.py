@@ -1,19 +1,23 @@
 """Turns off the shortcuts of the machine, so that a test can compare them with the general paths."""
 
 from contextlib import ExitStack, contextmanager
+from copy import deepcopy
+from random import Random
 from types import SimpleNamespace
 from unittest import mock
 
-from leftfold.actors import _native
+from leftfold.actors import _native, context, rejections
 from leftfold.actors.fields.default_values import DefaultValue
 from leftfold.actors.fields.text_keys import TextKey
 from leftfold.actors.indexes import criteria, lookups
 from leftfold.actors.indexes.indexes import IndexedField
 from leftfold.actors.machine import execution, simple_effects, targets, transaction_executor
 from leftfold.actors.machine.machine import Machine
+from leftfold.actors.machine.transaction_context import TransactionContext
 from leftfold.actors.machine_state import pending_effects
 from leftfold.actors.message import message_version
 from leftfold.actors.plain import methods
+from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.web_requests import TrackQuery
 from leftfold.runtime.protocol import client_frames as frames
@@ -28,6 +32,10 @@ def _declined(*arguments, **named):
     return None
 
 
+def _deep_copy(default):
+    return deepcopy(default.original) if RUNNING_ENTRY.rules.defaults_copied else default._shared
+
+
 def _always(make):
     """An attribute that has this value in every instance, whatever is assigned to it."""
     return property(lambda _: make(), _declined)
@@ -35,7 +43,11 @@ def _always(make):
 
 SWITCHES = {
     "codecs": [
-        (module, "codec_for", _declined) for module in (execution, targets, transaction_executor)
+        (module, "codec_for", _declined)
+        for module in (context, execution, targets, transaction_executor)
+    ],
+    "events and timers": [
+        (TransactionContext, name, getattr(context.Context, name)) for name in ("emit", "set_timer")
     ],
     "effects": [(simple_effects, "_is_simple", _declined)],
     "pending effects": [(pending_effects, "EFFECT_CODEC", SimpleNamespace(decode=_declined))],
@@ -48,9 +60,14 @@ SWITCHES = {
     "tuple keys": [(TextKey, "plain_parts", ())],
     "exists": [(_native, "actor_exists", _exists)],
     "unset fields": [(transaction_executor, "UNSET", None)],
-    "empty defaults": [(DefaultValue, "_is_empty", _always(bool))],
+    "defaults": [(DefaultValue, "__call__", _deep_copy)],
+    "fields of rejections": [(rejections.FieldCodec, "in_c", None)],
+    "seeding": [(context, "seeded", Random)],
     "positional arguments": [(methods, "_are_all_positional", _declined)],
-    "live queries": [(execution.Executor, "answer_system_query", _declined)],
+    "live queries": [
+        (execution.Executor, "describe_live_queries", _declined),
+        (execution.Executor, "answer_system_query", _declined),
+    ],
 }
 """For each fast path, the replacements that turn it off."""
 

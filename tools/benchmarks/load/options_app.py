@@ -45,14 +45,14 @@ class Notify(Effect[bool]):
 
 @event
 class Split:
-    """An event that C cannot write."""
+    """An event with a dict."""
 
     shares: dict[str, int]
 
 
 @effect
 class Report(Effect[bool]):
-    """An effect that C cannot write."""
+    """An effect with a dict."""
 
     shares: dict[str, int]
 

@@ -1,0 +1,240 @@
+/* Answers a TrackQuery for one caller who is admitted, and reports what the query has read.
+ *
+ * It does the same as `track` in requests/tracked_queries.py, and a test compares the two. Python has the queries for
+ * several callers, every refusal, and whatever is unusual about the query itself.
+ */
+#include "guards.h"
+#include "reply_slots.h"
+
+/* The fields of a `TrackQuery` and of a `ContextReads`. */
+enum { MESSAGE_ID, VERSION, KEY, BODY, CALLER, WITH_DETAILS, WITH_RANGES, OTHER_CALLERS };
+enum { HAS_READ_TIME, HAS_READ_CALLER };
+
+static PyObject **field_in(const struct output_class *class, PyObject *object, int field)
+{
+    return (PyObject **)((char *)object + class->offsets[field]);
+}
+
+static PyObject *asked(const struct live_calls *live, PyObject *request, int field) { return *field_in(&live->request, request, field); }
+
+static PyObject *has_read(const struct live_calls *live, int field) { return *field_in(&live->context_reads, live->has_read, field); }
+
+static void forget_read(const struct live_calls *live, int field)
+{
+    PyObject **slot = field_in(&live->context_reads, live->has_read, field);
+    Py_DECREF(*slot); /* a bool */
+    *slot = Py_NewRef(Py_False);
+}
+
+/* The report */
+
+/* Append a new reference, which may be NULL. */
+static int append_new(PyObject *list, PyObject *new_item)
+{
+    int done = new_item && PyList_Append(list, new_item) == 0;
+    Py_XDECREF(new_item);
+    return done;
+}
+
+static PyObject *type_in(PyObject *read) { return PyTuple_GetItem(read, 0); }
+
+/* A list of the types of which the query may have read any actor. */
+static PyObject *whole_types_of(const struct live_calls *live, PyObject *actors)
+{
+    int has_any = Py_SIZE(actors) + Py_SIZE(live->ranges) > live->reads_max;
+    for (Py_ssize_t at = 0; !has_any && at < Py_SIZE(actors); at++)
+        has_any = PyTuple_GetItem(PyList_GetItem(actors, at), 1) == Py_None;
+    return has_any ? PyObject_CallNoArgs(live->whole_types) : PyList_New(0);
+}
+
+/* `actor_hash` of web_requests.py. */
+static PyObject *hash_of_actor(const struct live_calls *live, PyObject *read)
+{
+    return PyObject_Vectorcall(live->crc32, (PyObject *[]){PyTuple_GetItem(read, 1), type_in(read)}, 2, NULL);
+}
+
+static PyObject *followed_range(const struct live_calls *live, PyObject *read) { return PyObject_Vectorcall(live->follow, &read, 1, NULL); }
+
+typedef PyObject *describe_read(const struct live_calls *live, PyObject *read);
+
+/* A list that describes each of the reads that is not of a whole type. Their types are added to `types`. */
+static PyObject *describe_reads(const struct live_calls *live, PyObject *reads, describe_read *describe, PyObject *whole_types,
+                                PyObject *types)
+{
+    PyObject *new_described = PyList_New(0);
+    for (Py_ssize_t at = 0; new_described && at < Py_SIZE(reads); at++) {
+        PyObject *read = PyList_GetItem(reads, at), *type = type_in(read);
+        if (PySequence_Contains(whole_types, type))
+            continue;
+        if (!(PySequence_Contains(types, type) || PyList_Append(types, type) == 0) || !append_new(new_described, describe(live, read)))
+            Py_CLEAR(new_described);
+    }
+    return new_described;
+}
+
+/* An `Outcome` from (status, id, text). */
+static PyObject *outcome_of(const struct command_loop *self, PyObject *request, PyObject *parts)
+{
+    PyObject *status = PyTuple_GetItem(parts, 0), *id = PyTuple_GetItem(parts, 1), *text = PyTuple_GetItem(parts, 2);
+    int is_cut = natural_number(status) == STATUS_REJECTED && asked(&self->live, request, WITH_DETAILS) == Py_False;
+    PyObject *new_text = is_cut ? PyObject_Vectorcall(self->live.without_details, &text, 1, NULL) : Py_NewRef(text);
+    PyObject *new_version = PyLong_FromLong(version_of(self, (uint16_t)natural_number(id)));
+    return make_output(&self->live.outcome, (PyObject *[]){Py_NewRef(status), Py_NewRef(id), new_version, new_text});
+}
+
+/* A `Tracked`. Steals the outcome. */
+static PyObject *report(const struct live_calls *live, PyObject *new_outcome)
+{
+    PyObject *new_reads = new_outcome ? PySequence_List(live->actors) : NULL;
+    PyObject *new_whole_types = new_reads ? whole_types_of(live, new_reads) : NULL;
+    PyObject *new_types = new_whole_types ? PyList_New(0) : NULL;
+    PyObject *new_actors = new_types ? describe_reads(live, new_reads, hash_of_actor, new_whole_types, new_types) : NULL;
+    PyObject *new_ranges = new_actors ? describe_reads(live, live->ranges, followed_range, new_whole_types, new_types) : NULL;
+    PyObject *new_tracked = make_output(&live->tracked, (PyObject *[]){
+        new_outcome, new_actors, new_types, new_whole_types, Py_NewRef(has_read(live, HAS_READ_TIME)),
+        new_ranges ? PyList_AsTuple(new_ranges) : NULL, PyTuple_New(0), PyBool_FromLong(has_read(live, HAS_READ_CALLER) == Py_False),
+    });
+    Py_XDECREF(new_reads);
+    Py_XDECREF(new_ranges);
+    return new_tracked;
+}
+
+/* Steals the report, which may be NULL. */
+static PyObject *answer_with_report(const struct command_loop *self, const struct execution *execution, PyObject *new_tracked)
+{
+    if (!new_tracked)
+        return NULL;
+    uint8_t buffer[CODEC_REPLY_BYTES];
+    const uint8_t *text = buffer;
+    Py_ssize_t length = (Py_ssize_t)codec_encode_within(self->live.report_codec, new_tracked, buffer, sizeof buffer);
+    PyObject *new_text = length ? NULL : PyObject_Vectorcall(self->live.encode, &new_tracked, 1, NULL);
+    if (!length)
+        text = new_text ? bytes_of(new_text, &length) : NULL;
+    PyObject *new_answer = text ? make_answer(self, execution, STATUS_OK, 0, text, (size_t)length) : NULL;
+    Py_XDECREF(new_text);
+    Py_DECREF(new_tracked);
+    return new_answer;
+}
+
+/* The query */
+
+/* The actor of the functions has no state, but each of them touches it. */
+static int note_own_actor(const struct command_loop *self, const struct target *target, PyObject *request)
+{
+    PyObject *new_read = PyTuple_Pack(2, target->route->actors->id, asked(&self->live, request, KEY));
+    int done = new_read && (target->is_function ? PySet_Discard : PySet_Add)(self->live.actors, new_read) >= 0;
+    Py_XDECREF(new_read);
+    return done;
+}
+
+/* Run the guard and the query. Returns (status, id, text), or None to leave it to Python. */
+static PyObject *run_if_admitted(struct command_loop *self, struct target *target, const struct execution *query, PyObject *instance)
+{
+    if (target->allow != Py_None) {
+        PyObject *new_refusal = run_guard(self, target, query, instance);
+        if (!new_refusal)
+            return NULL;
+        int is_refused = new_refusal != Py_None;
+        Py_DECREF(new_refusal);
+        if (is_refused)
+            Py_RETURN_NONE;
+    }
+    forget_read(&self->live, HAS_READ_CALLER); /* a guard may read it, and then runs for each caller */
+    return run_query(self, target, query, instance);
+}
+
+/* Describe the query within a request. 0: it is left to Python. */
+static int unwrap_query(const struct live_calls *live, PyObject *request, struct execution *query, struct command *command)
+{
+    int64_t id = natural_number(asked(live, request, MESSAGE_ID)), version = natural_number(asked(live, request, VERSION));
+    PyObject *key = asked(live, request, KEY), *body = asked(live, request, BODY);
+    if ((uint64_t)id > UINT16_MAX || (uint64_t)version > UINT16_MAX || Py_SIZE(key) > UINT16_MAX || Py_SIZE(asked(live, request, OTHER_CALLERS)))
+        return 0;
+    Py_ssize_t caller_bytes = 0;
+    const char *caller = PyUnicode_AsUTF8AndSize(asked(live, request, CALLER), &caller_bytes);
+    *command = (struct command){.tag = (uint16_t)id, .version = (uint16_t)version, .key_length = (uint16_t)Py_SIZE(key)};
+    *query = (struct execution){
+        .command = command,
+        .key = (const uint8_t *)PyBytes_AsString(key),
+        .body = (const uint8_t *)PyBytes_AsString(body),
+        .body_bytes = (size_t)Py_SIZE(body),
+        .caller = {caller, (size_t)caller_bytes},
+        .is_enclosed = 1,
+    };
+    return caller != NULL;
+}
+
+/* None: it is left to Python. */
+static PyObject *track(struct command_loop *self, const struct execution *execution, PyObject *request)
+{
+    const struct live_calls *live = &self->live;
+    struct transaction *transaction = (struct transaction *)self->transaction;
+    struct execution query;
+    struct command command;
+    PyObject *instance;
+    struct target *target = unwrap_query(live, request, &query, &command) ? reach_for_query(self, &query, &instance) : NULL;
+    if (!target)
+        return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+
+    PyTypeObject *context_class = Py_TYPE(self->context); /* the base of `noting_class`, which keeps it */
+    set_class(self->context, live->noting_class);
+    set_context_slot(transaction, transaction->reads_at, live->actors);
+    set_context_slot(transaction, live->live_reads_at, asked(live, request, WITH_RANGES) == Py_True ? live->reads : Py_None);
+    forget_read(live, HAS_READ_TIME);
+    PyObject *new_parts = run_if_admitted(self, target, &query, instance);
+    set_context_slot(transaction, live->live_reads_at, Py_None);
+    set_context_slot(transaction, transaction->reads_at, Py_None);
+    set_class(self->context, context_class);
+
+    PyObject *new_answer = new_parts == Py_None ? Py_NewRef(Py_None) : NULL;
+    if (new_parts && !new_answer && note_own_actor(self, target, request))
+        new_answer = answer_with_report(self, execution, report(live, outcome_of(self, request, new_parts)));
+    Py_XDECREF(new_parts);
+    PySet_Clear(live->actors);
+    PyList_SetSlice(live->ranges, 0, PY_SSIZE_T_MAX, NULL);
+    return new_answer;
+}
+
+PyObject *answer_live_query(struct command_loop *self, const struct execution *execution)
+{
+    if (self->transaction == Py_None || self->slow)
+        Py_RETURN_NONE;
+    const struct message_codec *codec = self->live.request_codec;
+    PyObject *new_request = codec ? codec_decode(codec, execution->body, execution->body_bytes) : NULL;
+    PyObject *new_answer = new_request ? track(self, execution, new_request) : PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    Py_XDECREF(new_request);
+    if (new_answer != Py_None)
+        return new_answer;
+    Py_DECREF(new_answer);
+    /* Calling Python from here lets the batch go on. */
+    PyObject *new_parts = PyObject_CallMethod(self->executor, "answer_system_query", "iy#", TRACK_QUERY, execution->body,
+                                              (Py_ssize_t)execution->body_bytes);
+    return new_parts == Py_None ? new_parts : make_answer_from(self, execution, new_parts);
+}
+
+int read_live_calls(struct command_loop *loop, PyObject *executor)
+{
+    static char *parameters[] = {"reads", "actors", "ranges", "reads_max", "noting_class", "has_read", "whole_types", "follow", "crc32",
+                                 "without_details", "encode", "request_codec", "report_codec", "outcome", NULL};
+    struct live_calls *self = &loop->live;
+    if (loop->transaction == Py_None)
+        return 1;
+    self->owned = PyObject_CallMethod(executor, "describe_live_queries", NULL);
+    if (!self->owned || self->owned == Py_None)
+        return self->owned != NULL;
+    if (!parse_named(self->owned, "OO!O!nO!OOOOOOO!O!O!", parameters, &self->reads, &PySet_Type, &self->actors, &PyList_Type,
+                     &self->ranges, &self->reads_max, &PyType_Type, &self->noting_class, &self->has_read, &self->whole_types,
+                     &self->follow, &self->crc32, &self->without_details, &self->encode, message_codec_type, &self->request_codec,
+                     message_codec_type, &self->report_codec, &PyType_Type, &self->outcome.type))
+        return 0;
+    self->request.type = self->request_codec->type;
+    self->tracked.type = self->report_codec->type;
+    self->context_reads.type = Py_TYPE(self->has_read);
+    return (self->live_reads_at = slot_offset(Py_TYPE(loop->context), "_live_reads")) &&
+           find_output_fields(&self->context_reads, (const char *[]){"time_ns", "caller", NULL}) &&
+           find_output_fields(&self->outcome, (const char *[]){"status", "message_id", "version", "body", NULL}) &&
+           find_output_fields(&self->request, (const char *[]){"message_id", "version", "key", "body", "caller", "with_details",
+                                                               "with_ranges", "other_callers", NULL}) &&
+           find_output_fields(&self->tracked, (const char *[]){"outcome", "actors", "actor_types", "whole_types", "reads_time", "ranges",
+                                                               "refusals", "is_shared", NULL});
+}

@@ -1,0 +1,100 @@
+"""What the running live query has read, for requests/tracked_queries.py and live_queries.c.
+
+This is not replicated state. It must not refer to its executor, or a machine that is replaced would
+wait for a garbage collection.
+"""
+
+from collections.abc import Collection
+from functools import cache
+from typing import Any
+from zlib import crc32
+
+from attrs import define
+
+from ... import _native
+from ...codec.integers import encode_64_bits
+from ...codec.message_codec import record_codec
+from ...context import Context
+from ...indexes.tracked_lookups import ReadRange, Reads
+from ...protocol.rejection import without_details
+from ...system_messages.web_requests import IndexRange, Outcome, Tracked, TrackQuery
+from .change_log import OBSERVED_MAX, ChangeLog
+
+READS_MAX = 2_048
+"""A query that reads more actors and ranges depends on their whole types, since the web server keeps
+each of them in memory."""
+
+
+@define
+class ContextReads:
+    """What the running live query has asked of its context."""
+
+    time_ns: bool = False
+    caller: bool = False
+
+
+@define(eq=False)
+class ReadLog:
+    """The reads of one executor, and what is needed to report them."""
+
+    reads: Reads
+    change_log: ChangeLog
+    indexes: dict[int, dict[str, _native.Index]]
+    actor_types: Collection[int]
+
+    def types(self) -> set[int]:
+        """Return the types of all that was read."""
+        return {read[0] for read in (*self.reads.actors, *self.reads.ranges)}
+
+    def whole_types(self) -> list[int]:
+        """Return the types of which any actor may affect the answer."""
+        reads = self.reads
+        if len(reads.actors) >= OBSERVED_MAX - 1:  # The set was full, perhaps with a keyless actor.
+            return [*self.actor_types]
+        if len(reads.actors) + len(reads.ranges) > READS_MAX:
+            return [*self.types()]
+        return [id for id, key in reads.actors if key is None]
+
+    def follow(self, read: ReadRange) -> IndexRange:
+        """Have the changes of a range's index recorded from now on."""
+        actor_type, name, start, end = read
+        return self.change_log.follow(actor_type, name, self.indexes[actor_type][name]), start, end
+
+    def describe(self, context: Context) -> dict[str, Any]:
+        """A `struct live_calls`."""
+        noting_class, has_read = noting_reads(type(context))
+        return {
+            "reads": self.reads,
+            "actors": self.reads.actors,
+            "ranges": self.reads.ranges,
+            "reads_max": READS_MAX,
+            "noting_class": noting_class,
+            "has_read": has_read,
+            "whole_types": self.whole_types,
+            "follow": self.follow,
+            "crc32": crc32,
+            "without_details": without_details,
+            "encode": encode_64_bits,
+            "request_codec": record_codec(TrackQuery),
+            "report_codec": record_codec(Tracked),
+            "outcome": Outcome,
+        }
+
+
+@cache
+def noting_reads(cls: type[Context]) -> tuple[Any, ContextReads]:
+    """Make a subclass that notes reads of the time and the caller, so that commands need not. The
+    notes are kept apart, since each write to a class empties the interpreter's caches for it."""
+    has_read = ContextReads()
+
+    def noting(name: str) -> property:
+        descriptor = getattr(cls, name)
+
+        def read(context: Context) -> object:
+            setattr(has_read, name, True)
+            return descriptor.__get__(context)
+
+        return property(read)
+
+    members = {"__slots__": (), "time_ns": noting("time_ns"), "caller": noting("caller")}
+    return type(cls.__name__, (cls,), members), has_read
