@@ -1,38 +1,110 @@
 """How a command changes the state: from the bytes of a log entry to replies and events.
 
-machine.py        `Machine`: applies entries, answers queries, takes and restores snapshots
-program.py        what it runs: the App, under the rules and limits of the active build
-cursor.py         where it is within an entry
-execution.py      one command, timer or query, in every case       execution.c     the common case
-transaction_executor.py  runs each as a transaction; transaction.c has its steps
-transaction_context.py  the context of their handlers; context_calls.c has its common cases
-timer_calls.c     those of timers       first_uuid.c    the first UUID of a command
-effect_calls.c    starts, leases and finishes the effects that simple_effects.py describes
-lifetime_calls.c  creates and deletes actors
-lifetimes.py      what follows from creating and deleting an actor
-due_timers.py     fires the timers of a TIME entry
-failures.py       the messages and stacks of recent failures, which are not state
-explanations.py   names the real cause of some of them
-interruptions.py  undoes an entry of a test that was cut short
-adoption.py       converts actors from older cluster versions for transactions
-command_loop.c    the loop over an entry's commands    outputs.c       the outputs of an entry
-entry_loop.c      consecutive entries of commands, from an entry_source.h
-query_loop.c      a batch of queries
-guards.c          admits the callers that `allow=` names
-named_callers.c   the commands and queries for which a client names a caller
-web_calls.c       those within a web server's requests
-live_queries.c    a live query, and the report of what it has read
-reply_slots.h     the slots of replies and answers
-targets.py        for each message: its decoder, its method and its checks
-quarantines.py    quarantines for divergence, and when quarantines end
-sweeps.py         removes events and replies that are too old to keep
-session_slots.py  opens and closes sessions
-prefetch.c        fetches what the next commands will read
-self_test.py      checks that the patches to CPython work
-jobs/             one command for many actors
-upgrade/          hands the state to another build of the App
-warnings/         finds code that would not do what its author expects
-recording/        what web servers and tools observe
-requests/         requests that the machine answers itself
-legacy/           the executor for logs of cluster versions 1 to 5, and the frozen verdicts on builds
+A `Machine` applies entries in order, and hands each command to an executor, which runs its handler
+as a transaction. Python defines the behavior, and C repeats the common case: change both together.
+
+The path of a command
+---------------------
+machine.py               `Machine`: applies entries, answers queries, takes and restores snapshots
+program.py               what it runs: the App, under the rules and limits of the active build
+cursor.py                where it is within an entry
+session_slots.py         opens and closes sessions
+targets.py               for each message: its decoder, its method and its checks
+execution.py             `Executor`: one command, timer or query, from its bytes to its answer
+transaction_executor.py  the executor that runs each as a transaction
+transaction_context.py   the context of its handlers
+
+The rest of the Python
+----------------------
+lifetimes.py       what follows from creating and deleting an actor
+due_timers.py      fires the timers of a TIME entry
+simple_effects.py  describes the effects that C can handle
+sweeps.py          removes events and replies that are too old to keep
+quarantines.py     quarantines for divergence, and when quarantines end
+failures.py        the messages and stacks of recent failures, which are not state
+explanations.py    names the real cause of some of them
+interruptions.py   undoes an entry of a test that was cut short
+adoption.py        converts actors from older cluster versions for transactions
+self_test.py       checks that the patches to CPython work
+jobs/              one command for many actors
+upgrade/           hands the state to another build of the App
+warnings/          finds code that would not do what its author expects
+recording/         what web servers and tools observe
+requests/          requests that the machine answers itself
+legacy/            the executor for cluster versions 1 to 5, and the frozen verdicts on builds
+
+Fast paths in C
+---------------
+Each leaves whatever is unusual to the Python that it repeats, and the test compares the two. A test
+without a folder is in tests/actors/machine/.
+
+entry_loop.c       consecutive entries of commands, from an entry_source.h
+                   repeats `apply_entry` in machine.py
+                   tests/runtime/logic/test_entry_io.py
+execution.c        one command, from its bytes to its reply, which reply_slots.h writes
+                   repeats `run_command` in execution.py
+                   test_command_loop.py
+query_loop.c       a batch of queries
+                   repeats `answer_one` in runtime/logic/query_guard.py
+                   tests/runtime/logic/test_query_guard.py
+guards.c           admits the callers that `allow=` names, and never refuses; see guards.h
+                   repeats `check_access` in execution.py
+                   test_guards_in_c.py
+named_callers.c    the commands and queries for which a client names a caller
+                   repeats `ask_as` in requests/operator_commands.py
+                   test_guards_in_c.py
+web_calls.c        those within a web server's requests
+                   repeats `run_imported` and `run_query` in execution.py
+                   test_guards_in_c.py
+live_queries.c     a live query for one admitted caller, and the report of what it has read
+                   repeats `track` in requests/tracked_queries.py
+                   test_live_queries.py
+context_calls.c    `send`, `emit` and `ask` of the context
+                   repeats `_send` and `_ask` in transaction_context.py, `emit` in actors/context.py
+                   test_context_shortcuts.py
+timer_calls.c      sets, cancels and fires timers
+                   repeats `set_timer` and `cancel_timer` in actors/context.py, and due_timers.py
+                   test_context_shortcuts.py
+lifetime_calls.c   deletes an actor, and creates every one
+                   repeats `delete` in transaction_context.py
+                   test_context_shortcuts.py
+first_uuid.c       the first UUID of a command, without a generator
+                   repeats `uuid` in actors/context.py
+                   test_context_shortcuts.py
+effect_calls.c     starts, leases and finishes an effect that goes well
+                   repeats `start` in actors/context.py, `lease` and `finish` in requests/effects.py
+                   test_untuned_paths.py
+jobs/visit_loop.c  visits a job's actors
+                   repeats `_step` in jobs/visits.py
+                   tests/actors/machine/jobs/test_jobs.py
+recording/slot_columns.c
+                   splits an entry into columns, for SQL and the console
+                   repeats tools/history/steps.py
+                   tests/tools/history/test_batches.py
+upgrade/converting/build_change.c
+                   gives actors the classes of another build
+                   repeats the encoding and decoding in upgrade/converting/build_change.py
+                   tests/actors/machine/upgrade/test_preparation.py
+
+Only in C
+---------
+No Python repeats these, so the test checks their behavior.
+
+command_loop.c     the loop over an entry's commands, which runs each request once; command_loop.h
+                   test_machine.py
+transaction.c      begins, commits and rolls back, for both C and Python; see transaction.h
+                   tests/actors/transaction/test_plain_twin.py
+outputs.c          the buffer for an entry's replies and events
+                   test_command_loop.py
+prefetch.c         loads what the next commands will read into the CPU cache, and changes no result
+                   test_message_reuse.py
+recording/handler_times.c
+                   counts and times the calls of each handler
+                   tests/actors/machine/recording/test_handler_times.py
+recording/field_changes.c
+                   finds the fields that a command has changed, for the console
+                   tests/tools/console/test_console_api.py
+legacy/nested_values.c
+                   checks a sample of an actor's values, under cluster version 5
+                   tests/actors/machine/legacy/test_nested_values.py
 """
