@@ -46,6 +46,7 @@ from ..machine_state.streams import Hold
 from ..machine_state.timers import Dropped, Timer
 from ..message import is_boxed
 from ..post import POST, EncodedCommand, Post, hold_name
+from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import (
     Code,
@@ -582,9 +583,7 @@ class Executor(ABC):
     # Actors
 
     def _nothing_to_leave(self, actor: ActorType) -> str:
-        if self._rules.errors_reworded:
-            return f"this {actor.name} does not exist, and a command for leaving does not create it"
-        return f"there is no such {actor.name} to leave"
+        return wordings.NOTHING_TO_LEAVE.text(self._rules, actor=actor.name)
 
     def refusal_for(self, actor: ActorType, key: bytes) -> Answer | None:
         """Why a command may not reach this actor: it is quarantined, or cannot be created."""
