@@ -8,6 +8,7 @@ mapped_file.[ch]             keeps a process alive when the disk under a mapped 
 segment.py                   named shared memory, and the removal of what dead processes left
 pinned_memory.py             pin a Python buffer, so that C may keep its address
 function_table.[ch], .py     the functions that other extension modules call
+invariant.h                  assertions in C, which the sanitized builds check
 errors.py                    exceptions
 build_extensions.py          compiles the C of all packages
 

@@ -18,6 +18,7 @@
 
 #include "doorbell.h"
 #include "histogram.h"
+#include "invariant.h"
 
 #define LINE_BYTES 128
 #define MAGIC 0x31676e697266666cULL /* "lffring1" */
@@ -174,6 +175,8 @@ static int enter(struct ring_end *end, int role, int state) {
 }
 
 static void leave(struct ring_end *end, int state) {
+    INVARIANT(end->inside == IN_CALL);
+    INVARIANT((state == CLAIMED) == (end->claimed != 0));
     /* Release: pairs with the acquire in enter(). */
     atomic_store_explicit(&end->inside, state, memory_order_release);
 }
@@ -195,6 +198,16 @@ static uint64_t padded(uint32_t length) { return ((uint64_t)length + 7) & ~7ULL;
 
 static uint8_t *at(const struct ring_end *end, uint64_t position) {
     return end->shared->data + (position & (end->capacity - 1));
+}
+
+/* Whether these bytes end before the data does. No run wraps around. */
+static int is_contiguous(const struct ring_end *end, uint64_t position, uint64_t size) {
+    return size <= end->capacity - (position & (end->capacity - 1));
+}
+
+/* Producer: the free bytes, by the head as it was last read. */
+static uint64_t known_space(const struct ring_end *end) {
+    return end->capacity - (end->position - end->other);
 }
 
 /* Check the slot headers of a run. The producer checks before it publishes, so that a bug shows
@@ -270,6 +283,8 @@ static void record_release(struct ring_end *end, uint64_t size) {
 static int reaches(uint64_t tail, uint64_t wanted) { return (int64_t)(tail - wanted) >= 0; }
 
 static void publish_tail(struct ring_end *end, uint64_t tail) {
+    INVARIANT(end->role == RING_PRODUCER && end->inside == IN_CALL);
+    INVARIANT(tail != end->position && tail - end->position <= known_space(end));
     end->position = tail;
     CRASH_POINT("before tail");
     /* Seq_cst: as a release it pairs with the acquire in bytes_available(). It also comes before the
@@ -284,6 +299,8 @@ static void publish_tail(struct ring_end *end, uint64_t tail) {
 }
 
 static void publish_head(struct ring_end *end, uint64_t head) {
+    INVARIANT(end->role == RING_CONSUMER && end->inside == IN_CALL);
+    INVARIANT(head != end->position && is_contiguous(end, end->position, head - end->position));
     end->position = head;
     CRASH_POINT("before head");
     /* Seq_cst: as a release it pairs with the acquire in find_space(), and comes after our reads of
@@ -313,6 +330,7 @@ static void refuse(struct ring_end *end, uint64_t wanted) {
 }
 
 static void write_padding(struct ring_end *end, uint64_t size) {
+    INVARIANT(size <= known_space(end) && at(end, end->position + size) == ring_data(end));
     struct slot slot = {.length = (uint32_t)size, .type = PADDING, .tag = 0};
     memcpy(at(end, end->position), &slot, sizeof slot);
 }
@@ -322,11 +340,11 @@ static void write_padding(struct ring_end *end, uint64_t size) {
 static uint64_t find_space(struct ring_end *end, uint64_t minimum, uint64_t maximum) {
     uint64_t rest = end->capacity - (end->position & (end->capacity - 1));
     uint64_t padding = rest < minimum ? rest : 0;
-    uint64_t space = end->capacity - (end->position - end->other);
+    uint64_t space = known_space(end);
     if (space < padding + maximum) {
         /* Acquire: pairs with publish_head(), before which the consumer read what we overwrite. */
         end->other = atomic_load_explicit(&end->shared->head, memory_order_acquire);
-        space = end->capacity - (end->position - end->other);
+        space = known_space(end);
     }
     CRASH_POINT("space checked");
     if (space >= padding + minimum) {
@@ -363,6 +381,7 @@ int ring_write(struct ring_end *end, const void *run, uint64_t size) {
         answer = find_space(end, size, size) != 0;
         if (answer) {
             uint64_t start = end->position + end->padding;
+            INVARIANT(is_contiguous(end, start, size) && end->padding + size <= known_space(end));
             copy(at(end, start), run, size);
             if (end->records) stamp(end);
             publish_tail(end, start + size);
@@ -387,6 +406,8 @@ uint64_t ring_claim_upto(struct ring_end *end, uint64_t minimum, uint64_t maximu
         return 0;
     }
     end->claimed = space < maximum ? space : maximum;
+    INVARIANT(end->claimed >= minimum && end->padding + end->claimed <= known_space(end));
+    INVARIANT(is_contiguous(end, end->position + end->padding, end->claimed));
     if (end->records) end->since_ns = now();
     uint8_t *address = at(end, end->position + end->padding);
     leave(end, CLAIMED);
@@ -463,6 +484,7 @@ uint64_t ring_peek_upto(struct ring_end *end, uint64_t maximum) {
             answer = peek_error(RING_CORRUPT);
             break;
         }
+        INVARIANT(run + padding <= available && is_contiguous(end, end->position, run + padding));
         end->peeked = run;
         if (run) {
             answer = offset << 32 | run;

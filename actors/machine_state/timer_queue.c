@@ -1,6 +1,8 @@
 /* The heap and the list in which the table of timers keeps their order (timer_queue.h). */
 #include "timer_table.h"
 
+#include "invariant.h"
+
 enum {
     /* Four children take the space of one cache line, and make the heap half as deep as a binary one. */
     CHILDREN = 4,
@@ -56,6 +58,17 @@ static uint32_t sift_down(struct timer_queue *queue, uint32_t vacant, const stru
     }
 }
 
+/* Whether the timer at this place fires neither before its parent, nor after one of its children. */
+static int is_in_order(const struct timer_queue *queue, uint32_t place)
+{
+    const struct queued_timer *queued = queued_at(queue, place);
+    uint64_t first_child = (uint64_t)place * CHILDREN + 1;
+    for (uint64_t child = first_child; child < first_child + CHILDREN && child < queue->count; child++)
+        if (fires_before(queued_at(queue, (uint32_t)child), queued))
+            return 0;
+    return place == 0 || !fires_before(queued, queued_at(queue, parent_of(place)));
+}
+
 static void fill_place(struct timer_queue *queue, uint32_t vacant, struct queued_timer queued)
 {
     if (queue->is_heap) {
@@ -63,6 +76,7 @@ static void fill_place(struct timer_queue *queue, uint32_t vacant, struct queued
         vacant = sift_down(queue, vacant, &queued);
     }
     set_place(queue, vacant, queued);
+    INVARIANT(vacant < queue->count && (!queue->is_heap || is_in_order(queue, vacant)));
 }
 
 int reserve_timer_place(struct timer_queue *queue)
@@ -86,12 +100,15 @@ int reserve_timer_place(struct timer_queue *queue)
 
 void enqueue_timer(struct timer_queue *queue, struct timer *timer)
 {
+    INVARIANT(queue->count < queue->pages_count * PAGE_TIMERS); /* its place was reserved */
     uint32_t last = queue->count++;
     fill_place(queue, last, (struct queued_timer){timer->deadline_ns, timer});
 }
 
 void dequeue_timer(struct timer_queue *queue, const struct timer *timer)
 {
+    INVARIANT(timer->place < queue->count && queued_at(queue, timer->place)->timer == timer);
+    INVARIANT(queued_at(queue, timer->place)->deadline_ns == timer->deadline_ns);
     uint32_t last = --queue->count;
     if (timer->place < last)
         fill_place(queue, timer->place, *queued_at(queue, last));

@@ -1,7 +1,11 @@
 /* The table of timers, and its Python class. timer_table.h has its guarantees and its invariants. */
 #include "timer_table.h"
 
+#include "invariant.h"
+
 _Static_assert(offsetof(struct timer, bytes) == offsetof(struct timer, actor_type) + sizeof(uint16_t), "a name has no gap");
+
+static const char *timer_fault(struct timer_table *self, const struct timer *timer);
 
 /* Queues */
 
@@ -302,6 +306,7 @@ int add_timer(struct timer_table *self, struct timer *timer)
         PyErr_NoMemory();
         return 0;
     }
+    INVARIANT(!timer_fault(self, timer) && self->pending.count + self->held.count == self->by_id.count);
     return 1;
 }
 
@@ -314,6 +319,7 @@ int put_timer(struct timer_table *self, PyObject *object)
 void remove_timer(struct timer_table *self, struct timer *timer)
 {
     struct key key;
+    INVARIANT(!timer_fault(self, timer));
     hash_table_remove(&self->by_id, find_id(self, &timer->id, &key));
     release_timer(self, timer);
 }

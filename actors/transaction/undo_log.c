@@ -1,9 +1,20 @@
 /* See undo_log.h. */
 #include "shape.h"
 
+#include "invariant.h"
+
 enum { CAPACITY_FIRST = 64, CAPACITY_KEPT = 1 << 16 };
 
 THREAD_LOCAL struct undo_log *active_log;
+
+/* Whether savepoint.c refers only to changes that the log still has, which keep its held containers alive. */
+static int savepoints_are_sound(const struct undo_log *log)
+{
+    for (const struct held *held = log->held; held < log->held + log->held_count; held++)
+        if (held->tracked_at >= log->count || log->changes[held->tracked_at].owner != held->container)
+            return 0;
+    return log->held_count <= HELD_MAX && log->covered <= log->count;
+}
 
 int grow_log(struct undo_log *log)
 {
@@ -63,9 +74,11 @@ int roll_back_to(struct undo_log *log, size_t mark)
 {
     struct undo_log *active = active_log;
     int done = 1;
+    INVARIANT(log->count <= log->capacity && savepoints_are_sound(log));
     active_log = NULL;
     while (log->count > mark) {
         struct change *change = &log->changes[--log->count];
+        INVARIANT(change->owner != NULL); /* it was not released before */
         done = done && change->kind->undo(change);
         release(change);
     }
@@ -79,6 +92,7 @@ int roll_back_to(struct undo_log *log, size_t mark)
         log->held_count--;
     if (!mark)
         reset(log);
+    INVARIANT(savepoints_are_sound(log));
     active_log = active;
     return done;
 }
@@ -92,6 +106,7 @@ int check_changes(struct undo_log *log, size_t *height)
             continue;
         struct change change = log->changes[at]; /* the log may move */
         struct check check = {.log = log, .validates = at < written};
+        INVARIANT(change.kind->check && change.kind->adopt);
         int is_valid = change.kind->check(&check, &change);
         log->changes[at].is_pending = change.is_pending;
         *height += check.height;
@@ -103,6 +118,8 @@ int check_changes(struct undo_log *log, size_t *height)
 
 int commit_changes(struct undo_log *log)
 {
+    INVARIANT(active_log != log); /* adoption writes to the state, and must not be logged */
+    INVARIANT(log->indexed <= log->count && log->uncounted <= log->count && savepoints_are_sound(log));
     /* Adoption copies whatever has a second reference. So the log first gives up all of its own that it can. */
     int done = 1;
     size_t pending = 0;
@@ -120,6 +137,7 @@ int commit_changes(struct undo_log *log)
     }
     notes_copies = 1;
     for (size_t at = 0; pending; at++) {
+        INVARIANT(at < log->count);
         struct change *change = &log->changes[at];
         if (change->is_pending) {
             pending--;

@@ -73,7 +73,7 @@ def test_the_thread_sanitizer_detects_each_weakened_memory_order(
         for name in ("ring", "doorbell", "waiting", "histogram")
         for suffix in "ch"
     )
-    for name in files:
+    for name in (*files, "invariant.h"):
         source = (ROOT / "shm" / name).read_text()
         if name == "ring.c":
             before, start, rest = source.partition(function)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from paths import ROOT
 from sanitized.build import SanitizedBuild
+from sanitized.invariants import require_invariants
 
 from fuzzers import TARGETS
 
@@ -52,6 +53,7 @@ def main() -> None:
         build = SanitizedBuild(Path(folder))
         build.install("-O1", "-fsanitize=fuzzer-no-link")
         build.preload(LIBRARY, halts=True)  # libFuzzer saves the input at which it halts.
+        require_invariants(build)
         results = [fuzz(build, name, options.seconds) for name in options.names]
     sys.exit(0 if all(results) else 1)
 

@@ -2,4 +2,5 @@
 
 __main__.py   what is run, and when that fails
 build.py      the sanitized copy of the working tree, which the fuzzers use too
+invariants.py proves that such a copy checks the invariants that the C states
 """

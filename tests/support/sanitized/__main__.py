@@ -8,6 +8,7 @@ import tempfile
 from pathlib import Path
 
 from sanitized.build import SanitizedBuild, runtime_library
+from sanitized.invariants import require_invariants
 
 PYTEST = "-m pytest -q -p no:xdist --assert=plain"  # Rewriting assertions takes long here.
 SHORT_STEPS = {
@@ -78,6 +79,7 @@ def main() -> None:
         build.install("-O0")  # Optimizing takes longer than the tests gain from it.
         build.preload(library)
         require_reports(build)
+        require_invariants(build)
         failed = [name for name, arguments in steps.items() if not passes(build, name, arguments)]
     if failed:
         sys.exit(f"FAILED under the sanitizers: {'; '.join(failed)}")
