@@ -210,11 +210,12 @@ class App:
         for cls, declared in self._contents.actors:
             self._add_actor(cls, declared)
         self._boxed_ids = {id for id, cls in self.messages.items() if is_boxed(cls)}
-        # The ids of the results that each effect may have, by its own id.
+        effects = [route for route in self.results.values() if route.method.kind == "on_result"]
+        # The results that each effect may have: classes by its class, and ids by its id.
+        self._result_classes = {route.message: reply_types(route.message) for route in effects}
         self._result_ids = {
-            route.message_id: [self.id_of(cls) or 0 for cls in reply_types(route.message)]
-            for route in self.results.values()
-            if route.method.kind == "on_result"
+            route.message_id: [self.id_of(cls) or 0 for cls in self._result_classes[route.message]]
+            for route in effects
         }
         self.migrations = {
             route.method.name: route
@@ -331,7 +332,7 @@ class App:
     def encode_result(self, effect: object, result: object) -> Outcome:
         """The result of an effect as bytes; TypeError or ValueError if it cannot be its result."""
         name = type(result).__name__
-        promised = reply_types(type(effect))
+        promised = self._result_classes.get(type(effect)) or reply_types(type(effect))
         if is_boxed(promised[0]):
             result = promised[0](result)
         if type(result) not in promised:

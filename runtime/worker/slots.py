@@ -65,7 +65,7 @@ class Slots:
         ranked = sorted(groups, key=lambda group: self._by_host[group.host] if group.host else 0)
         for keys in zip_longest(*(group.keys for group in ranked)):
             for group, key in zip(ranked, keys, strict=True):
-                if key is None or self.by_key[key] >= SAME_EFFECT_MAX:
+                if key is None or self.by_key.get(key, 0) >= SAME_EFFECT_MAX:
                     continue
                 free = self._free_for(group.message_id)
                 if free > 0 and self._admits(group.host, free):
@@ -80,7 +80,7 @@ class Slots:
     def _free_for(self, id: int) -> int:
         if id not in self.limits:
             return self.total - self.used
-        if self._by_class[id] + self.hung[id] >= self.limits[id]:
+        if self._by_class[id] + self.hung.get(id, 0) >= self.limits[id]:
             return 0
         reserve = self.total // (2 * len(self.limits))
         others = (
@@ -97,6 +97,5 @@ class Slots:
         self.used += change
         self._by_class[slot.message_id] += change
         for counter, name in ((self.by_key, slot.key), (self._by_host, slot.host)):
-            counter[name] += change
-            if not counter[name]:
-                del counter[name]
+            if count := counter.pop(name, 0) + change:
+                counter[name] = count
