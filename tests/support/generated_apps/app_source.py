@@ -392,7 +392,9 @@ class _Actor:
             body = f"expect_cancelled(got, {attempts})\n"
             body += self._write(field, route, value, "sent.ending")
         parameters = [f"sent: {cls.name}", f"got: {result} | GaveUp"]
-        self._member("@on_result", f"{method_name(field, route)}_result", parameters, "None", body)
+        if ROUTES[route].later != "given up":
+            method = f"{method_name(field, route)}_result"
+            self._member("@on_result", method, parameters, "None", body)
         if worker:
             body = worker.format(result=value if actor.is_plain else f"{result}({value})")
             parameters = [f"sent: {cls.name}", "key: str"]

@@ -244,8 +244,8 @@ def _draw_call(rng, mode, actors, keys, rejected_by=""):
         call = Call(source, route, number, rng.choice(keys[number]), field_number, value, ending)
         # The command that signals a user's leaving needs the actor.
         is_gone = actors[number].needs_creating and (source, route) == ("onLeave", "delete")
-        has_no_roster = route == "roll_call" and not actors[number].is_plain
-        if is_possible(call, field) and not is_gone and not has_no_roster:
+        needs_plain = route in ("roll_call", "give_up") and not actors[number].is_plain
+        if is_possible(call, field) and not is_gone and not needs_plain:
             return call
 
 

@@ -6,10 +6,11 @@ from functools import cached_property
 from pathlib import Path
 from unittest import mock
 
-from leftfold import ActorFailed, Folded
+from leftfold import ActorFailed, Folded, Rejected
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.upgrade.converting import preparation
 from leftfold.actors.system_messages import system_requests as requests
+from leftfold.actors.system_messages.effect_requests import RetryGivenUp
 from leftfold.testing import BrokenInvariant, Scenario, carry
 from leftfold.tools.simulation.replay_worker import save
 from leftfold.tools.simulation.replayers import log_of
@@ -17,7 +18,7 @@ from leftfold.tools.simulation.replayers import log_of
 from .cases import CONFIDANT
 from .findings import expect
 from .live_answers import LiveAnswers
-from .routes import ROUTES, reply_of
+from .routes import ROUTES, later_type, reply_of
 from .values import source
 from .worlds import World
 
@@ -42,10 +43,16 @@ class InProcess(World):
     def start(self):
         self.enter_context(warnings.catch_warnings())
         warnings.filterwarnings("ignore", "W202")  # The model knows what is dropped.
+        warnings.filterwarnings("ignore", "W209")  # One route has no method for its result.
         warnings.filterwarnings("ignore", "W210")  # It also knows whom a job has missed.
         self.load_next_version()
         self.scenario, self.far = Tolerant(self.modules[0].app), None
         self.live_answers = LiveAnswers(self)
+
+    @cached_property
+    def given_up_keys(self):
+        """Those of `model.given_up`."""
+        return []
 
     def ask(self, *request):
         return self.scenario.ask(*request, caller=CONFIDANT)
@@ -65,6 +72,10 @@ class InProcess(World):
         elif later == "effect":
             self._lease_newest()
             self._finish(call)
+        elif later == "given up":
+            self.given_up_keys.append(key := self._lease_newest())
+            self.scenario.ask_system(requests.FailEffect(key, 1, "not today", permanent=True))
+            self.advance()
         elif later == "attempt":
             self._cancel_attempt(call)
         elif later in ("timer", "schedule", "cancelled", "job", "roll_call"):
@@ -111,6 +122,22 @@ class InProcess(World):
         expect("retried", self.scenario.ask_system(requests.RetryDroppedTimers(id)).count, 1)
         self.advance()
 
+    def retry_given_up(self, number, call, *, can_run):
+        """A worker gets it with its key and its value, whatever has happened since."""
+        ask, key, count = self.scenario.ask_system, self.given_up_keys[number], 0
+        with suppress(Rejected):
+            count = ask(RetryGivenUp([key])).count
+        expect("retried", count, int(can_run))
+        if can_run:
+            del self.given_up_keys[number]
+            leased, actor = ask(requests.LeaseEffect(key)).effect, self.model.actors[call.actor]
+            app = self.scenario.machine.app
+            effect = app.decode_whole(leased.message_id, leased.body, leased.version)
+            type_ = later_type(actor, actor.fields[call.field], call.route)
+            expect("retried effect", source(effect), source(type_.of(call.value, call.ending)))
+            result = app.encode_result(effect, self.evaluate(source(call.value)))
+            expect("result", ask(requests.FinishEffect(key, result)).changed, True)
+
     def index(self):
         return len(self.scenario.log)
 
@@ -127,6 +154,8 @@ class InProcess(World):
         expect("dropped results", len(self.scenario.dropped), len(model.dropped))
         timers = self.scenario.machine.state.timers.dropped_timers
         expect("dropped timers", len(timers), len(model.dropped_timers))
+        kept = self.scenario.machine.state.timers.given_up.values()
+        expect("given-up effects", sum(map(len, kept)), len(model.given_up))
         expect("verdict of the invariant", self.scenario.is_sound, model.is_sound(model.state))
 
     def check_live_answers(self):

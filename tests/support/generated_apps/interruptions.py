@@ -50,6 +50,12 @@ def _retry_dropped_timer(world):
         world.retry_dropped_timer(number)
 
 
+@interruption("retry the given-up effects", in_process=0.6)
+def _retry_given_up(world):
+    for number, call in reversed([*enumerate(world.model.given_up)]):
+        world.retry_given_up(number, call, can_run=world.model.retry_given_up(number))
+
+
 @interruption("kill -9", replicas=0.4)
 def _kill(world):
     """The clients, the web server and the worker stay, and have to reconnect."""

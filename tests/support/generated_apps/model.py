@@ -76,8 +76,10 @@ class Model:
     """Calls whose write was rejected in a result or a returned post."""
     dropped_timers: list = field(factory=list)
     """Calls whose write was rejected in a timer."""
+    given_up: list = field(factory=list)
+    """Calls whose effect was given up, and is kept for a retry."""
     orphans: list = field(factory=list)
-    """Those of both lists whose actor was deleted since, even if it exists again."""
+    """Those of these three lists whose actor was deleted since, even if it exists again."""
     pending: list = field(factory=list)
     """Calls whose effect no worker runs."""
     jobs: list = field(factory=list)
@@ -134,6 +136,19 @@ class Model:
                 return number
         return None
 
+    def retry_given_up(self, number):
+        """Return whether it can be retried. If so, its next attempt succeeds."""
+        if any(self.given_up[number] is orphan for orphan in self.orphans):
+            return False
+        self._ignore_result(self.given_up.pop(number))
+        return True
+
+    def _ignore_result(self, call):
+        actor = self.actors[call.actor]
+        type_ = later_type(actor, actor.fields[call.field], call.route)
+        sent = (call.actor, call.key), (type_, type_.of(call.value, call.ending))
+        self._log(self.state, "effect", None, *sent, "OK")
+
     def message(self, call):
         """The type of a call's command, and the command."""
         actor = self.actors[call.actor]
@@ -171,6 +186,9 @@ class Model:
         command = self._log(before, via, caller, address, self.message(call), *outcome)
         if route.later == "never":
             self.pending.append(call)
+        elif route.later == "given up":
+            self.given_up.append(call)
+            self._ignore_result(call)
         elif route.later == "job":
             self._run_job(call)
         elif route.later == "roll_call":
@@ -274,7 +292,7 @@ class Model:
             value = self._values(call)[call.field] | value
         if call.route == "delete":
             self.state = {other: values for other, values in self.state.items() if other != name}
-            dropped = (*self.dropped, *self.dropped_timers)
+            dropped = (*self.dropped, *self.dropped_timers, *self.given_up)
             self.orphans += [other for other in dropped if (other.actor, other.key) == name]
             # Its timers and effects go with it, but a post that has come back stays parked.
             stays = lambda other: (other.actor, other.key) != name or other.route == "returned"

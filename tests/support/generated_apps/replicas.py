@@ -235,6 +235,8 @@ class Replicas(World):
             self.carry(outward=False)
         elif later == "effect":
             wait_until("the effect has its result", self._has_all_results, self.worker.text)
+        elif later == "given up":
+            wait_until("the effect is given up", self._has_given_up_all, self.worker.text)
         elif later == "cancelled":
             wait_until("the effect is cancelled", self._has_all_results)
         elif later == "attempt":
@@ -249,6 +251,10 @@ class Replicas(World):
     def _has_all_results(self):
         waiting = [effect for effect in self._effects() if effect["phase"] != "finished"]
         return len(waiting) <= len(self.model.waiting) and self._has_parked_all()
+
+    def _has_given_up_all(self):
+        listed = parse_json(self.ask_cluster("effects", "--given-up", "--json").stdout)
+        return listed["given_up_total"] == len(self.model.given_up)
 
     def _has_parked_all(self):
         total = parse_json(self.ask_cluster("parked", "--json").stdout)["total"]

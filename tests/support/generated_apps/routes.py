@@ -35,6 +35,7 @@ class Route:
 EFFECTS = {
     "effect": "a worker reports its result",
     "never": "no worker runs it",
+    "given up": "its first attempt fails for good, and no method takes its result, so it is kept",
     "cancelled": "it is cancelled before its first attempt",
     "attempt": "it is cancelled during its first attempt, by the command `CANCEL`",
 }
@@ -98,6 +99,12 @@ ROUTES = {
         "context.start({later})", later="attempt", worker="await asyncio.Event().wait()", attempts=1
     ),
     "pending": Route("context.start({later})", later="never", endings=("succeed",)),
+    "give_up": Route(
+        "context.start({later})",
+        later="given up",
+        endings=("succeed",),
+        worker='raise PermanentError("not today")',
+    ),
     "returned": Route("context.post(FAR, context.key, {later})", later="returned"),
 }
 

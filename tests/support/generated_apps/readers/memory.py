@@ -92,6 +92,7 @@ def _sweep(world):
     expect("values that are left", _left_in([snapshot], past_values(world)), [])
     world.model.dropped.clear()
     world.model.dropped_timers.clear()
+    world.model.given_up.clear()
     world.model.jobs = _failed_jobs(world.model)
     scenario.restart()
     world.check_state()

@@ -72,6 +72,7 @@ def _jobs(world):
 @reader("effects", "effects", replicas=1)
 def _effects(world):
     _check_waiting(world, "effects", world.model.waiting, "effect")
+    _check_waiting(world, "effects", world.model.given_up, "effect", "given_up")
 
 
 @reader("dead-letters", "dead-letters", replicas=1)
