@@ -11,6 +11,8 @@ While an exporter has a hold (streams.py), all events after it are kept, plus 16
 refill a sink that has lost its tail.
 """
 
+from collections.abc import Mapping
+
 from .. import _native
 from ..access.private_events import SEPARATOR
 from ..protocol.slot_layout import (
@@ -27,6 +29,7 @@ from .unguarded_events import ActorTypes, UnguardedEvents
 Position = tuple[int, int, int]
 SUBSCRIBED_TYPE = int(SlotType.SUBSCRIBED)
 EVENTS_LOST_TYPE = int(SlotType.EVENTS_LOST)
+END_OF_TIME_NS = (1 << 63) - 1
 
 ANSWER_BYTES_MAX = 256 * 1024
 """The maximum size of the events in one answer to SUBSCRIBE. If more remain, the answer's tag is 1
@@ -80,6 +83,17 @@ class RetainedEvents:
     def expire(self, time_ns: int) -> None:
         """Drop the events up to this log time, except those that a hold still needs."""
         self.kept.expire(time_ns)
+
+    def replace(self, slots: Mapping[bytes, bytes]) -> None:
+        """Put other slots in the place of some. This holds all events, so that none is evicted
+        meanwhile: call `Streams.protect` afterward."""
+        kept, floor = self.all(), self.floor
+        self.kept.hold(None)
+        self.kept.expire(END_OF_TIME_NS)
+        self.floor = floor
+        self.kept.hold(floor)
+        for slot in kept:
+            self.kept.keep(slots.get(slot, slot))
 
     @property
     def oldest_ns(self) -> int:

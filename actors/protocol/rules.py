@@ -318,7 +318,7 @@ class Rules:
     A rollback to version 10 forgets those that are kept."""
     values_compared = Rule(11)
     """A strict build is refused if loading would change a stored value, or if a retained event no
-    longer fits. Enums and NamedTuples are read by name, and a removed field leaves every pending
+    longer fits. Enums and NamedTuples are read by name, and a removed field leaves every stored
     message (machine/upgrade/). Before, a value counted as kept if it could be decoded.
 
     A build is also refused if it renames a NamedTuple's field without `Was`, and a message may hold

@@ -12,7 +12,7 @@ from attrs import evolve
 
 from ....machine_state.jobs import StoredCall, StoredJob
 from ....machine_state.pending_effects import EFFECT, Outcome, PendingEffect, decode_effect
-from ....machine_state.receipts import Receipt
+from ....machine_state.receipts import Receipt, Receipts
 from ....machine_state.retained_events import position_of
 from ....machine_state.state import State
 from ....machine_state.timers import Dropped, Timer
@@ -20,7 +20,7 @@ from ....post import EncodedCommand
 from ....protocol.slot_layout import EVENT
 from .build_change import rules_of
 
-Holder = TypeVar("Holder", PendingEffect, Outcome, StoredCall, EncodedCommand)
+Holder = TypeVar("Holder", PendingEffect, Outcome, StoredCall, EncodedCommand, Receipt)
 UNREADABLE_VERSION = 1 << 16
 """The version of a stored message that was given up. No class reads it, so no retry can run it."""
 FORGOTTEN_REPLY = b"the reply was stored by another build of the app, and this one would misread it"
@@ -217,9 +217,18 @@ def receipts(state: State, messages: Collection[int]) -> Iterator[Item]:
             yield Item(receipt, [Message(receipt.message_id, receipt.version, receipt.body)])
 
 
+def replace_replies(state: State, replies: Iterable[tuple[Receipt, Message]]) -> None:
+    """Give these stored answers other bytes."""
+    messages = {receipt.key: message for receipt, message in replies}
+    receipts = Receipts()  # Each caller's quota is charged anew.
+    for key, receipt in state.receipts.by_key.items():
+        receipts.add(_holding(receipt, messages.get(key)))
+    state.receipts = receipts
+
+
 def give_up_receipt(state: State, receipt: Receipt) -> None:
     """Replace a stored answer with an error."""
-    state.receipts.erase_reply(receipt, FORGOTTEN_REPLY)
+    state.receipts.erase_reply(state.receipts.by_key[receipt.key], FORGOTTEN_REPLY)
 
 
 # Events
@@ -247,6 +256,23 @@ def held_events(state: State, messages: Collection[int]) -> Iterator[Item]:
 def other_events(state: State, messages: Collection[int]) -> Iterator[Item]:
     """Yield the other retained events."""
     return _events(state, messages, are_held=False)
+
+
+def replace_events(state: State, events: Iterable[tuple[bytes, Message]]) -> None:
+    """Give these slots other messages. Each keeps its position, its key and its audience."""
+    state.events.replace({slot: _slot_with(slot, message) for slot, message in events})
+    state.streams.protect(state.events)
+
+
+def _slot_with(slot: bytes, message: Message) -> bytes:
+    assert message.version is not None
+    length, *head, key_bytes, word, time_ns = EVENT.unpack_from(slot)
+    audience_bytes = word >> 16
+    key = slot[EVENT.size : EVENT.size + key_bytes]
+    rest = key + message.body + slot[length - audience_bytes : length]
+    word = audience_bytes << 16 | message.version
+    padding = bytes(-(EVENT.size + len(rest)) % 8)
+    return EVENT.pack(EVENT.size + len(rest), *head, key_bytes, word, time_ns) + rest + padding
 
 
 def give_up_event(state: State, slot: bytes) -> None:

@@ -25,7 +25,7 @@ unique_values.py    the unique indexes that they would break
 key_check.py        applies class_change.py to their keys
 event_keys.py       applies it to the keys of retained events
 message_check.py    applies it to the rest of the inventory
-message_rewrites.py takes lost fields out of pending messages
+message_rewrites.py takes lost fields out of stored messages
 former_events.py    applies it to the events that only an earlier build describes
 audit.py            counts what a release drops or changes, also under the frozen rules
 """

@@ -1,6 +1,6 @@
 """Keeps the meaning of the retained events that the active build does not fully describe.
 
-An event keeps its bytes when a build lacks its class, its version, one of its fields or a member of an
+An event may keep its bytes when a build lacks its class, its version, one of its fields or a member of an
 enum, as is usual after a rollback. A later build could then give those bytes another meaning, and a
 comparison with the active build would not show it. So the state remembers the former class, and each
 build is compared with that too, until the events are gone or the class is back.

@@ -79,6 +79,8 @@ class Part:
     """Makes sure that nothing decodes this thing again."""
     rewrite: Callable[[State, Any, list[Message | None]], None] | None = None
     """Replaces the messages of a thing, except where the list has None."""
+    replace: Callable[[State, list[tuple[Any, Message]]], None] | None = None
+    """For a part that only clients read: gives all of these things another message."""
     is_empty: Callable[[State], bool] = lambda _: False
     """True only if it has no items. Then its classes, which may be thousands, need no comparison."""
 
@@ -145,8 +147,7 @@ def _effect_and_result_classes(schema: Schema) -> set[int]:
 # The parts
 
 SILENT_HARMS = frozenset((Harm.REPLACED, Harm.RETIRED, Harm.MISREAD))
-"""Nothing runs an event or a reply, and their bytes stay. So a wrong reading matters most
-(message_check.py adds the rest)."""
+"""Nothing runs an event or a reply, so a wrong reading matters most (message_check.py adds the rest)."""
 ADD_AN_UPCASTER = "give the event a new version and an @upcast"
 
 TIMERS = Part(
@@ -179,6 +180,7 @@ EVENTS = Part(
     harms=SILENT_HARMS,
     remedy=f"keep it as it was, declare a rename with `Was`, or {ADD_AN_UPCASTER}",
     give_up=stored_messages.give_up_event,
+    replace=stored_messages.replace_events,
 )
 HELD_EVENTS = Part(
     noun="unexported event",
@@ -189,6 +191,7 @@ HELD_EVENTS = Part(
     harms=SILENT_HARMS,
     remedy=f"wait until the exporters have caught up, or {ADD_AN_UPCASTER}",
     rollback_remedy="wait until the exporters have caught up",
+    replace=stored_messages.replace_events,
 )
 PARTS = (
     TIMERS,
@@ -276,5 +279,6 @@ PARTS = (
         stake=Stake.SPARE,
         harms=SILENT_HARMS,
         give_up=stored_messages.give_up_receipt,
+        replace=stored_messages.replace_replies,
     ),
 )

@@ -6,7 +6,7 @@ could change the values of its messages.
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import cache, cached_property
+from functools import cache, cached_property, lru_cache, partial
 from typing import Any
 
 from attrs import Factory, define
@@ -21,7 +21,7 @@ from .build_pair import BuildPair
 from .class_change import ClassChange
 from .class_traits import runs_code
 from .declarations import GONE, Problem, removal_of
-from .inventory import EVENTS, HELD_EVENTS, Harm, Part
+from .inventory import EVENTS, HELD_EVENTS, TIMERS, Harm, Part
 from .load_check import Examples, LoadCheck
 from .message_rewrites import REMEMBERED_MAX, MessageRewrites
 
@@ -41,16 +41,12 @@ class MessageCheck:
     _changes: dict[int, ClassChange | None] = Factory(dict[int, ClassChange | None])
     _first_errors: dict[int, str] = Factory(dict[int, str])
     """One error stands for all of a class, so that a refusal does not grow with the data."""
-    _verdicts: dict[Message, set[Problem]] = Factory(dict[Message, set[Problem]])
 
     def harms_to(self, part: Part) -> frozenset[Harm]:
         """The kinds of harm that count in a part."""
         if self.builds.is_rollback:
             return part.harms_of_rollback
-        if part in (
-            EVENTS,
-            HELD_EVENTS,
-        ):  # Their bytes stay, but no reader gets the field any more.
+        if part in (EVENTS, HELD_EVENTS):
             return part.harms | {Harm.DROPPED}
         return part.harms
 
@@ -81,13 +77,14 @@ class MessageCheck:
             harms |= {Harm.UNREADABLE}
         if not suspects:
             return
+        problems_of = lru_cache(REMEMBERED_MAX)(partial(self._problems_of, part))
         for thing, messages in part.items(self.state, suspects):
             if any(message.version == UNREADABLE_VERSION for message in messages):
                 continue
             messages = [message for message in messages if message.id in suspects]
             if builds.compares_values and part.rewrite is not None:
                 messages = map(self._rewrites.as_meant, messages)
-            found = map(self._verdict_on, messages)
+            found = map(problems_of, messages)
             if problems := {problem for each in found for problem in each if problem.harm in harms}:
                 yield thing, problems
 
@@ -146,21 +143,14 @@ class MessageCheck:
             self._changes[id] = self.builds.message_change(id) if is_kept else None
         return self._changes[id]
 
-    def _verdict_on(self, message: Message) -> set[Problem]:
-        if message not in self._verdicts:
-            if len(self._verdicts) == REMEMBERED_MAX:
-                self._verdicts.clear()
-            self._verdicts[message] = self._problems_of(message)
-        return self._verdicts[message]
-
-    def _problems_of(self, message: Message) -> set[Problem]:
+    def _problems_of(self, part: Part, message: Message) -> set[Problem]:
         builds = self.builds
         change = self._change_of(message.id)
         if change is None:
             return {self._absence_of(message.id)}
         if self._is_loaded_as_stored(message):
             return set()
-        stored = None
+        stored = results = None
         try:
             stored = self._as_read_now(message)
             results = self._upcast(message, change)
@@ -169,8 +159,12 @@ class MessageCheck:
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (an upcaster or a validator may raise anything)
-            if stored is None or (builds.compares_values and not self._is_readable_now(message)):
-                return set()  # What even the active build cannot read is no fault of the new one.
+            # What even the active build cannot read is no fault of the new one. But the conversion
+            # upcasts every timer, so one on which that fails has to go.
+            is_stuck = part is TIMERS and results is None and change.declared.is_upcast
+            is_excused = builds.compares_values and not (is_stuck or self._is_readable_now(message))
+            if stored is None or is_excused:
+                return set()
             problems = change.problems(stored)
             if change.declared.is_upcast or all(problem.is_loss for problem in problems):
                 reason = self._first_errors.setdefault(message.id, str(error))

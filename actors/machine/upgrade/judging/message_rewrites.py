@@ -1,21 +1,24 @@
-"""Rewrites the pending messages whose bytes would mean something else to a later build.
+"""Rewrites the stored messages whose bytes would mean something else to a later build.
 
 A message is stored as it was written. So it would keep a field that its class loses, and hand the
 value to the next field of that name. And where it is older than a field, it would follow each change
 of that field's default. From cluster version 11 on, a release takes the first kind of field out, at
 any depth, and writes the second kind in before its default changes.
 
-Retained events and stored answers are left as they are, since older clients still read them.
+Retained events and stored answers are read by clients, each with its own defaults. So they only lose
+fields, and only in a strict release. A rollback leaves them whole for the release that it withdraws,
+and former_events.py keeps any other from misreading them.
 """
 
 from collections.abc import Callable, Iterator
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from typing import Any
 
 from attrs import Factory, define
 
 from ....codec.integers import decode_any, encode
 from ....codec.unions import TAG
+from ....limits import OUTSIDE_BYTES_MAX
 from ....machine_state.state import State
 from ....message import message_versions
 from ....schema.field_compatibility import names_of
@@ -41,6 +44,9 @@ class MessageRewrites:
     _planned: list[tuple[Part, Any, list[Message | None]]] = Factory(
         list[tuple[Part, Any, list[Message | None]]]
     )
+    _replaced: dict[Part, list[tuple[Any, Message]]] = Factory(
+        dict[Part, list[tuple[Any, Message]]]
+    )
 
     def as_meant(self, message: Message) -> Message:
         """A message with exactly the fields that the active build reads in it."""
@@ -49,24 +55,44 @@ class MessageRewrites:
 
     def plan(self, state: State) -> None:
         """Find the messages to rewrite in the state of the old build, without changing it."""
-        rewritten = lru_cache(REMEMBERED_MAX)(self._rewritten)
-        with self.builds.converting():
+        builds = self.builds
+        is_strict_release = builds.new.is_strict_under(builds.rules) and not builds.is_rollback
+        with builds.converting():
             for part in PARTS:
-                if part.rewrite is None or part.is_empty(state):
-                    continue
-                ids = part.classes(self.builds.old_classes.schema)
-                suspects = {id for id in ids if self._rewriter_for(id)}
-                for thing, messages in part.items(state, suspects) if suspects else ():
-                    results = [rewritten(message) for message in messages]
-                    if any(results):
-                        self._planned.append((part, thing, results))
+                if part.rewrite is not None and not part.is_empty(state):
+                    self._plan_rewrites(part, state)
+                elif part.replace is not None and is_strict_release and builds.changed["message"]:
+                    self._plan_replacements(part, state)
+
+    def _plan_rewrites(self, part: Part, state: State) -> None:
+        rewritten = lru_cache(REMEMBERED_MAX)(self._rewritten)
+        suspects = set(filter(self._rewriter_for, part.classes(self.builds.old_classes.schema)))
+        for thing, messages in part.items(state, suspects) if suspects else ():
+            results = [rewritten(message) for message in messages]
+            if any(results):
+                self._planned.append((part, thing, results))
+
+    def _plan_replacements(self, part: Part, state: State) -> None:
+        changed = part.classes(self.builds.old_classes.schema) & self.builds.changed["message"]
+        strippers = {
+            id: lru_cache(REMEMBERED_MAX)(partial(_unless_unreadable, rewriter.stripped))
+            for id in changed
+            if (rewriter := self._rewriter_for(id)) and rewriter.lost_names
+        }
+        for thing, (message,) in part.items(state, strippers) if strippers else ():
+            if stripped := strippers[message.id](message):
+                self._replaced.setdefault(part, []).append((thing, stripped))
 
     def apply(self, state: State) -> None:
         """Rewrite those of the messages that the state of the new build still has."""
         for part, thing, messages in self._planned:
             assert part.rewrite is not None
             part.rewrite(state, thing, messages)
+        for part, things in self._replaced.items():
+            assert part.replace is not None
+            part.replace(state, things)
         self._planned.clear()
+        self._replaced.clear()
 
     def _rewritten(self, message: Message) -> Message | None:
         rewriter = self._rewriter_for(message.id)
@@ -99,10 +125,16 @@ class _Rewriter:
     @cached_property
     def changed_names(self) -> set[bytes]:
         """The fields that come or go, as msgpack. Most bodies hold none, and need no decoding."""
+        added = (_names_in(new) - _names_in(old) for old, new in self.change.class_pairs)
+        return {*map(encode, self.lost_names.union(*added))}
+
+    @cached_property
+    def lost_names(self) -> set[str]:
+        """The fields that go, at any depth."""
         names = set(self.change.droppable if self.change.declared.is_upcast else ())
-        for old, new in self.change.class_pairs:
-            names |= _names_in(old) ^ _names_in(new)
-        return {*map(encode, names)}
+        return names.union(
+            *(_names_in(old) - _names_in(new) for old, new in self.change.class_pairs)
+        )
 
     def as_meant(self, message: Message) -> Message:
         if not self._may_change(message):
@@ -123,14 +155,28 @@ class _Rewriter:
         if not self._may_change(message):
             return None
         meant = self.as_meant(message)
-        versions = message_versions(self._new.root.cls)
-        fields = decode_any(meant.body)
-        if self._version_of(meant) != versions.current:
-            lifted = versions.lift(self._version_of(meant), fields, removed=self.change.droppable)
-            fields = decode_any(encode(lifted))
+        fields = self._for_new_class(meant)
         if self._new.remove_unknown(fields) or meant is not message:
-            return Message(message.id, versions.current, encode(fields))
+            return Message(message.id, self._new.root.body["version"], encode(fields))
         return None
+
+    def stripped(self, message: Message) -> Message | None:
+        """The message without the lost fields; None if the new class would get none of them."""
+        fields = self._for_new_class(message)
+        if not self._new.remove_unknown(fields, among=self.lost_names):
+            return None
+        body = encode(fields)
+        if len(body) > max(len(message.body), OUTSIDE_BYTES_MAX):
+            return None  # An upcaster has made it too large to be sent.
+        return Message(message.id, self._new.root.body["version"], body)
+
+    def _for_new_class(self, message: Message) -> Fields:
+        fields = decode_any(message.body)
+        version = self._version_of(message)
+        if version == self._new.root.body["version"]:
+            return fields
+        versions = message_versions(self._new.root.cls)
+        return decode_any(encode(versions.lift(version, fields, removed=self.change.droppable)))
 
     def _may_change(self, message: Message) -> bool:
         is_upcast = self._version_of(message) != self._new.root.body["version"]
@@ -158,10 +204,11 @@ class _Editor:
         self._classes = {"": root} | {key: root.nested(key) for key in root.excerpt()["classes"]}
         self._known = {key: {TAG, *_names_in(each)} for key, each in self._classes.items()}
 
-    def remove_unknown(self, fields: Fields) -> int:
+    def remove_unknown(self, fields: Fields, among: set[str] | None = None) -> int:
         count = 0
         for key, record in self._records_in(fields):
-            for name in record.keys() - self._known[key]:
+            unknown = record.keys() - self._known[key]
+            for name in unknown if among is None else unknown & among:
                 del record[name]
                 count += 1
         return count

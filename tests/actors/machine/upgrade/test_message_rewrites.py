@@ -1,4 +1,4 @@
-"""What a release drops is gone from the pending messages, and a retained event has to fit."""
+"""What a release drops is gone from the stored messages, and a retained event has to fit."""
 
 from contextlib import suppress
 
@@ -6,6 +6,7 @@ import pytest
 from samples.accounts import (
     account,
     act,
+    migration,
     refusal,
     started,
     try_again,
@@ -16,8 +17,13 @@ from samples.releases import release, strict  # noqa: F401 (fixtures)
 
 from leftfold.actors.codec.integers import decode_any
 from leftfold.actors.machine.upgrade.judging import inventory
+from leftfold.actors.machine_state.receipts import Receipt
+from leftfold.actors.machine_state.retained_events import position_of
+from leftfold.actors.machine_state.streams import Hold
 from leftfold.actors.machine_state.timer_causes import cause_of
 from leftfold.actors.post import EncodedCommand
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.schema.routes import reply_types
 from leftfold.testing import CommandFailed
 
 # ruff: noqa: F811 (tests take those fixtures)
@@ -199,3 +205,145 @@ def test_an_old_event_with_a_wrong_value_blocks_no_release(strict, corrected):
     fold = started(strict(selling("item: str")), rules=10, a="self.sell()")
     fold.upgrade(strict(corrected).app)
     assert fold.machine.state.events
+
+
+def reminding(hint, body="", options=""):
+    timer = f"@message{options}\nclass Remind:\n    item: {hint}\n{body}"
+    return timer + account(body="\n    @on_timer\n    def remind(self, _: Remind) -> None: ...")
+
+
+def test_an_operator_may_drop_a_wrong_timer_on_which_an_upcaster_fails(strict):
+    set_timer = "self.context.set_timer(Remind({!r}), after=timedelta(1))".format
+    fold = started(strict(reminding("str")), rules=10, a=set_timer(7), b=set_timer("tea"))
+    shouting = upcaster("fields['item'] = fields['item'].upper()")
+    assert "1 pending timer" in refusal(fold, strict(reminding("str", shouting, "(version=1)")))
+    try_again(fold, drop_values=True)
+    (timer,) = fold.machine.state.timers.by_id.values()
+    assert decode_any(timer.body) == {"item": "TEA"}
+
+
+# What only clients read
+
+
+def shop(field="", options="", body=""):
+    return f"""
+@dataclass
+class Item:
+    id: int
+    {field}
+
+@event{options}
+class Sold:
+    items: list[Item]
+    {field}
+{body}
+@event
+class Opened:
+    hour: int
+""" + account(
+        body="""
+    @command
+    def stock(self) -> list[Item]:
+        return [Item(1)]
+
+    def sell(self):
+        self.context.emit(Opened(9))
+        self.context.emit(Sold([Item(1)]))
+        self.context.emit(Sold([Item(2)]), to=["ann"])
+"""
+    )
+
+
+REMOVED = "removed=['Item.discount', 'Sold.discount']"
+DISCOUNT = "discount: int = 50"
+
+
+def events_in(fold):
+    state, ids = fold.machine.state, fold.app.messages
+    items = *inventory.EVENTS.items(state, ids), *inventory.HELD_EVENTS.items(state, ids)
+    return [fold.app.decode(each.id, each.body, each.version) for _, (each,) in items]
+
+
+def test_a_dropped_field_leaves_the_retained_events(strict):
+    fold = started(strict(shop(DISCOUNT)), a="self.sell()")
+    events = fold.machine.state.events
+    positions, floor = [*map(position_of, events.all())], events.floor
+    fold.upgrade(strict(shop(), options=REMOVED).app)
+    assert not any(b"discount" in slot for slot in events.all())
+    assert ([*map(position_of, events.all())], events.floor) == (positions, floor)
+
+    new = strict(shop("discount: str = 'none'"))
+    fold.upgrade(new.app)
+    act(fold, new, "a", "self.sell()")
+    assert events_in(fold)[:3] == events_in(fold)[3:]
+    # A subscriber resumes where it was, and a private event is still private.
+    assert events.read(positions[0], 1) == events.all()[1]
+    assert events.read(positions[1], 1, private=False) == events.all()[3]
+    fold.check_replay()
+
+
+def test_an_exporter_keeps_its_hold_on_events_that_lose_a_field(strict):
+    fold = started(strict(shop(DISCOUNT)), a="self.sell()")
+    state = fold.machine.state
+    state.streams.holds["sink"] = Hold((0, 0, 0), position_of(state.events.all()[1]))
+    state.streams.protect(state.events)
+    fold.upgrade(strict(shop(), options=REMOVED).app)
+    assert not any(b"discount" in slot for slot in state.events.all())
+    state.events.expire(fold.machine.state.time_ns)
+    assert [event.items[0].id for event in events_in(fold)] == [2]
+
+
+def test_an_event_of_an_earlier_version_loses_the_field_too(strict):
+    fold = started(strict(shop(DISCOUNT)), a="self.sell()")
+    versioned = "(version=1)", upcaster("fields['items'][0]['id'] += fields['discount']")
+    fold.upgrade(strict(shop(DISCOUNT, *versioned)).app)
+    fold.upgrade(strict(shop("", *versioned), options=REMOVED).app)
+    fold.upgrade(strict(shop("discount: int = 0", *versioned)).app)
+    sold = [(each.discount, *vars(each.items[0]).values()) for each in events_in(fold)[1:]]
+    assert sold == [(0, 51, 0), (0, 52, 0)]
+
+
+def test_a_rollback_leaves_the_events_whole_for_the_release(strict):
+    new = strict(shop(DISCOUNT))
+    fold = started(strict(shop()))
+    fold.upgrade(new.app)
+    act(fold, new, "a", "self.context.emit(Sold([Item(1, 7)], 8))")
+    fold.roll_back()
+    fold.upgrade(new.app)
+    assert events_in(fold) == [new.Sold([new.Item(1, 7)], 8)]
+
+
+def test_a_refused_release_leaves_the_events_whole(strict):
+    fold = started(strict(shop(DISCOUNT)), a="self.sell()")
+    before = fold.machine.state.events.all()
+    assert "fail" in refusal(fold, strict(shop() + migration("fail", "1 / 0"), options=REMOVED))
+    assert fold.machine.state.events.all() == before
+
+
+@pytest.mark.parametrize("is_strict", [True, False])
+def test_version_10_and_other_apps_keep_their_events(strict, release, is_strict):
+    build, rules = (strict, 10) if is_strict else (release, NEWEST)
+    fold = started(build(shop(DISCOUNT)), rules=rules, a="self.sell()")
+    before = fold.machine.state.events.all()
+    if is_strict:
+        upgrade_under_version_10(fold, strict(shop(), options=REMOVED))
+    else:
+        fold.upgrade(release(shop()).app)
+    assert fold.machine.state.events.all() == before
+
+
+def test_a_dropped_field_leaves_the_stored_answers(strict):
+    old = strict(shop("discount: str = 'x' * 300"))
+    fold = started(old)
+    (reply,) = reply_types(type(old.Account.stock()))
+    id, body = fold.app.encode(reply([old.Item(1)]))
+    receipts = fold.machine.state.receipts
+    receipts.add(Receipt(b"key", b"", "ann", 1 << 62, 0, id, 0, body))
+    assert not receipts.has_room("ann", quota=2)
+
+    fold.upgrade(strict(shop(), options=REMOVED).app)
+    receipts = fold.machine.state.receipts
+    assert receipts.has_room("ann", quota=2)
+    new = strict(shop("discount: str = 'none'"))
+    fold.upgrade(new.app)
+    assert fold.app.decode(id, receipts.by_key[b"key"].body) == [new.Item(1, "none")]
