@@ -19,7 +19,7 @@ from attrs import define, evolve, field
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.converting.build_change import Indexes
 from ...actors.machine.upgrade.converting.preparation import Leftovers, Preparation
-from ...actors.machine.upgrade.predicting.screening import objection_to
+from ...actors.machine.upgrade.predicting.screening import mistakes_in, with_other_reasons
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
 from ..errors import OperatorError
@@ -103,7 +103,11 @@ class Preparer:
             self._objection = "one of its upcasters hangs or crashes"
             if self.phase is not Phase.STOPPED:
                 with self._supervised(machine):
-                    self._objection = objection_to(machine, self.offered)
+                    mistakes = mistakes_in(machine, self.offered)
+                    self._objection = "; ".join(mistakes)  # It stands if the rest is interrupted.
+                    self._objection = with_other_reasons(
+                        machine, self.offered, mistakes, self._begin_slice
+                    )
         return self._objection
 
     def answer(self, machine: Machine, rules: int, goal: Goal) -> Progress:
@@ -208,8 +212,7 @@ class Preparer:
     @contextmanager
     def _supervised(self, machine: Machine) -> Generator[None]:
         """In this block the new build's code runs, and the supervisor may interrupt it."""
-        self._slices += 1
-        self.running_words[ORDINAL] = self._slices
+        self._begin_slice()
         self.running_words[RUNNING] = PREPARING
         try:
             yield
@@ -219,6 +222,10 @@ class Preparer:
             self.phase = Phase.STOPPED
         # Any other exception skips this line, so that the supervisor sees what ended the process.
         self.running_words[RUNNING] = IDLE
+
+    def _begin_slice(self) -> None:
+        self._slices += 1
+        self.running_words[ORDINAL] = self._slices
 
     def _drop_if_ended(self, machine: Machine) -> None:
         """Become idle if a switch, a quarantine or a restored snapshot has ended the preparation."""

@@ -44,11 +44,12 @@ from .converting.former_state import FormerState, serving_former_state
 from .converting.preparation import Preparation, Prepared, is_worthwhile
 from .converting.timer_successors import TimerSuccessors
 from .judge_protocol import Judge, MigrationRun, Verdict
-from .judges import attach_audit, compares_values, transfer_for, try_upcasters
+from .judges import attach_audit, compares_values, goes_back, transfer_for, try_upcasters
 from .judging.audit import Audit
 from .judging.build_pair import BuildPair
 from .judging.message_rewrites import MessageRewrites
 from .judging.refusals import fitting
+from .predicting.refusal_reasons import RefusalReasons
 from .report import ReleaseReport, counted
 from .transfer import Transfer
 
@@ -306,9 +307,9 @@ class Activation:
     def _plan_rewrites(self, judge: Judge) -> None:
         rules = self.request.rules
         if compares_values(self.old_state, rules):
-            goes_back = _goes_back(self.request.record, self.old_state)
+            is_going_back = goes_back(self.request.record, self.old_state)
             builds = BuildPair(
-                judge.old, judge.new, rules, is_rollback=goes_back, compares_values=True
+                judge.old, judge.new, rules, is_rollback=is_going_back, compares_values=True
             )
             self.rewrites = MessageRewrites(builds)
             self.rewrites.plan(self.old_state)
@@ -382,8 +383,10 @@ class Activation:
         """A strict judge leaves some values to the decoder, which knows no remedy."""
         is_strict = self.transfer and self.transfer.judge.new.is_strict_under(self.request.rules)
         if isinstance(refused, ActorDoesNotFit) and is_strict:
-            goes_back = bool(self.request.withdrawn)
-            return f"{refused}; {fitting(refused.actor, refused.version, is_rollback=goes_back)}"
+            is_going_back = bool(self.request.withdrawn)
+            return (
+                f"{refused}; {fitting(refused.actor, refused.version, is_rollback=is_going_back)}"
+            )
         return str(refused)
 
     def _refuse(self, reason: str) -> None:
@@ -486,22 +489,17 @@ def _transfer(
     newer_rules = Rules(max(machine.active_rules.version, record.rules))
     if machine.build is None or not newer_rules.values_kept:
         return None, None
-    goes_back = _goes_back(record, state)
+    is_going_back = goes_back(record, state)
     transfer = transfer_for(
         machine.app,
         new,
         state,
         request.rules,
-        is_rollback=goes_back,
+        is_rollback=is_going_back,
         may_drop=request.may_drop,
         dropped_classes=request.dropped_classes,
     )
-    return transfer, attach_audit(transfer.judge, request.rules, is_rollback=goes_back)
-
-
-def _goes_back(record: BuildRecord, state: State) -> bool:
-    previous = BuildRecord.read(state.previous_build)
-    return previous is not None and (record == previous or record.is_called(previous.name))
+    return transfer, attach_audit(transfer.judge, request.rules, is_rollback=is_going_back)
 
 
 def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Preparation | None:
@@ -532,6 +530,7 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
             transfer and transfer.judge,
             machine.load,
             audit.watches if audit else {},
+            None if may_drop else RefusalReasons.of(machine.app, new, state, record),
         )
     except ActorsError:  # The entry is refused before it converts anything.
         return None

@@ -12,6 +12,7 @@ from collections.abc import Collection
 
 from ...app import App
 from ...machine_state.state import State
+from ...protocol.build_record import BuildRecord
 from ...protocol.rules import NEWEST, Rules
 from ..legacy.releases import stored_classes as frozen_classes
 from ..legacy.releases.auditing import GuardedAudit
@@ -52,6 +53,12 @@ def transfer_for(
     frozen = Handover if checks_values else Version8Handover
     judge = frozen(old, new, state, timers, is_rollback, may_drop, dropped_classes, rules)
     return Transfer(judge, timers)
+
+
+def goes_back(record: BuildRecord, state: State) -> bool:
+    """Whether this build is the one that was active before."""
+    previous = BuildRecord.read(state.previous_build)
+    return previous is not None and (record == previous or record.is_called(previous.name))
 
 
 def compares_values(state: State, rules: Rules) -> bool:

@@ -21,7 +21,7 @@ from attrs import Factory, define, frozen
 
 from .... import _native
 from ....app import App
-from ....errors import ActorsError
+from ....errors import ActorsError, BuildRefused, IndexViolated
 from ....indexes import indexes
 from ....limits import Limits
 from ....machine_state.state import State
@@ -34,6 +34,7 @@ from ....table import Table
 from ... import adoption
 from ..judge_protocol import Judge
 from ..judges import try_upcasters
+from ..predicting.refusal_reasons import RefusalReasons
 from . import build_change
 from .build_change import Actors, Indexes
 from .findings import Check, Findings, Instances, Watch, converting
@@ -132,8 +133,12 @@ class Copy:
     @property
     def backlog(self) -> int:
         """About how many actors are left to do; 0 only if none is."""
-        uncopied = abs(len(self.source) - len(self.instances))
-        return uncopied + len(self.changed) + len(self.deleted)
+        return self.uncopied + len(self.changed) + len(self.deleted)
+
+    @property
+    def uncopied(self) -> int:
+        """About how many actors have not been converted even once."""
+        return abs(len(self.source) - len(self.instances))
 
     def advance_in_steps(self, budget: int, is_late: Callable[[], bool]) -> int:
         """Like `advance`, but look at the clock between steps. The first step is always taken, so
@@ -279,9 +284,13 @@ class Preparation:
     judge: Judge | None
     load: reader.LoadBuild
     watches: Mapping[int, Watch]
+    reasons: RefusalReasons | None
+    """With these, a failure waits until each type was examined, and then lists all reasons."""
     copies: dict[int, Copy] = Factory(dict[int, Copy])
     failure: str = ""
     """Why the last slice could not go on."""
+    _errors: dict[int, Exception] = Factory(dict[int, Exception])
+    """Why the copies of some types have stopped, while that failure waits."""
     _is_checked: bool = False
     _decimal_context: decimal.Context = Factory(lambda: decimal.getcontext().copy())
     """The `decimal` context of the new build, which is loaded when the preparation begins."""
@@ -348,20 +357,67 @@ class Preparation:
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (the new build's classes may raise anything)
-            self.failure = str(error) if isinstance(error, ActorsError) else describe_error(error)
+            self.failure = _described(error)
+            self._errors.clear()  # A command may correct the data.
 
     def _advance(self, budget: int, is_late: Callable[[], bool]) -> None:
+        if self.reasons is not None:
+            self._advance_past_errors(self.reasons, budget, is_late)
+            return
         if not self._is_checked:
             self._check_code()
             self._is_checked = True
         # A type with few actors must not wait behind one whose backlog never ends.
         for copy in sorted(self.copies.values(), key=lambda copy: copy.backlog):
             budget = copy.advance_in_steps(budget, is_late)
-        for id, copy in self.copies.items():
-            if not copy.backlog and (duplicates := copy.duplicates()):
-                indexes.build(copy.new, self._with_only(id, duplicates), self._rules, checks=True)
+        for id in self.copies:
+            self._check_indexes(id)
         if self.judge is not None and not self.backlog:
             self.judge.judge_actors()
+
+    def _advance_past_errors(
+        self, reasons: RefusalReasons, budget: int, is_late: Callable[[], bool]
+    ) -> None:
+        assert self.judge is not None
+        hopeless = reasons.unconvertible_types()
+        ids = self.copies.keys() - self._errors.keys() - set(hopeless)
+        for id in sorted(ids, key=lambda id: (self.copies[id].backlog, id)):
+            try:
+                budget = self.copies[id].advance_in_steps(budget, is_late)
+                self._check_indexes(id)
+            except MemoryError:
+                raise
+            except Exception as error:  # noqa: BLE001 (the new build's classes may raise anything)
+                self._errors[id] = error
+        if any(self.copies[id].uncopied for id in ids - self._errors.keys()):
+            return
+        if hopeless or self._errors or not (self.backlog or self._passes(self.judge)):
+            self._refuse(reasons)
+
+    @staticmethod
+    def _passes(judge: Judge) -> bool:
+        try:
+            judge.judge_actors()
+        except BuildRefused:
+            return False
+        return True
+
+    def _refuse(self, reasons: RefusalReasons) -> None:
+        """Raise what the switch would: the judge's refusal, or else the first error."""
+        findings = {id: copy.checker.findings for id, copy in self.copies.items() if copy.checker}
+        for id, each in findings.items():  # A refusal quotes an actor, so it must still exist.
+            each.forget(list(self.copies[id].deleted))
+        errors = [error for _, error in sorted(self._errors.items())]
+        broken_indexes = [str(error) for error in errors if isinstance(error, IndexViolated)]
+        if refusal := reasons.given(findings, broken_indexes):
+            raise BuildRefused(refusal)
+        if errors:
+            raise errors[0]
+
+    def _check_indexes(self, id: int) -> None:
+        copy = self.copies[id]
+        if not copy.backlog and (duplicates := copy.duplicates()):
+            indexes.build(copy.new, self._with_only(id, duplicates), self._rules, checks=True)
 
     def _check_code(self) -> None:
         """Raise what the switch would raise before it looks at any actor."""
@@ -428,6 +484,10 @@ class Preparation:
             return self.judge.converting()
         schema = msgspec.json.decode(self.old.schema_json())
         return converting(schema, self._rules, sorts_sets=self.old.sorts_sets(self._rules))
+
+
+def _described(error: Exception) -> str:
+    return str(error) if isinstance(error, ActorsError) else describe_error(error)
 
 
 def _settings(context: decimal.Context) -> tuple[object, ...]:

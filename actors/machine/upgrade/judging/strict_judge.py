@@ -107,6 +107,11 @@ class StrictJudge:
     def _shared_types(self) -> list[int]:
         return sorted(self.old.actor_types.keys() & self.new.actor_types.keys())
 
+    @property
+    def unconvertible_types(self) -> list[int]:
+        """The types that both builds have, and whose actors the new class cannot take at all."""
+        return [id for id in self._shared_types if self._fault_of_class(id)]
+
     def loses_within(self, actor_type: int, field: str) -> bool:
         return field in self._losing_fields.get(actor_type, ())
 
@@ -124,7 +129,10 @@ class StrictJudge:
 
     # The steps
 
-    def judge(self, prepared: Mapping[int, Findings]) -> Verdict:
+    def judge(
+        self, prepared: Mapping[int, Findings], broken_indexes: list[str] | None = None
+    ) -> Verdict:
+        """`broken_indexes`: the faults of the unique indexes, if a preparation has found them."""
         dropped = list(self._operators_drops())
         faults = self._faults()
         if not self._builds.compares_values:
@@ -147,7 +155,7 @@ class StrictJudge:
             obstacles += self._unconverted_timers(())
         faults += self._faults_of_versions()
         if self._builds.compares_values and (faults or not self._can_overcome(obstacles)):
-            faults += self._broken_indexes()
+            faults += self._broken_indexes() if broken_indexes is None else broken_indexes
         dropped += self._overcome(obstacles, faults)
         if dropped:
             dropped += self._not_restored
@@ -155,7 +163,7 @@ class StrictJudge:
 
     def judge_code(self) -> None:
         # A fault waits for the other reasons, unless a class cannot be converted at all.
-        if not self._builds.compares_values or any(map(self._fault_of_class, self._shared_types)):
+        if not self._builds.compares_values or self.unconvertible_types:
             _refuse_for(self._faults())
 
     def judge_actors(self) -> None:

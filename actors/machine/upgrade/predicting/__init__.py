@@ -2,6 +2,7 @@
 and try samples, and any release of leftfold may correct it.
 
 screening.py            the mistakes in a strict build for which the leader refuses it
+refusal_reasons.py      the other reasons against a build that is stopped before its entry
 advice.py               warnings to the author
 schema_check.py         the verdict without any data, for `leftfold schema`
 rollback_conditions.py  what could prevent a rollback

@@ -4,7 +4,8 @@ These are guesses, so no entry depends on them. The leader asks before it propos
 an objection into the log as a plain refusal, which replays without any rule.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
 
@@ -23,30 +24,63 @@ from ..converting.findings import converting
 from ..inspecting import upcaster_trials
 from ..inspecting.code_reading import applied_by, described, repeated_migration
 from ..judging.declarations import Declarations
+from .refusal_reasons import RefusalReasons
 
 
 def objection_to(machine: Upgradable, record: BuildRecord) -> str:
-    """Why this build should not be proposed; empty if there is no reason, or it is not strict."""
+    """Why this build should not be proposed; empty if screening finds nothing, or it is not strict."""
+    return with_other_reasons(machine, record, mistakes_in(machine, record))
+
+
+def mistakes_in(machine: Upgradable, record: BuildRecord) -> list[str]:
+    """What screening finds in this build. It looks at hardly any stored value."""
     if machine.load is None or machine.build is None:
-        return ""
+        return []
     old, state, rules = machine.app, machine.state, Rules(record.rules)
     schema = old.shared_schema()  # Each build is described while its own modules are loaded.
-    try:
-        new = machine.load(record)
+    mistakes: list[str] = []
+    # The entry refuses the build for any other error.
+    with suppress(ActorsError), _loaded(machine, record) as new:
         if new.written is old.written or not new.is_strict_under(rules):
-            return ""
+            return []
         new = new.numbered(ids_with(new, old, state))
-        upcaster_trials.try_upcasters(old, new, rules)
+        try:
+            upcaster_trials.try_upcasters(old, new, rules)
+        except UpcastFailed as failure:
+            mistakes.append(str(failure))
         found = [
             *faulty_upcasters(schema, new, partial(_some_actors, old, state, rules)),
             *repeated_migrations(new, state.ids, applied_by(old, state)),
         ]
-        strays = (sentence[0].lower() + sentence[1:] for sentence in new.stray_migrations())
-        return "; ".join([*(each.sentence for each in found), *strays])
-    except UpcastFailed as objection:
-        return str(objection)
-    except ActorsError:  # The entry refuses the build for it.
+        mistakes += (each.sentence for each in found)
+        mistakes += (sentence[0].lower() + sentence[1:] for sentence in new.stray_migrations())
+    return mistakes
+
+
+def with_other_reasons(
+    machine: Upgradable,
+    record: BuildRecord,
+    mistakes: list[str],
+    on_batch: Callable[[], None] = lambda: None,
+) -> str:
+    """The objection for these mistakes, if there are any, with all that the judge would refuse the
+    build for. That takes as long as its check does."""
+    if not mistakes:
         return ""
+    old, state = machine.app, machine.state
+    refusal = ""
+    with suppress(ActorsError), _loaded(machine, record) as new:
+        new = new.numbered(ids_with(new, old, state))
+        if reasons := RefusalReasons.of(old, new, state, record):
+            refusal = reasons.search(on_batch)
+    return "; ".join(filter(None, [*(each for each in mistakes if each not in refusal), refusal]))
+
+
+@contextmanager
+def _loaded(machine: Upgradable, record: BuildRecord) -> Generator[App]:
+    assert machine.load is not None and machine.build is not None
+    try:
+        yield machine.load(record)
     finally:
         machine.load(machine.build)
 

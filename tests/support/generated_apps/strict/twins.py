@@ -5,6 +5,7 @@ from unittest import mock
 
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.upgrade.converting import preparation
+from leftfold.actors.machine.upgrade.predicting.screening import mistakes_in
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.tools.history.comparing.check_worker import try_build
@@ -41,6 +42,7 @@ def _prepared(scenario, apps, build):
         begun = twin.begin_preparing(build)
     while begun and begun.backlog and not begun.failure:
         twin.prepare_slice(2)
+    is_judged = not mistakes_in(twin, BuildRecord.read(build))
     first = len(scenario.log)
     try:
         yield
@@ -49,6 +51,8 @@ def _prepared(scenario, apps, build):
             twin.apply_entry(twin.state.index + 1, entry.time_ns, entry.kind, entry.body)
         machine = scenario.machine
         expect("refusal after a preparation", twin.refused_build, machine.refused_build)
+        if begun and begun.reasons and begun.failure and is_judged:
+            expect("failure of the preparation", begun.failure, machine.refused_build)
         expect("prepared state", twin.state_digest(), machine.state_digest())
 
 
