@@ -56,7 +56,12 @@ class LoadCheck:
 
     def load(self, body: bytes) -> object:
         """An object of the new class."""
-        return self._decoder(self.change.root.new.cls)(body)
+        return self.decoder(body)
+
+    @cached_property
+    def decoder(self) -> Callable[[bytes], object]:
+        """The decoder of the new class."""
+        return self._decoder(self.change.root.new.cls)
 
     def load_as_before(self, body: bytes) -> object:
         """An object of the old class."""

@@ -5,7 +5,6 @@ could change the values of its messages.
 """
 
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from functools import cache, cached_property, lru_cache, partial
 from typing import Any
 
@@ -78,7 +77,10 @@ class MessageCheck:
         if not suspects:
             return
         problems_of = lru_cache(REMEMBERED_MAX)(partial(self._problems_of, part))
+        are_kept = self._shortcut_for(suspects - changed)
         for thing, messages in part.items(self.state, suspects):
+            if are_kept(messages):
+                continue
             if any(message.version == UNREADABLE_VERSION for message in messages):
                 continue
             messages = [message for message in messages if message.id in suspects]
@@ -148,8 +150,6 @@ class MessageCheck:
         change = self._change_of(message.id)
         if change is None:
             return {self._absence_of(message.id)}
-        if self._is_loaded_as_stored(message):
-            return set()
         stored = results = None
         try:
             stored = self._as_read_now(message)
@@ -179,17 +179,29 @@ class MessageCheck:
             }
         if not builds.compares_values:
             return problems
+        if not (changes or self.builds.is_rollback):
+            return problems
         self.examples = changes | self.examples
         return self._loading(message.id).combined(problems, changes)
 
-    def _is_loaded_as_stored(self, message: Message) -> bool:
-        """A shortcut for the many messages whose class has a hook, and is otherwise unchanged."""
-        is_current = self._version_of(message) == self.builds.old.versions.get(message.id, 0)
-        if message.id in self.builds.changed["message"] or not is_current:
-            return False
-        with suppress(Exception):  # The full check reports it.
-            return encode(self._loading(message.id).load(message.body)) == message.body
-        return False
+    def _shortcut_for(self, ids: set[int]) -> Callable[[list[Message]], bool]:
+        """A quick test that messages load as they were stored, for classes that have a hook and are
+        otherwise unchanged. Every release makes it, while clients wait."""
+        decoders = {id: self._loading(id).decoder for id in ids}
+        versions = self.builds.old.versions
+
+        def are_kept(messages: list[Message]) -> bool:
+            for id, version, body in messages:
+                if id not in decoders or (version is not None and version != versions.get(id, 0)):
+                    return False
+                try:
+                    if encode(decoders[id](body)) != body:
+                        return False
+                except Exception:  # noqa: BLE001 (the full check reports it)
+                    return False
+            return True
+
+        return are_kept
 
     def _is_readable_now(self, message: Message) -> bool:
         try:
@@ -230,19 +242,21 @@ class MessageCheck:
     def _as_read_now(self, message: Message) -> Fields:
         """The plain values that the active build's decoder gets."""
         old = self.builds.old
-        versions = message_versions(old.messages[message.id])
         fields = decode_any(message.body)
-        if self._version_of(message) == versions.current:
+        if self._version_of(message) == old.versions.get(message.id, 0):
             return fields
+        versions = message_versions(old.messages[message.id])
         removed = (name.rpartition(".")[2] for name in old.removed)
         return decode_any(encode(versions.lift(self._version_of(message), fields, removed=removed)))
 
     def _upcast(self, message: Message, change: ClassChange) -> list[Fields]:
         """The result of each upcaster that is new. The last item is what the new decoder gets."""
-        versions = message_versions(self.builds.new.messages[message.id])
         version = self._version_of(message)
-        between: list[Fields] = []
         fields = decode_any(message.body)
+        if version == self.builds.new.versions.get(message.id, 0):
+            return [fields]
+        versions = message_versions(self.builds.new.messages[message.id])
+        between: list[Fields] = []
         last = versions.lift(version, fields, removed=change.droppable, between=between)
         known_steps = change.root.old.body["version"] - version
         return [*between[known_steps:], last]

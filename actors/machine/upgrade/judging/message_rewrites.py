@@ -10,7 +10,7 @@ fields, and only in a strict release. A rollback leaves them whole for the relea
 and former_events.py keeps any other from misreading them.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import cached_property, lru_cache, partial
 from typing import Any
 
@@ -157,7 +157,7 @@ class _Rewriter:
         meant = self.as_meant(message)
         fields = self._for_new_class(meant)
         if self._new.remove_unknown(fields) or meant is not message:
-            return Message(message.id, self._new.root.body["version"], encode(fields))
+            return Message(message.id, self._new.version, encode(fields))
         return None
 
     def stripped(self, message: Message) -> Message | None:
@@ -168,23 +168,23 @@ class _Rewriter:
         body = encode(fields)
         if len(body) > max(len(message.body), OUTSIDE_BYTES_MAX):
             return None  # An upcaster has made it too large to be sent.
-        return Message(message.id, self._new.root.body["version"], body)
+        return Message(message.id, self._new.version, body)
 
     def _for_new_class(self, message: Message) -> Fields:
         fields = decode_any(message.body)
         version = self._version_of(message)
-        if version == self._new.root.body["version"]:
+        if version == self._new.version:
             return fields
         versions = message_versions(self._new.root.cls)
         return decode_any(encode(versions.lift(version, fields, removed=self.change.droppable)))
 
     def _may_change(self, message: Message) -> bool:
-        is_upcast = self._version_of(message) != self._new.root.body["version"]
+        is_upcast = self._version_of(message) != self._new.version
         has_name = any(name in message.body for name in self.changed_names)
         return is_upcast or self.pins_defaults or has_name
 
     def _version_of(self, message: Message) -> int:
-        return self._old.root.body["version"] if message.version is None else message.version
+        return self._old.version if message.version is None else message.version
 
     @cached_property
     def _old(self) -> "_Editor":
@@ -200,6 +200,7 @@ class _Editor:
 
     def __init__(self, root: StoredClass) -> None:
         self.root = root
+        self.version: int = root.body["version"]
         self._finder = RecordFinder(root)
         self._classes = {"": root} | {key: root.nested(key) for key in root.excerpt()["classes"]}
         self._known = {key: {TAG, *_names_in(each)} for key, each in self._classes.items()}
@@ -232,10 +233,12 @@ class _Editor:
             found[key] = [(names_of(field), defaults[field["name"]]) for field in fields]
         return found
 
-    def _records_in(self, fields: Fields) -> Iterator[tuple[str, Fields]]:
-        nested = self._finder.records_in(fields)
-        yield "", fields
-        yield from ((key, record) for key, records in nested.items() for record in records)
+    def _records_in(self, fields: Fields) -> list[tuple[str, Fields]]:
+        found = [("", fields)]
+        if self._finder.fields:
+            nested = self._finder.records_in(fields)
+            found += ((key, record) for key, records in nested.items() for record in records)
+        return found
 
 
 def _unless_unreadable(
