@@ -21,7 +21,9 @@ def predicted(scenario, app):
     record = BuildRecord(str(len(apps) - 1), NEWEST)
     checker = _restored(scenario, apps)
     refusal = try_build(checker, record)
-    with _prepared(scenario, apps, record.encode()):
+    with _prepared(scenario, apps, record.encode()) as failure:
+        if failure and not mistakes_in(checker, record):
+            expect("failure of the preparation", failure, refusal)
         try:
             yield
         finally:
@@ -42,17 +44,14 @@ def _prepared(scenario, apps, build):
         begun = twin.begin_preparing(build)
     while begun and begun.backlog and not begun.failure:
         twin.prepare_slice(2)
-    is_judged = not mistakes_in(twin, BuildRecord.read(build))
     first = len(scenario.log)
     try:
-        yield
+        yield begun and begun.failure
     finally:
         for entry in scenario.log[first:]:
             twin.apply_entry(twin.state.index + 1, entry.time_ns, entry.kind, entry.body)
         machine = scenario.machine
         expect("refusal after a preparation", twin.refused_build, machine.refused_build)
-        if begun and begun.reasons and begun.failure and is_judged:
-            expect("failure of the preparation", begun.failure, machine.refused_build)
         expect("prepared state", twin.state_digest(), machine.state_digest())
 
 
