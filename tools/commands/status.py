@@ -341,13 +341,7 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append(f"commands are refused: {report['refusing']}")
     if report["clock"]:
         lines.extend(report["clock"]["notes"])
-    lines.append(
-        "processes: "
-        + ", ".join(
-            f"{name} {process['pid']}{'' if process['alive'] else ' (gone)'}"
-            for name, process in report["processes"].items()
-        )
-    )
+    lines.append(_processes_line(report["processes"]))
     indices = [f"{name} {index}" for name, index in report["indices"].items() if index is not None]
     if indices:
         lines.append("indices: " + ", ".join(indices))
@@ -371,6 +365,13 @@ def _headline(report: dict[str, Any]) -> Text:
             + ", ".join(f"{rate:.0f} {name}/s" for name, rate in report["rates_per_s"].items())
         )
     return Text("\n".join(lines))
+
+
+def _processes_line(processes: dict[str, Any]) -> str:
+    return "processes: " + ", ".join(
+        f"{name} {process['pid']}{'' if process['alive'] else ' (gone)'}"
+        for name, process in processes.items()
+    )
 
 
 def _leaderless_line(report: dict[str, Any], state: str) -> str:
