@@ -37,10 +37,10 @@ class TextKey:
     """The type of one actor class's keys."""
 
     hint: Any
-    _parse: Callable[[str], Any] = attrs.field(init=False, eq=False, repr=False)
+    _parse: Callable[[Any], Any] = attrs.field(init=False, eq=False, repr=False)
 
     @_parse.default  # pyright: ignore[reportFunctionMemberAccess, reportUntypedFunctionDecorator]
-    def _parser(self) -> Callable[[str], Any]:
+    def _parser(self) -> Callable[[Any], Any]:
         is_enum = hasattr(self.hint, "__members__")
         return self.hint if is_enum else msgspec.json.Decoder(self.hint).decode
 
@@ -65,6 +65,16 @@ class TextKey:
         if (spelled := text_of_key(key)) != text:
             raise ValueError(f"the key {text} must be written {spelled}")
         return key
+
+    def from_bytes(self, encoded: bytes) -> Any:
+        """`decode` for a key as it is stored. An actor's `key` calls it at each read."""
+        if self._parse is not self.hint:  # It is a tuple.
+            try:
+                if msgspec.json.encode(key := self._parse(encoded)) == encoded:
+                    return key
+            except ValueError:
+                pass  # `decode` says what is wrong.
+        return self.decode(encoded.decode())
 
     def text(self, key: Any) -> str:
         """The string for a key, which may be that string. Raises TypeError for another type."""

@@ -74,28 +74,29 @@ class KeyOrder(NamedTuple):
             keys = [*cast(Iterable[Any], value)] if operator else [value]
             stored = {self.actor.encode_key(key): self.span(key) for key in keys}
             return KeySet(self, sorted(stored.values()), [*stored])
-        self._check_parts(value)
+        if self.parts is not None:
+            self._first_parts(value, self.parts)
         at, after = self.span(value)
         spans = {"gt": (after, TOP), "gte": (at, TOP), "lt": (b"", at), "lte": (b"", after)}
         return KeySet(self, [spans[operator]], None)
 
     def _prefix(self, value: Any) -> bytes:
         if self.parts is not None:
-            self._check_parts(value)
-            return self.rank(value)
+            return b"".join(map(_rank_of_part, self._first_parts(value, self.parts)))
         if self.actor.key not in (str, bytes) or type(value) is not self.actor.key:
             raise TypeError(wordings.WRONG_PREFIX.text(RUNNING_ENTRY.rules))
         return value.encode() if isinstance(value, str) else value
 
-    def _check_parts(self, value: Any) -> None:
-        if self.parts is None:
-            return
+    @staticmethod
+    def _first_parts(value: Any, parts: tuple[frozenset[type], ...]) -> list[Any]:
+        """The parts of a key's beginning, as they are in JSON. Raises TypeError."""
         given = _parts_of(text_of_key(value).encode()) if isinstance(value, tuple) else None
-        if given is None or len(given) > len(self.parts):
+        if given is None or len(given) > len(parts):
             raise TypeError('give a tuple of a key\'s first parts, such as ("ann",)')
-        for number, (part, kinds) in enumerate(zip(given, self.parts, strict=False), 1):
-            if type(part) not in kinds:
-                raise TypeError(f"part {number} has another type in the keys")
+        for number, part in enumerate(given):
+            if type(part) not in parts[number]:
+                raise TypeError(f"part {number + 1} has another type in the keys")
+        return given
 
 
 class KeySet(NamedTuple):

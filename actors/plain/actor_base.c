@@ -12,7 +12,7 @@ struct actors *actors_of(struct transaction *transaction, PyObject *instance)
 static PyObject *actor_key(PyObject *self, void *unused)
 {
     (void)unused;
-    static PyObject *name, *decode_name;
+    static PyObject *name, *decode_name, *from_bytes_name;
     PyObject *key = ((struct keyed_actor *)self)->key;
     if (!key && !active_log) /* in a handler, the text is replicated */
         return PyErr_Format(PyExc_AttributeError, "this object has no key: it was made by calling its class, or is a copy in a reply");
@@ -29,8 +29,11 @@ static PyObject *actor_key(PyObject *self, void *unused)
         memcpy(&number, PyBytes_AsString(key), sizeof number);
         return PyLong_FromLongLong(number);
     }
-    if (!decode_name && !(decode_name = PyUnicode_InternFromString("__decode_key__")))
+    if (!from_bytes_name && (!(decode_name = PyUnicode_InternFromString("__decode_key__")) ||
+                             !(from_bytes_name = PyUnicode_InternFromString("from_bytes"))))
         return NULL;
+    if (!PyType_Check(new_type)) /* a TextKey */
+        return PyObject_CallMethodObjArgs(new_type, from_bytes_name, key, NULL);
     return PyObject_CallMethodObjArgs(self, decode_name, new_type, key, NULL);
 }
 

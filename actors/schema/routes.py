@@ -73,7 +73,7 @@ def decode_key(kind: type | TextKey, encoded: bytes) -> Key:
         if len(encoded) != KEY_UUID_BYTES:
             raise ValueError("a UUID key has 16 bytes")
         return UUID(bytes=encoded)
-    return kind.decode(encoded.decode()) if isinstance(kind, TextKey) else encoded
+    return kind.from_bytes(encoded) if isinstance(kind, TextKey) else encoded
 
 
 @attrs.frozen(eq=False)
@@ -127,7 +127,7 @@ class ActorType:
     def decode_key(self, encoded: bytes) -> Any:
         """A key as its actor sees it. Raises ValueError if the bytes are not one."""
         text_key = text_key_of(self.cls) if self.has_text_keys else None
-        return decode_key(text_key or self.key, encoded)
+        return text_key.from_bytes(encoded) if text_key else decode_key(self.key, encoded)
 
     def blank(self) -> Any:
         """An actor in place of one whose state is lost."""

@@ -1,7 +1,9 @@
 """Tuples and string enums as the keys of actors."""
 
 from enum import Enum, StrEnum
+from random import Random
 from typing import NamedTuple
+from uuid import UUID
 
 import pytest
 
@@ -16,6 +18,7 @@ from leftfold import (
     index,
     query,
 )
+from leftfold.actors.fields.text_keys import TextKey
 from leftfold.runtime.client.codec import Codec
 from leftfold.testing import Scenario, simulate
 
@@ -129,3 +132,20 @@ def test_other_tuples_and_enums_are_refused(hint):
 
         class Wrong(Actor[hint]):
             pass
+
+
+@pytest.mark.parametrize("hint", [tuple[str, int], tuple[Side, UUID], Side])
+def test_a_stored_key_is_read_as_its_text_is(hint):
+    def outcome(read, given):
+        try:
+            return read(given)
+        except ValueError as error:
+            return str(error)
+
+    rng, key, id = Random(1), TextKey(hint), UUID(int=0xABC)
+    parts = ['"buy"', '"é"', '"\\u00e9"', "1", " 1", "1.0", f'"{id}"', f'"{id.hex}"', "null"]
+    texts = ["buy", "", *(f"[{','.join(rng.choices(parts, k=2))}]" for _ in range(500))]
+    outcomes = [outcome(key.from_bytes, text.encode()) for text in texts]
+
+    assert outcomes == [outcome(key.decode, text) for text in texts]
+    assert any(not isinstance(each, str) for each in outcomes)
