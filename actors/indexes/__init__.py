@@ -9,7 +9,7 @@ lookups.py       `all`, `find` and `count`, and their choice of an index
 combined_lookups.py  the same for a base class
 advice.py        the remedy for a lookup that examines too many actors
 plans.py         plans a lookup once for each form
-readers.py       describes a plan to reader.c, which runs its usual lookups
+readers.py       describes a plan to reader.c and reader_ranges.c, which run its usual lookups
 former_shortcuts.py  lookups of cluster versions 7 to 9, for a field with a name like `x__gt`
 criteria.py      the conditions and the order of a lookup; conditions.c tests the common values
 index_paths.py   the ranges of an index that some conditions select

@@ -1,4 +1,4 @@
-/* How reader.c reads an index of index.c. */
+/* How a plan's reader reads an index of index.c. */
 #pragma once
 #include "plain.h"
 

@@ -1,0 +1,192 @@
+/* Turns the values of one lookup into tests, and into ranges of its plan's indexes, for reader.c.
+ *
+ * It repeats `Plan.applied_to` and `Outline.filled` in plans.py, and how index_paths.py applies a cursor and a condition on
+ * the key. It declines any value that would need a conversion, a warning or an error.
+ */
+#include "plan_reader.h"
+
+enum { CURSOR_VALUES, CURSOR_KEY };
+enum { KEY_SET_SPANS = 1 };
+
+static PyObject *empty_bytes, *zero_byte, *present_byte, *end_byte;
+
+int prepare_bounds(void)
+{
+    return (empty_bytes = bytes_from((uint8_t[]){0}, 0)) && (zero_byte = bytes_from((uint8_t[]){0}, 1)) &&
+           (present_byte = bytes_from((uint8_t[]){PRESENT}, 1)) && (end_byte = bytes_from((uint8_t[]){END}, 1));
+}
+
+/* Bounds. These functions pass a NULL on. */
+
+static PyObject *joined(struct lookup *lookup, PyObject *first, PyObject *second)
+{
+    if (!first || !second)
+        return NULL;
+    return first == empty_bytes ? second : keep(lookup, PySequence_Concat(first, second));
+}
+
+static PyObject *prefix_end(struct lookup *lookup, PyObject *prefix) { return prefix ? keep(lookup, new_prefix_end(prefix)) : NULL; }
+
+/* Intersect a span with another. */
+static int narrow(struct span *span, PyObject *start, PyObject *end)
+{
+    if (!start || !end)
+        return 0;
+    if (is_less(span->start, start))
+        span->start = start;
+    if (is_less(end, span->end))
+        span->end = end;
+    return 1;
+}
+
+static int read_span(PyObject *pair, struct span *span) { return pair && PyArg_ParseTuple(pair, "SS", &span->start, &span->end); }
+
+PyObject *bound_after(struct lookup *lookup, PyObject *entry) { return joined(lookup, entry, zero_byte); }
+
+/* Values */
+
+/* The `comparable` of a value that C can compare, and that gives no cause for a warning. */
+static PyObject *usual_value(struct lookup *lookup, const struct term *term, PyObject *given)
+{
+    const struct compared_types *types = &lookup->reader->types;
+    PyObject *value = keep(lookup, new_comparable(types, term->members == Py_None ? NULL : term->members, given));
+    if (!value || PySet_Contains(types->plain, (PyObject *)Py_TYPE(value)) <= 0 || is_nan(types, value))
+        return NULL;
+    if (term->operation != Py_EQ && term->operation != OPERATION_IN)
+        return value == Py_None ? NULL : value;
+    if (term->classes == Py_None)
+        return value;
+    int may_be_held = PySet_Contains(term->classes, (PyObject *)Py_TYPE(value));
+    return (may_be_held ? may_be_held : PySet_Contains(term->choices, value)) > 0 ? value : NULL;
+}
+
+/* A tuple of them. `*given` becomes a tuple too. Any other iterable could be read only once. */
+static PyObject *usual_values(struct lookup *lookup, const struct term *term, PyObject **given)
+{
+    if (!PyList_CheckExact(*given) && !PyTuple_CheckExact(*given) && !PyAnySet_CheckExact(*given))
+        return NULL;
+    if (PyObject_Size(*given) > lookup->reader->ranges_max || !(*given = keep(lookup, PySequence_Tuple(*given))))
+        return NULL;
+    PyObject *values = keep(lookup, PyTuple_New(Py_SIZE(*given)));
+    for (Py_ssize_t at = 0; values && at < Py_SIZE(*given); at++) {
+        PyObject *value = usual_value(lookup, term, PyTuple_GetItem(*given, at));
+        if (!value)
+            return NULL;
+        PyTuple_SetItem(values, at, Py_NewRef(value));
+    }
+    return values;
+}
+
+static PyObject *key_set(struct lookup *lookup, const struct term *term, PyObject *given)
+{
+    PyObject *keys = keep(lookup, PyObject_Vectorcall(term->select, &given, 1, NULL));
+    return keys == Py_None ? NULL : keys;
+}
+
+int make_tests(struct lookup *lookup, PyObject *filters)
+{
+    for (Py_ssize_t at = 0; at < lookup->reader->terms_count; at++) {
+        const struct term *term = &lookup->reader->terms[at];
+        PyObject **given = &lookup->values[at];
+        if (!(*given = PyDict_GetItemWithError(filters, term->name)))
+            return 0;
+        PyObject *wanted = term->select != Py_None           ? key_set(lookup, term, *given)
+                           : term->operation == OPERATION_IN ? usual_values(lookup, term, given)
+                                                             : usual_value(lookup, term, *given);
+        if (!wanted)
+            return 0;
+        lookup->tests[at] = (struct test){term->field, term->operation, wanted, term->members == Py_None ? NULL : term->members};
+    }
+    return 1;
+}
+
+/* Ranges */
+
+static PyObject *encoded(struct lookup *lookup, const struct outline *outline, Py_ssize_t field, PyObject *value)
+{
+    return keep(lookup, new_encoding(outline->index, field, value));
+}
+
+/* What the conditions allow of the field after the fixed ones. */
+static int find_limits(struct lookup *lookup, const struct outline *outline, struct span *limits)
+{
+    *limits = (struct span){outline->fields_count ? empty_bytes : present_byte, end_byte};
+    for (Py_ssize_t at = 0; at < outline->limits.count; at++) {
+        int term = outline->limits.all[at], operation = lookup->tests[term].operation;
+        PyObject *bound = encoded(lookup, outline, outline->fixed.count, lookup->values[term]);
+        if (operation == Py_GT || operation == Py_LE)
+            bound = prefix_end(lookup, bound);
+        if (!(operation == Py_GT || operation == Py_GE ? narrow(limits, bound, end_byte) : narrow(limits, present_byte, bound)))
+            return 0;
+    }
+    return 1;
+}
+
+/* Add the range whose fixed fields have these bytes, unless it is empty. */
+static int add_range(struct lookup *lookup, const struct outline *outline, PyObject *ranges, PyObject *base, struct span limits)
+{
+    int is_complete = outline->fields_count && outline->fixed.count == outline->fields_count;
+    struct span span = {joined(lookup, base, limits.start), NULL}, keys;
+    if (!span.start || !(span.end = is_complete ? prefix_end(lookup, base) : joined(lookup, base, limits.end)))
+        return 0;
+    if (!outline->fields_count)
+        base = present_byte;
+    for (Py_ssize_t at = 0; at < outline->on_keys.count; at++) {
+        PyObject *spans = PyTuple_GetItem(lookup->tests[outline->on_keys.all[at]].wanted, KEY_SET_SPANS);
+        if (!spans || !read_span(PyList_GetItem(spans, 0), &keys) ||
+            !narrow(&span, joined(lookup, base, keys.start), joined(lookup, base, keys.end)))
+            return 0;
+    }
+    return !is_less(span.start, span.end) ||
+           (PyList_Append(ranges, base) == 0 && PyList_Append(ranges, span.start) == 0 && PyList_Append(ranges, span.end) == 0);
+}
+
+/* The different encodings of a tuple's values, in order. */
+static PyObject *points_of(struct lookup *lookup, const struct outline *outline, Py_ssize_t field, PyObject *values)
+{
+    PyObject *points = keep(lookup, PyDict_New());
+    for (Py_ssize_t at = 0; points && at < Py_SIZE(values); at++) {
+        PyObject *point = encoded(lookup, outline, field, PyTuple_GetItem(values, at));
+        if (!point || PyDict_SetItem(points, point, Py_None) < 0)
+            return NULL;
+    }
+    points = points ? keep(lookup, PyDict_Keys(points)) : NULL;
+    return points && PyList_Sort(points) == 0 ? points : NULL;
+}
+
+PyObject *ranges_of(struct lookup *lookup, const struct outline *outline)
+{
+    PyObject *before = empty_bytes, *points = NULL, *after = empty_bytes;
+    for (Py_ssize_t field = 0; field < outline->fixed.count; field++) {
+        int term = outline->fixed.all[field];
+        PyObject **part = points ? &after : &before, *value = lookup->values[term];
+        if (lookup->tests[term].operation == OPERATION_IN ? !(points = points_of(lookup, outline, field, value))
+                                                          : !(*part = joined(lookup, *part, encoded(lookup, outline, field, value))))
+            return NULL;
+    }
+    struct span limits;
+    PyObject *ranges = find_limits(lookup, outline, &limits) ? keep(lookup, PyList_New(0)) : NULL;
+    for (Py_ssize_t at = 0; ranges && at < (points ? Py_SIZE(points) : 1); at++) {
+        PyObject *base = points ? joined(lookup, joined(lookup, before, PyList_GetItem(points, at)), after) : before;
+        if (!base || !add_range(lookup, outline, ranges, base, limits))
+            return NULL;
+    }
+    return ranges;
+}
+
+int skip_to_cursor(struct lookup *lookup, const struct outline *outline, PyObject *base, struct span *span)
+{
+    const struct reader *reader = lookup->reader;
+    PyObject *values = PyTuple_GetItem(lookup->cursor, CURSOR_VALUES), *key = PyTuple_GetItem(lookup->cursor, CURSOR_KEY);
+    if (!values || !key || outline->fixed.count + reader->order_fields_count != outline->fields_count)
+        return 0;
+    for (Py_ssize_t at = 0; base && at < reader->order_fields_count; at++) {
+        PyObject *value = keep(lookup, PySequence_GetItem(values, at));
+        base = value ? joined(lookup, base, encoded(lookup, outline, outline->fixed.count + at, value)) : NULL;
+    }
+    struct span place;
+    if (!base || !read_span(keep(lookup, PyObject_Vectorcall(reader->span_of_key, &key, 1, NULL)), &place))
+        return 0;
+    return reader->is_backward ? narrow(span, span->start, joined(lookup, base, place.start))
+                               : narrow(span, joined(lookup, base, place.end), span->end);
+}
