@@ -11,6 +11,7 @@ from decimal import Decimal
 from enum import Enum, EnumType, Flag, IntEnum
 from functools import cache, lru_cache
 from inspect import getattr_static
+from operator import is_
 from types import FunctionType, MemberDescriptorType, NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin, get_type_hints
 
@@ -29,6 +30,9 @@ FIELDS_MAX = 15
 NAME_BYTES_MAX = 31
 HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
 OWN = ("__new__", "__setattr__", "__getattribute__")
+CONSTRAINTS_KEY = "constraints"
+"""In the `extra` of a `msgspec.Meta`, which carries them to msgspec's description of a type."""
+CONSTRAINT_LIBRARIES = ("annotated_types", "pydantic")
 CLASSES_MAX = 1 << 18
 """Results are cached by class: every machine needs them, and a simulation makes thousands. Each machine
 asks for all classes in turn, so a cache that is too small never hits. This one holds two builds that use
@@ -59,7 +63,8 @@ def _codec(
     """`outer`: the classes in which this one is nested. A row is state, which has the newest names."""
     names, is_in_dict = field_names(cls), cls.__dictoffset__ != 0
     defaults = {} if outer else {field.name: field.default for field in attrs.fields(cls)}
-    places = _places({name: hints[name] for name in names}, defaults, (*outer, cls))
+    hints = {name: _without_constraints(hints[name]) for name in names}
+    places = _places(hints, defaults, (*outer, cls))
     if places is None:
         return None
     holds, forms = places
@@ -100,6 +105,25 @@ def _places(
         default = [None] if is_optional and name in defaults and defaults[name] is None else []
         forms[name], holds[name] = form, (KINDS[NoneType] * is_optional, lists, *default)
     return holds, forms
+
+
+def _without_constraints(hint: Any) -> Any:
+    """No decoder applies those of fields/constraints.py, so the codec's users must check them."""
+    origin, parts = get_origin(hint), get_args(hint)
+    if origin not in (Annotated, Union, UnionType, list, tuple, dict):
+        return hint
+    bare = tuple(_without_constraints(part) for part in parts if not _is_constraint(part))
+    if len(bare) == len(parts) and all(map(is_, bare, parts)):
+        return hint
+    if origin is Annotated and len(bare) == 1:
+        return bare[0]
+    return cast(Any, Union if origin is UnionType else origin)[bare]
+
+
+def _is_constraint(note: Any) -> bool:
+    if isinstance(note, msgspec.Meta):
+        return [*(note.extra or ())] == [CONSTRAINTS_KEY] and note == msgspec.Meta(extra=note.extra)
+    return note.__class__.__module__.partition(".")[0] in CONSTRAINT_LIBRARIES
 
 
 def _oldest_names(cls: type) -> dict[str, str]:

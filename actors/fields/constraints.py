@@ -21,15 +21,13 @@ from msgspec import inspect
 
 from ..codec.containers import TypedDictType
 from ..codec.field_types import class_of_values, has_only_scalars
-from ..codec.message_codec import CLASSES_MAX
+from ..codec.message_codec import CLASSES_MAX, CONSTRAINT_LIBRARIES, CONSTRAINTS_KEY
 from ..codec.unions import expanded
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..table import Table, table_hint
 
-KEY = "constraints"
-"""In the `extra` of a `msgspec.Meta`, which carries them to msgspec's description of a type."""
-LIBRARIES = ("annotated_types", "pydantic")
+KEY = CONSTRAINTS_KEY
 HARMLESS = ("strict", "unit", "documentation", "fail_fast", "union_mode")
 """Metadata that asks for nothing, or for what leftfold does anyway."""
 MAPPINGS = (dict, Table)
@@ -130,7 +128,7 @@ def _options(notes: Iterable[Any]) -> Iterator[tuple[str, Any]]:
         name, library = note.__class__.__name__, note.__class__.__module__.partition(".")[0]
         if getattr(note, "__is_annotated_types_grouped_metadata__", False) is True:
             yield from _options(note)
-        elif library not in LIBRARIES or (name == "Timezone" and note.tz is ...):
+        elif library not in CONSTRAINT_LIBRARIES or (name == "Timezone" and note.tz is ...):
             continue
         elif name == "FieldInfo":
             yield from _options(note.metadata)

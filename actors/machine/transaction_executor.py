@@ -163,7 +163,9 @@ class TransactionExecutor(Executor):
 
     def _describe_actors(self, actor: ActorType) -> dict[str, Any]:
         """A `struct actors`."""
-        emits = {cls: (id, codec_for(cls)) for cls, id in actor.emits.items()}
+        emits = {
+            cls: (id, None if checker(cls) else codec_for(cls)) for cls, id in actor.emits.items()
+        }
         timers = {
             route.message: (id, None if checker(route.message) else codec_for(route.message))
             for id, route in self._app.timers.items()

@@ -4,6 +4,8 @@ import math
 from dataclasses import dataclass, field
 from datetime import date
 from decimal import Decimal
+from functools import partial
+from random import Random
 from typing import Annotated
 from uuid import UUID
 
@@ -15,6 +17,7 @@ from annotated_types import Ge, Gt, MaxLen
 from pydantic import Field, PositiveInt
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, Table, command, event, index, query
+from leftfold.actors.codec.message_codec import codec_for
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
@@ -207,6 +210,40 @@ def test_a_pydantic_dataclass_is_an_argument_and_a_field_as_a_default_gets_a_war
     parcel.grams = 0
     with pytest.raises(Rejected, match=r"parcel\.grams must be greater than 0"):
         depot.send(parcel, 1)
+
+
+@dataclass
+class Leg:
+    odds: Annotated[Decimal, Gt(1)]
+
+
+class Slip(Actor[str]):
+    @command
+    def fill(
+        self,
+        legs: Annotated[list[Leg], MaxLen(2)],
+        stakes: dict[str, PositiveInt],
+        note: Annotated[str, MaxLen(3)] | None,
+    ) -> None:
+        pass
+
+    @command
+    def bound(self, count: Annotated[int, Gt(0), msgspec.Meta(le=5)]) -> None:
+        pass
+
+
+def test_c_reads_and_writes_a_message_with_constraints_as_msgspec_does():
+    rng, fold = Random(1), Folded(App(actors=[Slip]))
+    for _ in range(200):
+        legs = [Leg(rng.choice(DECIMALS)) for _ in range(rng.randrange(4))]
+        stake, note = rng.choice(NUMBERS[:-1]), rng.choice([None, *TEXTS])
+        message = Slip.fill(legs, {"a": stake}, note)
+        codec, body = codec_for(type(message)), msgspec.msgpack.encode(message)
+        is_valid = len(legs) < 3 and all(leg.odds > 1 for leg in legs) and stake > 0
+
+        assert (codec.encode(message), codec.decode(body)) == (body, message)
+        assert passes(partial(fold.ask, "a"), message) == (is_valid and len(note or "") < 4)
+    assert codec_for(type(Slip.bound(1))) is None, "only msgspec applies its own bounds"
 
 
 def test_a_constraint_does_not_change_the_schema():
