@@ -7,7 +7,6 @@ machine is created, so snapshots do not contain it. index.c keeps it up to date.
 
 from collections.abc import Callable, Container
 from contextlib import suppress
-from datetime import datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
@@ -33,20 +32,12 @@ from ..schema.routes import ActorType, decode_key
 from ..table import Table
 from ..transaction.shapes import converter, hint_of, slot_owner
 from .keys import order_of, rank_of_parts
-from .sortable import ABSENT, ENCODERS, END, EPOCH, NUMBERED, PRESENT, encode_integer, prefix_end
+from .sortable import ABSENT, ENCODERS, END, PRESENT, REDUCERS, encode_integer, prefix_end
 
 T = TypeVar("T")
 DUPLICATES_SHOWN_MAX = 5
 KEY = "key"
 """Every index ends with it. This is also the name of the index without fields."""
-REDUCERS: dict[type, Callable[[Any], bytes | int | None]] = {
-    **ENCODERS,
-    **NUMBERED,
-    Decimal: _native.encode_decimal,
-    datetime: partial(_native.microseconds_since, EPOCH),
-    timedelta: _native.microseconds_in,
-}
-"""For index.c: a value's bytes, or an integer that has the same. None leaves it to `encode`."""
 
 
 @attrs.frozen

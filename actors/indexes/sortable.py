@@ -3,10 +3,13 @@
 from collections.abc import Callable
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from functools import partial
 from math import isnan
 from struct import pack
 from typing import Any
 from uuid import UUID
+
+from .. import _native
 
 ABSENT, PRESENT, END = b"\0", b"\1", b"\xff"
 """The first byte of None, that of most other values, and a bound above all entries."""
@@ -96,3 +99,11 @@ ENCODERS: dict[type, Callable[[Any], bytes]] = {
     Decimal: _decimal,
     UUID: lambda id: PRESENT + id.bytes,
 }
+REDUCERS: dict[type, Callable[[Any], bytes | int | None]] = {
+    **ENCODERS,
+    **NUMBERED,
+    Decimal: _native.encode_decimal,
+    datetime: partial(_native.microseconds_since, EPOCH),
+    timedelta: _native.microseconds_in,
+}
+"""For index.c: a value's bytes, or an integer that has the same. None leaves it to `encode`."""

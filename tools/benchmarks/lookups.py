@@ -65,7 +65,7 @@ class Contest:
 
     def measure(self, kind: str, rounds: int) -> dict[str, float]:
         """Check some results of this kind of lookup, and then time it."""
-        calls, sql, _ = KINDS[kind]
+        calls, sql = KINDS[kind].calls, KINDS[kind].sql
         for values in (self._draw() for _ in range(min(calls, CHECKED_CALLS))):
             rows = self._database.execute(sql, values._asdict())
             self._ours_ns(kind, [values], expected=[str(first) for (first,) in rows])

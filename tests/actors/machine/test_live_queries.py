@@ -161,6 +161,8 @@ def test_live_queries_keep_no_memory():
     def blocks_after_all():
         for body in requests:
             report(fold, body)
+        # That cache keeps the names by which C has looked methods up.
+        (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()
         gc.collect()
         return sys.getallocatedblocks()
 

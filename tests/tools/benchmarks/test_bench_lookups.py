@@ -1,6 +1,7 @@
 """Each kind of lookup finds what SQLite finds, and both are timed."""
 
 import pytest
+from attrs import evolve
 
 from leftfold.tools.benchmarks import lookups
 
@@ -17,7 +18,7 @@ def test_each_kind_is_checked_and_timed(capsys):
 
 def test_a_result_that_differs_from_sqlite_stops_the_run(monkeypatch):
     name, kind = next(iter(lookups.KINDS.items()))
-    monkeypatch.setitem(lookups.KINDS, name, kind._replace(run=lambda _: []))
+    monkeypatch.setitem(lookups.KINDS, name, evolve(kind, run=lambda _: []))
 
     with pytest.raises(AssertionError, match="and SQLite"):
         lookups.run(loans=2_000, rounds=1)

@@ -5,6 +5,8 @@ from datetime import UTC, datetime, timedelta
 from enum import Enum
 from typing import NamedTuple
 
+from attrs import frozen
+
 from leftfold import Actor, App, Index, Rejected, command, index, query
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
@@ -43,7 +45,8 @@ class Given(NamedTuple):
     due: datetime
 
 
-class Kind(NamedTuple):
+@frozen
+class Kind:
     """A kind of lookup. A member has 10 loans, a book 100, and a branch 2,000."""
 
     calls: int

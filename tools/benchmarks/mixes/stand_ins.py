@@ -201,8 +201,8 @@ def _first_argument(first: object = None, *_: object, **_options: object) -> obj
     return first
 
 
-def _record(cls: type | None = None, **_: object) -> object:
-    return dataclass(cls) if cls else dataclass
+def _record(cls: type[object] | None = None, **_: object) -> object:
+    return dataclass(cls) if cls else _record
 
 
 def stand_ins(actor: type) -> SimpleNamespace:
