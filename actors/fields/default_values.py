@@ -49,7 +49,7 @@ def _copier(value: Any) -> Callable[[Any], object]:
     """The fastest function that does for this value what `deepcopy` does."""
     cls = value.__class__
     if cls in (list, dict, set) and not value:
-        return cls.copy
+        return cast(Any, cls).copy
     return _copy_tree if _is_tree(value, {}) else deepcopy
 
 
@@ -87,7 +87,7 @@ def _copy_tree(value: Any) -> Any:
     if hasattr(copy, "__setstate__"):
         copy.__setstate__(state)
     else:
-        vars(copy).update(state)
+        cast(Any, vars(copy)).update(state)
     return copy
 
 
