@@ -38,7 +38,8 @@ PATHS = (
 """In the config file, these are relative to its folder, wherever the replica is started."""
 SHARED = (
     *("backup", "backup-every", "backup-keep", "backup-max-age", "backup-encrypt-to"),
-    *("forget-after", "snapshot-log-mib", "snapshot-at-stop", "memory-max-gib", "disk-max-gib"),
+    *("forget-after", "keep-history", "keep-before-release"),
+    *("snapshot-log-mib", "snapshot-at-stop", "memory-max-gib", "disk-max-gib"),
     *("handler-budget-ms", "query-budget-ms", "drain-s", "placement", "election-ms"),
     *("any-build", "follower-logs", "fast-path"),
 )

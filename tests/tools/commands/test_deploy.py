@@ -220,6 +220,7 @@ def test_wrong_options_write_nothing(
 def test_encryption_and_the_periods_of_forgetting_are_carried_over(platform, capsys):
     Path("leftfold.toml").write_text(
         '[run]\nport = 1\nforget-after = "14d"\nbackup-max-age = "7d"\n'
+        'keep-history = "3d"\nkeep-before-release = "2d"\n'
         'backup-encrypt-to = ["age1a", "ssh-ed25519 AAAA ops@bank"]\n'
     )
 
@@ -229,6 +230,7 @@ def test_encryption_and_the_periods_of_forgetting_are_carried_over(platform, cap
     config = next(text for name, text in files.items() if name.endswith("leftfold.toml"))
     run = tomllib.loads(config)["run"]
     assert (run["port"], run["forget-after"], run["backup-max-age"]) == (7700, "14d", "7d")
+    assert (run["keep-history"], run["keep-before-release"]) == ("3d", "2d")
     assert run["backup-encrypt-to"] == ["age1a", "ssh-ed25519 AAAA ops@bank"]
     assert platform == "systemd" or "leftfold[age," in files["Containerfile"]
 
