@@ -59,7 +59,15 @@ def _codec(module: str, name: str, hint: object) -> FieldCodec:
     with code_of_a_log():  # The verdict must not depend on where this replica got the code.
         box = make_message(type(name, (), body), None, (name,))
         check_types(box, is_last_try=True)
-    return FieldCodec(box, decoder(box), codec_for(box))
+    return FieldCodec(box, decoder(box), _codec_in_c(box))
+
+
+def _codec_in_c(box: type) -> _native.MessageCodec | None:
+    """C only saves time, so it must not decide whether a field is sent."""
+    try:
+        return codec_for(box)
+    except (TypeError, NameError):  # Such as an annotation that cannot be hashed.
+        return None
 
 
 _PLAIN_CODEC = _codec(__name__, "attribute", PLAIN)

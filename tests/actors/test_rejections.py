@@ -3,6 +3,7 @@
 import pickle
 from dataclasses import dataclass
 from decimal import Decimal
+from typing import Annotated
 
 import pytest
 from refusing import Cart, CartError, Line, OverBudget, SoldOut, TooMany, app
@@ -54,6 +55,14 @@ def test_a_dataclass_a_constructor_and_a_query():
     assert (sold_out.value.item, sold_out.value.reason) == ("unicorn", "no unicorn left")
     for error in (too_many.value, pickle.loads(pickle.dumps(too_many.value))):
         assert (str(error), error.allowed, error.surplus) == ("5 are too many", {1, 2, 3}, 2)
+
+
+def test_a_field_whose_annotation_cannot_be_hashed_is_sent():
+    class TooFar(Rejected):
+        distance: Annotated[int, {"unit": "km"}]
+
+    body = encode_rejection(TooFar("no", distance=7), 100, 1_000)
+    assert body == b"no\xff\x92\x91\xa6TooFar\x81\xa8distance\x07"
 
 
 @dataclass
