@@ -26,6 +26,7 @@ from .codec import DEADLINE_S
 from .errors import (
     BadRequest,
     ClientError,
+    DiskFull,
     Forbidden,
     NoSuchActor,
     SessionExpired,
@@ -121,6 +122,8 @@ class ServiceClient:
     cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
     _connecting: asyncio.Lock = field(factory=asyncio.Lock, init=False)
     _outage: Outage = field(init=False)
+    _awaits_space: bool = field(default=False, init=False)
+    """A full disk has refused a command. It still serves queries, so those do not end the outage."""
 
     async def __aenter__(self) -> Self:
         self._outage = self.outage_of("the cluster")
@@ -196,6 +199,9 @@ class ServiceClient:
                 raise OperatorError(
                     f"The cluster refuses: {error}. Set LEFTFOLD_TOKEN to one with the role worker."
                 ) from None
+            except DiskFull as error:  # A new connection would be accepted, and fare no better.
+                self._awaits_space |= not is_query
+                await self._outage.wait(error)
             except ClientError as error:
                 if isinstance(error, SessionExpired) and client.session.dead is None:
                     continue  # The client has a new session, and the cluster is there.
@@ -205,7 +211,9 @@ class ServiceClient:
                     if not was_paused:
                         await self._outage.wait(error)
             else:
-                self._outage.end()
+                self._awaits_space &= is_query
+                if not self._awaits_space:
+                    self._outage.end()
                 return reply
 
     async def _connect(self) -> Client:

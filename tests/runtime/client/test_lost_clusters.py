@@ -6,11 +6,13 @@ import time
 import pytest
 from harnesses.scripted_replicas import ScriptedCluster
 
-from leftfold.actors.ledger import app
+from leftfold.actors.ledger import BalanceOf, Deposit, app
 from leftfold.actors.system_messages.system_requests import ReadIds, ReadOverview
+from leftfold.runtime.client import service_client
 from leftfold.runtime.client.codec import DEADLINE_S
 from leftfold.runtime.client.reconnecting.liveness import PING_S, SILENCE_S, Liveness
 from leftfold.runtime.client.service_client import ServiceClient
+from leftfold.runtime.client.session import DISK_FULL
 from leftfold.runtime.errors import OperatorError
 
 
@@ -46,6 +48,54 @@ def test_a_worker_that_was_paused_during_a_request_does_not_blame_the_cluster(mo
         asyncio.run(run(cluster))
 
     assert reported == []
+
+
+@pytest.fixture
+def asking_the_bank(monkeypatch):
+    """Scripted replicas run no commands of workers."""
+    monkeypatch.setattr(service_client, "NO_KEY", "bank")
+
+
+@pytest.mark.usefixtures("asking_the_bank")
+def test_a_worker_waits_for_a_full_disk_on_one_connection_and_says_so_once():
+    async def run(cluster):
+        async with ServiceClient(cluster.text, lambda *line: reported.append(line)) as worker:
+            await worker._connect()
+            leader.refuses = (DISK_FULL, "no room")
+            asks = [asyncio.create_task(worker.ask(Deposit(name, 1))) for name in "abc"]
+            while len(leader.asked) < 10 and not asks[0].done():
+                await asyncio.sleep(0.01)
+            leader.refuses = None
+            await asyncio.gather(*asks)
+
+    reported = []
+    with ScriptedCluster(app, 1) as cluster:
+        leader = cluster.leader
+        asyncio.run(run(cluster))
+
+    assert leader.accepted == 1
+    assert [level for level, _ in reported] == ["warning", "info"]
+
+
+@pytest.mark.usefixtures("asking_the_bank")
+def test_a_query_that_a_full_disk_answers_does_not_end_the_wait_for_space():
+    async def run(cluster):
+        async with ServiceClient(cluster.text, lambda *line: reported.append(line)) as worker:
+            await worker.ask(Deposit("a", 1))
+            cluster.leader.refuses = (DISK_FULL, "no room")
+            ask = asyncio.create_task(worker.ask(Deposit("a", 1)))
+            while not reported and not ask.done():
+                await asyncio.sleep(0.01)
+            ask.cancel()
+            cluster.leader.refuses = None
+            await worker.query(BalanceOf("a"))
+            assert [level for level, _ in reported] == ["warning"]
+            await worker.ask(Deposit("a", 1))
+            assert [level for level, _ in reported] == ["warning", "info"]
+
+    reported = []
+    with ScriptedCluster(app, 1) as cluster:
+        asyncio.run(run(cluster))
 
 
 def gives_up(liveness, began_s, deadline_s):
