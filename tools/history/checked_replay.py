@@ -168,7 +168,7 @@ class Replay(Machine):
             ahead = Replay(self.app, self.limits, self.seed, state=self.state, load=self.load)
             ahead.take_check_of(self)
             ahead.failures.recent.update(self.failures.recent)
-            for position in self._skips:
+            for position in self._cursor.skips:
                 ahead.skip(*position)
             for entry, body in self._history.entries(self.state.index + 1, last):
                 ahead.replay(entry, body)
