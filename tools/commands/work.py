@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import sys
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Annotated
@@ -56,6 +57,9 @@ def work(
     json
         Print each line as a JSON object.
     """
+    # In a service's log, what an effect prints would otherwise appear only when the worker exits.
+    if reconfigure := getattr(sys.stdout, "reconfigure", None):
+        reconfigure(line_buffering=True)
     loaded = load_app(app)
     effects = {id: cls for id, cls in loaded.messages.items() if is_effect(cls)}
     if not effects:
