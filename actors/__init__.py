@@ -173,7 +173,10 @@ class _LazyPackage(ModuleType):
                 return import_module(f"{__name__}.{name}")
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}", name=name)
         for module, names in _NAMES.items():
-            defined = vars(import_module(f"{__name__}.{module}"))
+            try:
+                defined = vars(import_module(f"{__name__}.{module}"))
+            except AttributeError as error:  # `from ... import` would report only a missing name.
+                raise ImportError(f"cannot import {__name__}.{module}: {error}") from error
             vars(self).update((each, defined[each]) for each in names.split())
         ModuleType.__setattr__(self, "__class__", ModuleType)
         return vars(self)[name]

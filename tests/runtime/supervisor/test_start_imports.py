@@ -154,6 +154,19 @@ assert callable(actors.message) and callable(actors.effect) and type(actors) is 
     assert python(source).stderr == ""
 
 
+@pytest.mark.campaign
+def test_an_outdated_extension_is_not_reported_as_a_missing_name():
+    source = """
+from leftfold.actors import _native
+del _native.encode_decimal
+try:
+    from leftfold import Actor
+except ImportError as error:
+    print(error)
+"""
+    assert "_native' has no attribute 'encode_decimal'" in python(source).stdout
+
+
 @pytest.mark.parametrize("module", [job_requests, operator_requests, system_requests, web_requests])
 def test_system_messages_pass_the_check_that_a_start_skips(module):
     classes = [cls for cls in vars(module).values() if isinstance(cls, type) and is_message(cls)]
