@@ -57,7 +57,8 @@ class Tally(Actor[str]):
     total: int = 0
 
     @command
-    def add(self, amount: int, *, notes: list[str] | None = None) -> int:
+    def add(self, amount: int, *, notes: set[str] | None = None) -> int:
+        """The set keeps this message out of C, so that the tests reach the clients' Python."""
         if amount < 0:
             raise Rejected("negative")
         self.total += amount
@@ -382,7 +383,7 @@ def copies(value):
 
 def test_commands_and_events_survive_pickle_and_copy(client):
     received = next(client.events(actor=Tally))
-    for value in (Tally.add(5, notes=["x"]), Tally.read(), add_to_both(1), Tally.add, received):
+    for value in (Tally.add(5, notes={"x"}), Tally.read(), add_to_both(1), Tally.add, received):
         assert all(each == value and type(each) is type(value) for each in copies(value))
     assert [client.ask("a", each) for each in copies(Tally.add(1))] == [1, 2, 3, 4]
 
