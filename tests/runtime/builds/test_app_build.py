@@ -162,10 +162,11 @@ def test_a_named_build_changes_with_the_fix_sessions_that_it_uses() -> None:
     assert build_of(App(actors=[Member], build="7")).names == ("7-fix3",)
 
 
-def test_an_example_has_one_build_under_both_of_its_paths() -> None:
+def test_an_example_has_one_build_under_both_of_its_paths(tmp_path) -> None:
     released = build_of(ledger.app, "leftfold.actors.ledger")
 
-    assert build_of(ledger.app, "leftfold.actors.examples.ledger") == released
+    app = load_app("leftfold.actors.examples.ledger:app", tmp_path)
+    assert build_of(app, "leftfold.actors.examples.ledger") == released
 
 
 def test_a_stored_build_gets_its_own_copy_of_an_example_through_an_alias(tmp_path) -> None:
