@@ -58,7 +58,7 @@ web_calls.c        those within a web server's requests
                    test_guards_in_c.py
 live_queries.c     a live query for one admitted caller, and the report of what it has read
                    repeats `track` in requests/tracked_queries.py
-                   test_live_queries.py
+                   test_live_query_loop.py
 context_calls.c    `send`, `emit` and `ask` of the context
                    repeats `_send` and `_ask` in transaction_context.py, `emit` in actors/context.py
                    test_context_shortcuts.py
