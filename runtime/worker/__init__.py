@@ -2,6 +2,7 @@
 
 process.py          leases effects, calls their functions, and reports how they ended
 functions.py        finds the functions that are marked with @runs
+leased_effects.py   reads an effect with this worker's classes, and refuses one that does not fit
 missing_functions.py  warns of effects that wait, and that this worker cannot run
 cancellations.py    tells running attempts that their effects were cancelled
 slots.py            shares the concurrency between effect classes and hosts

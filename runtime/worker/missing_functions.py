@@ -13,6 +13,10 @@ from .process import Worker
 
 CHECK_S = 30.0
 CHECKS_PER_WARNING = 10
+NO_FUNCTION = (
+    "and this one has no function for it: start one with the module that has its @runs function"
+)
+NO_CLASS = "and this one's code lacks that class: restart the workers with the active code"
 
 
 async def warn_of_missing_functions(worker: Worker) -> None:
@@ -30,9 +34,7 @@ async def warn_of_missing_functions(worker: Worker) -> None:
             unmoved = {key: unmoved.get(key, -1) + 1 for key in queues}
             for key, count in queues.items():
                 if unmoved[key] % CHECKS_PER_WARNING == 1:
-                    worker.cluster.report(
-                        "warning",
-                        f"No worker takes {count.name} ({count.pending:,} pending), and this one has "
-                        "no function for it: start one with the module that has its @runs function.",
-                    )
+                    cause = NO_FUNCTION if count.message_id in worker.app.messages else NO_CLASS
+                    warning = f"No worker takes {count.name} ({count.pending:,} pending), {cause}."
+                    worker.cluster.report("warning", warning)
         await asyncio.sleep(CHECK_S)

@@ -55,6 +55,7 @@ from .hung_calls import (
     WorkerHangs,
 )
 from .lease_timer import LeaseTimer
+from .leased_effects import read_effect
 from .places import place_of, stack_of_coroutine, stack_of_thread
 from .slots import Slot, Slots
 from .threads import Threads
@@ -391,7 +392,7 @@ class Worker:
     async def _outcome(
         self, pending: PendingEffect, attempt: Attempt, lease: LeaseTimer
     ) -> Outcome:
-        effect = self.app.decode_whole(pending.message_id, pending.body, pending.version)
+        effect = read_effect(self.app, pending)
         result = await self._call(self.functions[pending.message_id], effect, attempt, lease)
         await self._ids.refresh(self.cluster)  # The class of the result may be new.
         app = self._ids.app

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from apps import charging
 from apps.unheard import Text, User, app
 from services.external_services import FoldedCluster, until
 
@@ -30,3 +31,17 @@ def test_it_repeats_the_warning_for_a_queue_that_does_not_move(monkeypatch):
     asyncio.run(main())
 
     assert all(line.startswith("No worker takes Mail (1 pending)") for line in cluster.logged)
+
+
+def test_a_worker_whose_code_lacks_the_class_asks_for_a_restart(monkeypatch):
+    async def main():
+        task = asyncio.create_task(missing_functions.warn_of_missing_functions(worker))
+        await until(lambda: cluster.logged, task)
+
+    monkeypatch.setattr(missing_functions, "CHECK_S", 0.001)
+    cluster = FoldedCluster(app)
+    cluster.fold.at(User, "ann").mail()
+    worker = Worker(charging.app, {}, cluster, 1)
+    asyncio.run(main())
+
+    assert cluster.logged[0].endswith("lacks that class: restart the workers with the active code.")
