@@ -193,6 +193,7 @@ class Consensus:
         lifecycle = self.lifecycle
         self.term.keep_time(now_ns)
         self.watchdog.check_logic(now_ns, is_serving=lifecycle.serving)
+        self.watchdog.check_disk(now_ns)
         self.proposer.measure_memory(now_ns)
         if not lifecycle.is_alone:
             if lifecycle.serving:  # Until then, this replica must repair a difference itself.

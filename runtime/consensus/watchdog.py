@@ -3,16 +3,18 @@
 Its checks warn the operator, or have a leader hand over to a member that would do better.
 """
 
-from attrs import define
+from attrs import define, field
 
 from ...shm import Counters
-from ..replica.config import NS_PER_MS
+from ..replica.config import NS_PER_MS, NS_PER_S
 from .leadership.disk_handover import DiskHandover
 from .leadership.leader_placement import LeaderPlacement
-from .leadership.logic_lag import LagHandover, Work
+from .leadership.logic_lag import STEP_NS_MAX, LagHandover, Work
 from .logic_feed import LogicFeed
 from .standstill import Standstill
 from .stragglers import Stragglers
+
+DISK_STALLED_NS = 10 * NS_PER_S
 
 
 @define(eq=False)
@@ -26,6 +28,9 @@ class Watchdog:
     standstill: Standstill
     stragglers: Stragglers
     counters: Counters
+    _durable: int = field(default=0, init=False)
+    _disk_checked_ns: int = field(default=0, init=False)
+    _disk_waited_ns: int = field(default=0, init=False)
 
     def check_logic(self, now_ns: int, *, is_serving: bool) -> None:
         """Measure how far logic is behind, and publish that."""
@@ -36,6 +41,17 @@ class Watchdog:
         self.lag_handover.poll(now_ns, is_serving=is_serving)
         self.counters.counters["logic_lag_ms"].set(lag.lag_ns // NS_PER_MS)
         self.counters.counters["logic_stalled"].set(lag.is_stalled)
+
+    def check_disk(self, now_ns: int) -> None:
+        """Publish whether the disk hangs. Nothing else shows that on a follower: it still answers its
+        leader, its logic has nothing to do, and a sync is timed only when it ends."""
+        raft = self.feed.raft
+        # A pause of the whole machine is not the disk's fault.
+        step_ns = min(now_ns - self._disk_checked_ns, STEP_NS_MAX)
+        is_waiting = self._durable == raft.durable < raft.log.last
+        self._disk_waited_ns = self._disk_waited_ns + step_ns if is_waiting else 0
+        self._durable, self._disk_checked_ns = raft.durable, now_ns
+        self.counters.counters["disk_stalled"].set(self._disk_waited_ns >= DISK_STALLED_NS)
 
     def check_members(self, now_ns: int, *, is_fit_to_lead: bool) -> None:
         """Run the checks that need other members."""

@@ -65,7 +65,7 @@ _SCHEMAS = {
         counters=(
             *("commands", "refused", "entries", "commit_index", "applied_index", "term"),
             *("snapshot_index", "log_first_index", "role", "leader"),
-            *("logic_lag_ms", "logic_stalled"),
+            *("logic_lag_ms", "logic_stalled", "disk_stalled", "disk_full"),
             *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
             *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
             *("election_timeout_ms", "snapshot_received_bytes", "snapshot_incoming_bytes"),

@@ -33,9 +33,27 @@ def test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later():
         cluster.run_until(lambda: full.said("The disk is nearly full"))
         cluster.run(1)
         assert full.is_up and full.applied < leader.applied and cluster.leader() is leader
+        assert full.counter("disk_full") and not leader.counter("disk_full")
         full.disk.is_nearly_full = False
         cluster.run_until(lambda: full.said("There is room on disk again"))
-        assert load.longest_wait_s() < 0.1
+        assert load.longest_wait_s() < 0.1 and not full.counter("disk_full")
+
+
+def test_a_follower_whose_disk_hangs_says_so_unless_it_has_nothing_to_store():
+    with Cluster(APP) as cluster:
+        add_many(cluster, 1)
+        cluster.converge()
+        hung = cluster.followers()[0]
+        cluster.run(11)
+        assert not any(replica.counter("disk_stalled") for replica in cluster)
+        hung.pause("journal")
+        add_many(cluster, 1)
+        cluster.run(5)
+        assert not hung.counter("disk_stalled")
+        cluster.run(6)
+        assert [replica for replica in cluster if replica.counter("disk_stalled")] == [hung]
+        hung.resume()
+        cluster.run_until(lambda: not hung.counter("disk_stalled"))
 
 
 @pytest.mark.campaign

@@ -3,9 +3,10 @@
 Time is divided into periods, the same on all machines. A replica takes a backup when its slot in a
 period has begun and the store has none for that period. Followers go first, in order of id, and the
 leader last, so with a shared store it only acts if no follower did. There is no lock, so replicas
-that start together may each take one. A replica that is not serving takes none, since its stale
-state would displace newer backups. Backups that reach their maximum age are removed in any case.
-Only those of the replica's own history count; it warns of any others as soon as it serves.
+that start together may each take one. A replica that is not serving takes none, nor does a follower
+whose disk is full, since its stale state would take the place of a newer backup. Backups that reach
+their maximum age are removed in any case. Only those of the replica's own history count; it warns of
+any others as soon as it serves.
 """
 
 import time
@@ -157,6 +158,11 @@ class Schedule:
                 f"{self.directory}`."
             )
         self._served_s = now_s
+        if health.declines_entries:
+            raise OperatorError(
+                "This follower's disk is full, so its log is out of date. Free some space; until "
+                "then, backups are left to the other replicas."
+            )
         is_due = now_s % self.every_s >= self._offset_s(identity.replica_id, health.is_leader)
         if not is_due and self._others is not None:
             return
@@ -224,6 +230,5 @@ class Schedule:
         try:
             self._record_at(now_s).save(self.directory)
         except OSError as error:
-            self.warn(
-                f"Status and metrics cannot show backups: {error.filename}: {error.strerror}."
-            )
+            where = error.filename or self.directory
+            self.warn(f"Status and metrics cannot show backups: {where}: {error.strerror}.")

@@ -30,6 +30,7 @@ from ..replicas.fix_record import FIX_RECORD_NAME
 from ..replicas.lasting_path import lasting_path, renewable_path
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import misspelled_variables
+from ..replicas.servers import Servers
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..replicas.temporary_directory import remove_abandoned
 from ..terminal.background_output import BackgroundOutput
@@ -450,12 +451,10 @@ def run(
     running: list[Sidecar] = []
     try:
         with contextlib.ExitStack() as stack:
-            servers = None
+            servers = Servers.expecting(directory, web=has_web, fix=has_fix)
             if health is not None:
                 from ..replicas.health import serve_health
-                from ..replicas.servers import Servers
 
-                servers = Servers.expecting(web=has_web, fix=has_fix)
                 probes = serve_health(directory, start.host, health, servers.missing)
                 health_port = stack.enter_context(probes)
                 url = f"http://{address_text((start.host, health_port))}"
@@ -484,9 +483,9 @@ def run(
                     started = True
                     if warning := remember_keys(directory, backup_encrypt_to):
                         output.put("warning", {"sentence": warning})
+                    servers.record()
                     for sidecar in sidecars(supervisor.config, tuple(fields["address"])):
-                        if servers is not None:
-                            servers.watch(sidecar)
+                        servers.watch(sidecar)
                         running.append(stack.enter_context(sidecar))
 
             notifier = Notifier.from_environment() if end_with is None else Notifier()

@@ -37,12 +37,13 @@ from ..replicas.event_text import quarantine_lines
 from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import damaged_batch
 from ..replicas.fix_record import fix_lines, fix_status
-from ..replicas.health import health_for_clients, lag_line, memory_line
+from ..replicas.health import DISK_STALLED, health_for_clients, lag_line, memory_line
 from ..replicas.kept_record import kept_status
 from ..replicas.member_address import advertised
 from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.oldest_copies import forgetting_lines
 from ..replicas.own_credentials import use_credentials_of
+from ..replicas.servers import listening_servers, server_lines
 from ..replicas.status_file import FINAL_STATES, Sample, is_leftfold, take_sample
 from ..replicas.system_client import overview_fields, overview_lines
 from ..terminal.console import stdout_console
@@ -139,6 +140,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
     pids: dict[str, int] = record.get("pids", {})
     alive = {name: is_leftfold(pid) for name, pid in pids.items()}
     limits = TransportLimits()
+    is_ready = alive.get("supervisor") and record["state"] == "ready"
     is_leaderless = _counter(after, "consensus", "leader") == 0
     return {
         "directory": str(directory),
@@ -163,6 +165,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "backup": backup_status(directory, time.time()),
         "kept": kept_status(directory),
         "history": history_status(directory),
+        "servers": listening_servers(directory) if is_ready else {},
         "fix": fix_status(directory, time.time()),
         "certificate_end_s": _counter(after, "gateway", "certificate_end_s") or None,
         "server_certificates_end_s": certificate_ends(directory, time.time()),
@@ -337,6 +340,9 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append(leaderless)
     if report["alive"] and (lag := lag_line(report["counters"].get("consensus", {}))):
         lines.append(lag)
+    if report["alive"] and report["counters"].get("consensus", {}).get("disk_stalled"):
+        lines.append(f"{DISK_STALLED}: check the disk, and `dmesg`")
+    lines.extend(server_lines(report.get("servers", {})))
     if report["refusing"]:
         lines.append(f"commands are refused: {report['refusing']}")
     if report["clock"]:

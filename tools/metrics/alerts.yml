@@ -66,6 +66,14 @@ groups:
         annotations:
           summary: "The processes of {{ $labels.instance }} were started more than twice in 15 minutes."
           runbook: docs/operations/monitoring.md#leftfoldstartsagainandagain
+      # The average also catches a server that listens briefly between its crashes.
+      - alert: LeftfoldServerDown
+        expr: avg_over_time(leftfold_server_up[4m]) < 0.5 and on (job, instance) leftfold_ready == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.server }} server of {{ $labels.instance }} does not start, or keeps exiting."
+          runbook: docs/operations/monitoring.md#leftfoldserverdown
       # A release's new handler may fail before its first scrape, which `increase` would miss.
       - alert: LeftfoldHandlerFailing
         expr: >-
@@ -287,9 +295,20 @@ groups:
         annotations:
           summary: "The p99 sync latency is {{ $value | humanizeDuration }} on {{ $labels.instance }}."
           runbook: docs/operations/monitoring.md#leftfolddiskslow
+      - alert: LeftfoldDiskStalled
+        expr: leftfold_consensus_disk_stalled == 1 and leftfold_up == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has stopped storing the log."
+          runbook: docs/operations/monitoring.md#leftfolddiskstalled
+      # In a quiet cluster, a replica that has stopped would take days to lack 10,000 entries.
       - alert: LeftfoldReplicaBehind
         expr: >-
-          (max by (job) (leftfold_consensus_commit_index) - on (job) group_right () leftfold_logic_applied_index > 10000)
+          (
+            max by (job) (leftfold_consensus_commit_index) - on (job) group_right () leftfold_logic_applied_index > 10000
+            or max by (job) (leftfold_consensus_commit_index offset 2m) - on (job) group_right () leftfold_logic_applied_index > 0
+          )
           and leftfold_up == 1
         for: 5m
         labels: {severity: warning}

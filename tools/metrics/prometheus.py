@@ -24,6 +24,7 @@ from ..replicas.backup_record import BackupRecord
 from ..replicas.fix_record import COUNTERS as FIX_COUNTERS
 from ..replicas.fix_record import fix_status
 from ..replicas.health import LEADER
+from ..replicas.servers import listening_servers
 from .backlogs import backlog_metrics
 from .handler_times import HandlerNames, handler_counts
 from .sample import Reading, take_reading
@@ -84,6 +85,8 @@ HELP = {
         "leader": "The leader's id; 0 if none is known.",
         "logic_lag_ms": "How long the oldest committed entry or query has waited for the handlers.",
         "logic_stalled": "1 if the handlers have had work for 5 s and made no progress, else 0.",
+        "disk_stalled": "1 if the disk has had entries to store for 10 s and stored none, else 0.",
+        "disk_full": "1 if the disk is so full that the replica takes no new entries, else 0.",
         "memory_in_use_bytes": "Memory that counts toward the limit.",
         "memory_state_bytes": "The logic process's part of it, which is mostly the state.",
         "memory_limit_bytes": "The memory limit that has the least room left.",
@@ -169,7 +172,7 @@ GAUGES = {
     *("term", "role", "leader", "segments", "disk_bytes", "snapshot_written_bytes", "quarantined"),
     *("certificate_end_s", "certificate_expired", "token_file_unusable"),
     *("election_timeout_ms", "snapshot_received_bytes", "snapshot_incoming_bytes"),
-    *("logic_lag_ms", "logic_stalled"),
+    *("logic_lag_ms", "logic_stalled", "disk_stalled", "disk_full"),
     *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
     *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
     *("oldest_snapshot_index", "log_begin_ms", "kept_bytes", "kept_begin_ms"),
@@ -219,6 +222,7 @@ class Collector:
         yield from _state(reading)
         yield from _members(reading)
         yield from _backups(self.directory)
+        yield _servers(reading)
         yield from _fix(self.directory)
         yield from _oldest_copies(reading)
         yield from backlog_metrics(reading, time.time())
@@ -296,6 +300,21 @@ def _backups(directory: Path) -> "Iterator[Metric]":
             "Backups with this cluster's id that are of another history. They never expire.",
             record.of_other_histories,
         )
+
+
+def _servers(reading: Reading) -> "Metric":
+    """No samples unless the replica is ready, since only then does it start its servers."""
+    from prometheus_client.core import GaugeMetricFamily
+
+    up = GaugeMetricFamily(
+        "leftfold_server_up",
+        "Whether the replica's web server or FIX acceptor listens.",
+        labels=["server"],
+    )
+    if reading.state == "ready":
+        for server, listens in listening_servers(reading.directory).items():
+            up.add_metric([server], int(listens))
+    return up
 
 
 def _fix(directory: Path) -> "Iterator[Metric]":

@@ -115,13 +115,28 @@ class Target:
             return self.connect
         if not _has_data(self.directory):
             text = address_text(self._next_address())
-            if is_named or text != address_text((DEFAULT_HOST, DEFAULT_PORT)):
+            if why := self._why_without_data():
+                print(f"leftfold: Using {text}, since {why}.", file=sys.stderr)
+            elif is_named or text != address_text((DEFAULT_HOST, DEFAULT_PORT)):
                 print(f"leftfold: Using {text}.", file=sys.stderr)
             return text
         text = ",".join(map(address_text, self._stored_addresses()))
         if is_named or self.reason:
             self._say(f"{self.directory} at {text}")
         return text
+
+    def _why_without_data(self) -> str:
+        """Why a configured directory gives no address, and so no CA or token. Without this, whatever
+        answers at the configured address would seem to have a problem with TLS."""
+        if not self.reason:
+            return ""
+        try:
+            os.stat(self.directory / IDENTITY_NAME)
+        except PermissionError:
+            return f"this user may not read {self.directory} ({self.reason})"
+        except OSError:
+            pass
+        return f"{self.directory} ({self.reason}) holds no replica yet"
 
     def _stored_addresses(self) -> list[Address]:
         if layout := _layout_in(self.directory):

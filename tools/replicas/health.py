@@ -5,11 +5,11 @@
               and if its web server and FIX acceptor listen, where it has them
     /leader   200 if this replica is the leader
 
-Otherwise the answer is 503, with the reason as a line of text. A replica whose logic has stalled or
-whose gateway spins, or a follower that is far behind, does not count as serving. Nor, for probes and
-`status`, does one whose certificate has expired. The information comes from the files in the replica's
-directory, so a probe costs the replica nothing. The answers reveal only whether it is serving, and
-need neither TLS nor a token.
+Otherwise the answer is 503, with the reason as a line of text. A replica whose logic or disk has
+stalled or whose gateway spins, or a follower that is far behind, does not count as serving. Nor, for
+probes and `status`, does one whose certificate has expired. The information comes from the files in the
+replica's directory, so a probe costs the replica nothing. The answers reveal only whether it is
+serving, and need neither TLS nor a token.
 """
 
 import contextlib
@@ -37,6 +37,7 @@ from .status_file import FINAL_STATES, is_leftfold, take_sample
 LEADER = list(Role).index(Role.LEADER)
 """The value of consensus's `role` counter on a leader."""
 NOTICED_MS, FAR_BEHIND_MS = 1_000, 10_000
+DISK_STALLED = "its disk has stopped storing the log"
 CACHE_S = 0.2
 """How long an answer is cached, so that probes cannot hog the CPU."""
 REQUESTS_MAX = 32
@@ -51,6 +52,8 @@ class Health:
     is_serving: bool
     is_leader: bool
     description: str
+    declines_entries: bool = False
+    """Whether it is a follower with a full disk, whose log stands still while the cluster goes on."""
 
 
 def health_of(directory: Path) -> Health:
@@ -69,6 +72,8 @@ def health_of(directory: Path) -> Health:
     if record.get("gateway_spins"):
         return Health(True, False, False, "the gateway runs without serving")
     consensus = take_sample(directory).roles.get(CONSENSUS)
+    if consensus is not None and consensus.counters.get("disk_stalled"):
+        return Health(True, False, False, DISK_STALLED)
     leader = 0 if consensus is None else consensus.counters.get("leader", 0)
     if consensus is None or not leader:
         return Health(True, False, False, "no leader is known")
@@ -79,7 +84,8 @@ def health_of(directory: Path) -> Health:
     # A slow leader is still the only replica that answers.
     is_far_behind = not is_leader and consensus.counters.get("logic_lag_ms", 0) >= FAR_BEHIND_MS
     is_serving = not is_far_behind and not consensus.counters.get("logic_stalled")
-    return Health(True, is_serving, is_leader and is_serving, description)
+    declines_entries = not is_leader and bool(consensus.counters.get("disk_full"))
+    return Health(True, is_serving, is_leader and is_serving, description, declines_entries)
 
 
 def health_for_clients(directory: Path) -> Health:

@@ -1,10 +1,18 @@
-"""Whether a replica's web server and FIX acceptor listen. It is not ready for traffic until they do."""
+"""Whether a replica's web server and FIX acceptor listen. It is not ready for traffic until they do.
 
-from typing import Any, Self
+For `status` and the metrics, each has an empty file in the replica's directory, such as `web.up` or
+`web.down`. It is renamed, because that needs no free space.
+"""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Self
 
 from attrs import frozen
 
-from .sidecar import Sidecar
+if TYPE_CHECKING:
+    from .sidecar import Sidecar
 
 NAMES = {"web": "the web server", "fix": "the FIX acceptor"}
 
@@ -13,15 +21,27 @@ NAMES = {"web": "the web server", "fix": "the FIX acceptor"}
 class Servers:
     """The sidecars' threads write it, and the probes' threads read it."""
 
+    _directory: Path
     _is_listening: dict[str, bool]
     """By command. The keys never change, so no lock is needed."""
 
     @classmethod
-    def expecting(cls, **is_expected: bool) -> Self:
+    def expecting(cls, directory: Path, **is_expected: bool) -> Self:
         """Wait for the servers of these commands, which start only once the replica serves."""
-        return cls({command: False for command in NAMES if is_expected[command]})
+        return cls(directory, {command: False for command in NAMES if is_expected[command]})
 
-    def watch(self, sidecar: Sidecar) -> None:
+    def record(self) -> None:
+        """Replace the files of an earlier run. The replica must hold the directory's lock."""
+        for command in NAMES:
+            with suppress(OSError):
+                _path(self._directory, command, True).unlink(missing_ok=True)
+                down = _path(self._directory, command, False)
+                if command in self._is_listening:
+                    down.touch()
+                else:
+                    down.unlink(missing_ok=True)
+
+    def watch(self, sidecar: "Sidecar") -> None:
         """Follow the events of a sidecar that has not started yet, if it is one of the servers."""
         command, on_event = sidecar.arguments[0], sidecar.on_event
         if command not in self._is_listening:
@@ -29,7 +49,10 @@ class Servers:
 
         def note(event: str, fields: dict[str, Any]) -> None:
             if event in ("ready", "exited"):
-                self._is_listening[command] = event == "ready"
+                listens = self._is_listening[command] = event == "ready"
+                with suppress(OSError):  # After a failed start, it has that name already.
+                    before = _path(self._directory, command, not listens)
+                    before.rename(_path(self._directory, command, listens))
             on_event(event, fields)
 
         sidecar.on_event = note
@@ -37,3 +60,25 @@ class Servers:
     def missing(self) -> list[str]:
         """The names of those that do not listen."""
         return [NAMES[command] for command, listens in self._is_listening.items() if not listens]
+
+
+def listening_servers(directory: Path) -> dict[str, bool]:
+    """Whether each server of a ready replica listens, by command."""
+    servers: dict[str, bool] = {}
+    for command in NAMES:
+        for listens in False, True:
+            with suppress(OSError):
+                _path(directory, command, listens).stat()
+                servers[command] = listens
+    return servers
+
+
+def server_lines(servers: Mapping[str, bool]) -> Iterator[str]:
+    """Those that do not listen, for `status`."""
+    for command, listens in servers.items():
+        if not listens:
+            yield f"{NAMES[command]} is DOWN or still starting: see the replica's output"
+
+
+def _path(directory: Path, command: str, listens: bool) -> Path:
+    return directory / f"{command}.{'up' if listens else 'down'}"

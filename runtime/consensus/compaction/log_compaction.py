@@ -174,6 +174,7 @@ class LogCompaction:
             self.refusal = None
             self.report({"warning": "There is room on disk again; commands are accepted."})
         self.peers.disk_low = self.refusal is not None
+        self.counters.counters["disk_full"].set(self.peers.disk_low)
 
     def make_room(self, now_ns: int, propose_time: Callable[[], object] | None) -> int:
         """Take snapshots while the disk is low and nothing is being applied.

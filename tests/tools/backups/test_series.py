@@ -18,6 +18,7 @@ from services.s3 import mock_bucket
 from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.identity import member_identity, open_identity
+from leftfold.shm import Snapshot
 from leftfold.tools.backups import schedule, stores
 from leftfold.tools.backups.histories import Lineage, lineage_of
 from leftfold.tools.backups.series import Retention, StoredBackup, backups_among, choose
@@ -29,8 +30,10 @@ from leftfold.tools.history.comparing.digest_worker import digest_log
 from leftfold.tools.history.log_reader import open_history
 from leftfold.tools.history.moment import parse_moment
 from leftfold.tools.metrics.prometheus import Collector
+from leftfold.tools.replicas import health
 from leftfold.tools.replicas.backup_record import backup_lines, backup_status
 from leftfold.tools.replicas.health import Health
+from leftfold.tools.replicas.status_file import Sample
 
 CLUSTER = "ab" * 16
 MONDAY = datetime(2024, 1, 1, tzinfo=UTC)
@@ -186,6 +189,34 @@ def test_one_follower_takes_the_backup_and_the_leader_only_if_none_can(
     assert backup_status(tmp_path / "3", (now + 2 * HOUR).timestamp())["overdue"]
     assert any("No room." in line for line in warnings)
     assert any("cut off" in line for line in warnings)
+
+
+@pytest.mark.parametrize(
+    ("trouble", "leads", "is_taken"),
+    [("disk_full", False, False), ("disk_stalled", False, False), ("disk_full", True, True)],
+)
+def test_a_replica_whose_log_stands_still_leaves_the_backup_to_the_others(
+    trouble: str, leads: bool, is_taken: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    counters = {"leader": 1, "role": health.LEADER if leads else 0, trouble: 1}
+    sample = Sample(0, {"consensus": Snapshot(counters, {}, {})})
+    record = {"state": "ready", "pids": {"supervisor": 1}}
+    monkeypatch.setattr(health, "read_status", lambda _: record)
+    monkeypatch.setattr(health, "is_leftfold", lambda _: True)
+    monkeypatch.setattr(health, "take_sample", lambda _: sample)
+    open_identity(tmp_path, "a:b")
+    taken, warnings = [], []
+
+    def take() -> int:
+        taken.append(1)
+        return 1
+
+    hourly = schedule.Schedule(tmp_path, stores.Folder(tmp_path), 3600, take, warnings.append)
+    for minute in range(30):
+        hourly.poll(MONDAY.timestamp() + 60 * minute)
+
+    assert bool(taken) == is_taken
+    assert any("disk" in line for line in warnings) != is_taken
 
 
 def test_an_unverified_backup_counts_as_a_failure_and_is_not_taken_again(

@@ -5,6 +5,7 @@ import json
 import os
 import re
 import shutil
+import socket
 import urllib.error
 import urllib.request
 from collections.abc import Generator
@@ -20,7 +21,7 @@ from processes.turns import CLUSTER_TURNS
 
 from leftfold.tools.cli import call
 from leftfold.tools.replicas.local_cluster import free_ports
-from leftfold.tools.replicas.servers import Servers
+from leftfold.tools.replicas.servers import Servers, listening_servers
 from leftfold.tools.replicas.sidecar import Sidecar
 
 LEDGER = "leftfold.actors.ledger:app"
@@ -159,15 +160,42 @@ def test_a_replicas_servers_get_a_new_token_only_when_theirs_is_removed() -> Non
     assert "-secret" not in output.read_text()
 
 
-def test_a_server_is_missing_before_it_listens_and_after_it_exits() -> None:
-    servers = Servers.expecting(web=False, fix=True)
+def test_a_server_is_missing_before_it_listens_and_after_it_exits(tmp_path: Path) -> None:
+    (tmp_path / "web.down").touch()
+    (tmp_path / "fix.up").touch()
+    servers = Servers.expecting(tmp_path, web=False, fix=True)
+    servers.record()
+    assert listening_servers(tmp_path) == {"fix": False}
     acceptor = Sidecar(["fix"])
     servers.watch(acceptor)
     assert servers.missing() == ["the FIX acceptor"]
     acceptor.on_event("ready", {})
-    assert servers.missing() == []
-    acceptor.on_event("exited", {})
-    assert servers.missing() == ["the FIX acceptor"]
+    assert servers.missing() == [] and listening_servers(tmp_path) == {"fix": True}
+    for _ in range(2):
+        acceptor.on_event("exited", {})
+        assert servers.missing() == ["the FIX acceptor"]
+        assert listening_servers(tmp_path) == {"fix": False}
+
+
+@pytest.mark.campaign
+def test_a_web_server_that_cannot_start_is_reported_until_it_listens(capsys) -> None:
+    def is_down() -> bool:
+        call(["status", "data"])
+        return "the web server is DOWN" in capsys.readouterr().out
+
+    clock = VENUE.replace("Book, Member, ", "")
+    Path("clock.py").write_text(f"from leftfold import Actor, App, query\n{clock}")
+    with (
+        socket.create_server(("127.0.0.1", 0)) as taken,
+        running("clock:app", "data", f"--web {taken.getsockname()[1]} --metrics 0") as output,
+    ):
+        metrics = printed(output, r"Metrics at (\S+/metrics)")
+        printed(output, "(The web server exited)")
+        assert is_down() and 'leftfold_server_up{server="web"} 0' in get(metrics)
+
+        taken.close()
+        printed(output, "(For browsers on)")
+        assert not is_down() and 'leftfold_server_up{server="web"} 1' in get(metrics)
 
 
 def test_a_replica_beyond_the_initial_members_is_told_to_join(capsys) -> None:

@@ -51,7 +51,7 @@ tests:
       - {series: 'leftfold_journal_fsync_seconds_bucket{job="bank", instance="1", le="0.268435455"}', values: "0+9x40"}
       - {series: 'leftfold_journal_fsync_seconds_bucket{job="bank", instance="1", le="+Inf"}', values: "0+9x40"}
       - {series: 'leftfold_consensus_commit_index{job="bank", instance="1"}', values: "50000x40"}
-      - {series: 'leftfold_logic_applied_index{job="bank", instance="1"}', values: "49999x40"}
+      - {series: 'leftfold_logic_applied_index{job="bank", instance="1"}', values: "50000x40"}
       - {series: 'leftfold_logic_applied_index{job="bank", instance="3"}', values: "100x40"}
       - {series: 'leftfold_handler_seconds_total{job="bank", instance="1", handler="a"}', values: "0+15x40"}
       - {series: 'leftfold_handler_seconds_total{job="bank", instance="1", handler="b"}', values: "0+12x40"}
@@ -189,3 +189,28 @@ tests:
           - {labels: '{alertname="LeftfoldCertificateExpiring", job="bad"}', value: 2}
           - {labels: '{alertname="LeftfoldCertificateNearlyExpired", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldTokenFileUnusable", job="bad"}', value: 1}
+  - name: a quiet cluster's failing servers and stopped followers fire; a restart or a restore does not
+    interval: 30s
+    input_series:
+      - {series: 'leftfold_up{job="bad", instance="1"}', values: "1x40"}
+      - {series: 'leftfold_up{job="bad", instance="2"}', values: "1x40"}
+      - {series: 'leftfold_ready{job="bad", instance="1"}', values: "1x40"}
+      - {series: 'leftfold_server_up{job="bad", instance="1", server="web"}', values: "1x10 0x30"}
+      - {series: 'leftfold_server_up{job="bad", instance="1", server="fix"}', values: "0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1"}
+      - {series: 'leftfold_consensus_commit_index{job="bad", instance="1"}', values: "100+1x40"}
+      - {series: 'leftfold_logic_applied_index{job="bad", instance="1"}', values: "99+1x40"}
+      - {series: 'leftfold_logic_applied_index{job="bad", instance="2"}', values: "100x40"}
+      - {series: 'leftfold_consensus_disk_stalled{job="bad", instance="2"}', values: "1x40"}
+      - {series: 'leftfold_up{job="good", instance="1"}', values: "1x40"}
+      - {series: 'leftfold_ready{job="good", instance="1"}', values: "0x10 1x30"}
+      - {series: 'leftfold_server_up{job="good", instance="1", server="web"}', values: "_x11 0 0 1x8 0 0 1x17"}
+      - {series: 'leftfold_consensus_commit_index{job="good", instance="1"}', values: "900x10 100x30"}
+      - {series: 'leftfold_logic_applied_index{job="good", instance="1"}', values: "900x10 100x30"}
+      - {series: 'leftfold_consensus_disk_stalled{job="good", instance="1"}', values: "0x10 1 0x29"}
+    promql_expr_test:
+      - expr: count by (alertname, job, instance) (max_over_time(ALERTS{alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="LeftfoldServerDown", job="bad", instance="1"}', value: 2}
+          - {labels: '{alertname="LeftfoldReplicaBehind", job="bad", instance="2"}', value: 1}
+          - {labels: '{alertname="LeftfoldDiskStalled", job="bad", instance="2"}', value: 1}

@@ -163,6 +163,21 @@ def test_without_a_directory_the_configured_port_comes_before_the_default(ports,
     assert find_cluster.find_cluster().addresses() == [("127.0.0.1", ports["variable"])]
 
 
+def test_a_command_says_why_the_configured_directory_is_not_used(monkeypatch, capsys):
+    def refuse(path):
+        raise PermissionError
+
+    Path("leftfold.toml").write_text("run.dir = 'absent'")
+    target = find_cluster.find_cluster()
+    target.addresses()
+    assert "absent (from leftfold.toml:1) holds no replica yet" in capsys.readouterr().err
+
+    with monkeypatch.context() as patch:
+        patch.setattr("os.stat", refuse)
+        why = target._why_without_data()
+    assert why.startswith("this user may not read ")
+
+
 def test_a_servers_directory_in_the_config_does_not_hide_what_runs_here(ports):
     Path("leftfold.toml").write_text("run.dir = 'absent'")
     create(LOCAL, ports[LOCAL], is_running=True)
