@@ -113,6 +113,9 @@ class Failures:
         self.unreported: dict[str, Failure] = {}
         """The latest failure of each handler, removed once it is reported to the operator."""
         self.recent = OrderedDict[tuple[int, int], Failure]()
+        self.queries: dict[str, tuple[int, str]] = {}
+        """By handler: how many queries have failed, and the last one's answer. They are in no log, so
+        only this replica knows of them. Removed once they are reported."""
         self.interruption: BaseException | None = None
         """The last error that has ended an entry, after a complete rollback of its handler."""
         self._text_bytes_max = text_bytes_max
@@ -149,6 +152,11 @@ class Failures:
         if len(self.recent) > RECENT_MAX:
             self.recent.popitem(last=False)
         return failure
+
+    def add_query(self, handler: str, answer: str) -> None:
+        """Record a query that has failed."""
+        count, _ = self.queries.get(handler, (0, ""))
+        self.queries[handler] = count + 1, answer[: self._text_bytes_max]
 
     def explain(self, run: bytes | bytearray) -> bytes | bytearray:
         """The outputs of an entry as clients get them: FAILED replies have their messages."""

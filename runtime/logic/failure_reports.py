@@ -83,6 +83,8 @@ class FailureReports:
     on_near_limit: Callable[[], object] = field(default=lambda: None, kw_only=True)
     _failures: Tally = field(factory=Tally, init=False)
     _drops: Tally = field(factory=Tally, init=False)
+    _failed_queries: Counter[str] = field(factory=Counter[str], init=False)
+    _queries_due_ns: dict[str, int] = field(factory=dict[str, int], init=False)
     _has_expired: bool = field(default=False, init=False)
     _parked: int = field(default=0, init=False)
     _dropped: int = field(default=0, init=False)
@@ -96,6 +98,7 @@ class FailureReports:
         timers = machine.state.timers
         return bool(
             machine.failures.unreported
+            or machine.failures.queries
             or machine.drops.unreported
             or self._failures.unreported
             or self._drops.unreported
@@ -169,8 +172,19 @@ class FailureReports:
                 self.report({"warning": str(warning)})
             self._warnings_due_ns = now_ns + WARNINGS_NS
 
+    def _report_queries(self, queries: dict[str, tuple[int, str]], now_ns: int) -> None:
+        """Their messages go only to the output: no position says when they must be forgotten."""
+        while queries:
+            handler, (count, answer) = queries.popitem()
+            self._failed_queries[handler] += count
+            if now_ns >= self._queries_due_ns.get(handler, 0):
+                self._queries_due_ns[handler] = now_ns + TRACEBACK_NS
+                failed = _query_line(handler, self._failed_queries[handler])
+                self.report({"warning": f"{failed}: {one_line(answer)}"})
+
     def _send(self, machine: "Machine", now_ns: int) -> None:
         self.collect(machine)
+        self._report_queries(machine.failures.queries, now_ns)
         parked, dropped = len(machine.state.timers.parked), len(machine.state.timers.dropped)
         timers = len(machine.state.timers.dropped_timers)
         # After a start or a restore, there are no failures to explain these.
@@ -183,6 +197,8 @@ class FailureReports:
         self._parked, self._dropped, self._dropped_timers = parked, dropped, timers
         self._has_expired = False
         summary = self._failures.summary() | {"parked": parked}
+        if self._failed_queries:
+            summary["queries"] = {**self._failed_queries}
         if dropped or timers or self._drops.counts:
             summary["dropped"] = self._drops.summary() | {"kept": dropped, "kept_timers": timers}
         self.report({"failures": summary})
@@ -217,6 +233,10 @@ def _fields_of(failure: "Failure", machine: "Machine") -> Fields:
     }
 
 
+def _query_line(handler: str, count: int) -> str:
+    return f"The query {handler} has failed {'once' if count == 1 else f'{count:,} times'}"
+
+
 def parked_line(count: int) -> str:
     """How many timers, results and returned posts are parked, and where to see them."""
     what = "1 timer or result is" if count == 1 else f"{count:,} timers or results are"
@@ -234,6 +254,8 @@ def failure_lines(report: Fields | None) -> Iterator[str]:
     if report is None:
         return
     yield from _tally_lines(report, "failed", "have failed")
+    for handler, count in Counter[str](report.get("queries", {})).most_common(NAMED_MAX):
+        yield f"{_query_line(handler, count)}: see the replica's output"
     if report["parked"]:
         yield parked_line(report["parked"])
     if dropped := report.get("dropped"):

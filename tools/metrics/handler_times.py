@@ -59,6 +59,10 @@ class HandlerNames:
             return cls({})
         return cls(handler_names(app))
 
+    def methods(self) -> list[str]:
+        """All methods, including those for queries."""
+        return [name.method for names in self.by_id.values() for name in names]
+
     def writers(self) -> list[str]:
         """The methods for commands, timers and results."""
         return [name.method for names in self.by_id.values() for name in names if name.writes]

@@ -432,10 +432,12 @@ def _failures(reading: Reading, names: HandlerNames) -> "Iterator[Metric]":
     report: dict[str, Any] = reading.status.get("failures") or {"counts": {}, "parked": 0}
     failures = CounterMetricFamily(
         "leftfold_handler_failures",
-        "Commands, timers and effect results that were rolled back because of a bug.",
+        "Commands, timers and effect results that were rolled back because of a bug, and queries "
+        "that failed.",
         labels=["handler"],
     )
-    for handler, count in (dict.fromkeys(names.writers(), 0) | report["counts"]).items():
+    counts: dict[str, int] = report["counts"] | report.get("queries", {})
+    for handler, count in (dict.fromkeys(names.methods(), 0) | counts).items():
         failures.add_metric([handler], count)
     yield failures
     yield GaugeMetricFamily(

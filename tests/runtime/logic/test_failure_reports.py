@@ -3,7 +3,7 @@
 import pytest
 from shaky_bank import Deposit, Transfer, app
 
-from leftfold import ActorFailed, Folded
+from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
 from leftfold.runtime.logic.failure_reports import (
     REPORT_NS,
     TRACEBACK_NS,
@@ -67,6 +67,35 @@ def test_a_flood_of_failures_is_counted_exactly_and_hides_no_other_handler():
         ("Account.deposit", 1),
         ("Account.transfer", 1),
         ("Account.deposit", 51),
+    ]
+
+
+class Wallet(Actor[str]):
+    @command
+    def open(self) -> None: ...
+
+    @query
+    def share(self, people: int) -> int:
+        if people < 0:
+            raise Rejected("nobody")
+        return 100 // people
+
+
+def test_failed_queries_are_counted_and_explained_once_a_minute():
+    bank = Bank()
+    bank.fold = Folded(App(actors=[Wallet]), strict=False)
+    bank.fold.ask("a", Wallet.open())
+    for people in (0, 0, -1, 0):
+        with pytest.raises(Rejected if people else ActorFailed):
+            bank.fold.query("a", Wallet.share(people))
+        assert bank.reports.is_pending(bank.fold.machine) == (people == 0)
+        bank.poll(REPORT_NS)
+
+    (warning,) = (line for line in bank.sent_as("warning") if "has failed" in line)
+    assert warning.startswith("The query Wallet.share has failed once: A101 ")
+    assert "ZeroDivisionError" in warning and "test_failure_reports.py:" in warning
+    assert list(failure_lines(bank.sent_as("failures")[-1])) == [
+        "The query Wallet.share has failed 3 times: see the replica's output"
     ]
 
 

@@ -178,6 +178,7 @@ def test_a_server_is_missing_before_it_listens_and_after_it_exits(tmp_path: Path
 
 
 @pytest.mark.campaign
+@pytest.mark.long
 def test_a_web_server_that_cannot_start_is_reported_until_it_listens(capsys) -> None:
     def is_down() -> bool:
         call(["status", "data"])

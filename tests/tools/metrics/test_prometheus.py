@@ -50,6 +50,16 @@ def test_backups_of_other_histories_are_counted(directory: Path) -> None:
     assert samples["leftfold_backups_of_other_histories"][0].value == 35
 
 
+def test_failed_queries_count_as_failures_of_their_handlers(directory: Path) -> None:
+    failures = {"counts": {"A.add": 1}, "parked": 0, "queries": {"A.total": 2}}
+    status = json.loads((directory / "replica.json").read_text()) | {"failures": failures}
+    (directory / "replica.json").write_text(json.dumps(status))
+    samples = {family.name: family.samples for family in Collector(directory).collect()}
+
+    counts = {each.labels["handler"]: each.value for each in samples["leftfold_handler_failures"]}
+    assert counts == {"A.add": 1, "A.total": 2}
+
+
 def test_each_alert_has_its_heading_in_the_manual() -> None:
     names = re.findall(r"alert: (\w+)", ALERTS)
     headings = re.findall(
