@@ -56,8 +56,10 @@ class Batch:
     """The caller wants no more of the input to be read."""
     _taking: tuple[Request | None, int] = field(default=(None, 0), init=False)
     """The request that `take` handled last, and where its outcome goes."""
-    _gaps: int | None = field(default=None, init=False)
-    """The session's `gaps` at the first command. No command of the call may follow a later one."""
+    _gaps: int = field(default=0, init=False)
+    """The session's `gaps` when they were last looked at."""
+    _has_gap: bool = field(default=False, init=False)
+    """A command of this call has expired with the session, and no later one may overtake it."""
 
     @contextmanager
     def traced(self) -> Generator[None]:
@@ -87,9 +89,8 @@ class Batch:
         """Submit up to `count` commands. One that cannot be encoded has the error as its outcome.
         An error of the input ends it, and is kept in `input_error`."""
         self.notice_idleness()
-        if self._gaps is None:
-            self._gaps = self.session.gaps
-        submit = self.session.submit if self._gaps == self.session.gaps else _fail_behind_gap
+        self._notice_gap()
+        submit = _fail_behind_gap if self._has_gap else self.session.submit
         encode, append = self.encode, self.requests.append
         before, routes, unread = len(self.requests), self.routes, islice(pairs, count)
         while unusual := submit_pairs(routes, unread, append, submit, self._end_input, self.caller):
@@ -107,11 +108,18 @@ class Batch:
         self.notice_idleness()  # The input may have taken any time.
         return list(islice(reversed(self.requests), len(self.requests) - before))
 
+    def _notice_gap(self) -> None:
+        """A gap that only other calls' commands have left does not concern this one."""
+        if self._gaps != self.session.gaps:
+            self._has_gap = self._has_gap or any(map(_has_expired, self.requests))
+            self._gaps = self.session.gaps
+
     def take(self, *, overdue: bool = False) -> None:
         """Move the outcomes that are known to `outcomes`, up to the first that is not.
 
         `overdue`: the deadline has passed, so give up on the remaining requests as well.
         """
+        self._notice_gap()
         requests, outcomes = self.requests, self.outcomes
         if self._span is not None and requests and requests[0].settled:
             tracing.note_position(self._span, requests[0].reply)
@@ -141,6 +149,15 @@ class Batch:
         self.outcomes += map(self.withdraw, self.requests)
         self.requests.clear()
         return self.outcomes
+
+
+def _has_expired(request: Request) -> bool:
+    if request.settled and request.reply is None:
+        try:
+            request.outcome()
+        except Exception as error:  # noqa: BLE001 - It is the outcome.
+            return isinstance(error, SessionExpired)
+    return False
 
 
 def _fail_behind_gap(request: Request) -> None:

@@ -7,7 +7,9 @@ import struct
 
 import pytest
 
+from leftfold.actors.ledger import Deposit
 from leftfold.actors.protocol.slot_layout import SlotType, Status
+from leftfold.runtime.client.batch import Batch
 from leftfold.runtime.client.errors import DiskFull, SessionExpired, TooManySessions
 from leftfold.runtime.client.request import Request
 from leftfold.runtime.client.session import DISK_FULL, NOT_READY, Session
@@ -51,6 +53,30 @@ def reconnect(session):
     session.connected(WELCOME)
 
 
+def refuse_open(session, error):
+    if error is DiskFull:
+        session.receive(frames.Refused(DISK_FULL, OPEN, session.id, 0, ""))
+    else:
+        answer(session, 0, Status.TOO_MANY_SESSIONS)
+
+
+def new_stream(session):
+    return Batch(session, lambda *_: Request(7, b"k", b""), Request.outcome, None, {})
+
+
+def add_to(stream):
+    (request,) = stream.add([("bank", Deposit("alice", 1))], 1)
+    return request
+
+
+def expire_in_doubt(session):
+    """The commands that wait are sent twice, and then the session is gone."""
+    sent(session)
+    reconnect(session)
+    sent(session)
+    answer(session, session.answered + 1, Status.SESSION_EXPIRED)
+
+
 @pytest.fixture
 def session():
     """It is open, and has had one command answered."""
@@ -90,6 +116,38 @@ def test_a_command_that_may_have_run_fails_with_all_behind_it(session):
     assert sent(session) == [(OPEN, 0)]
     answer(session, 0)
     assert sent(session) == [(COMMAND, 1)]
+
+
+def test_an_idle_stream_goes_on_after_another_callers_command_in_doubt(session):
+    stream = new_stream(session)
+    add_to(stream)
+    sent(session)
+    answer(session, 2)
+    other = submit(session)
+    expire_in_doubt(session)
+    later = add_to(stream)
+
+    assert error_of(other) is SessionExpired and not later.settled
+    assert sent(session) == [(OPEN, 0)]
+    answer(session, 0)
+    assert sent(session) == [(COMMAND, 1)]
+
+
+@pytest.mark.parametrize("is_behind_another", [False, True])
+@pytest.mark.parametrize("is_outcome_taken", [False, True])
+def test_a_stream_that_has_lost_a_command_sends_no_more(
+    session, is_behind_another, is_outcome_taken
+):
+    stream = new_stream(session)
+    if is_behind_another:
+        submit(session)
+    add_to(stream)
+    expire_in_doubt(session)
+    if is_outcome_taken:
+        stream.take()
+
+    assert [error_of(add_to(stream)) for _ in range(2)] == [SessionExpired] * 2
+    assert sent(session) == []
 
 
 def test_a_command_waits_for_the_probe_but_a_query_does_not(session):
