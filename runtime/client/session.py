@@ -550,7 +550,11 @@ class Session(SessionCore):
         """The cluster has no room for the new session. The next command tries again."""
         for request in [*self._commands.values(), *self._backlog]:
             request.settle(None, copy(error))
-        self._replace_session([])
+        # A caller may know a command by its number. Otherwise the id stays, since each takes a route
+        # in the gateway, and a full disk refuses the CLOSE that would free it.
+        if self._commands:
+            self._replace_session([])
+        self.is_unconfirmed, self._is_confirming = True, False
 
     def _replace_session(self, carried: list[Request]) -> None:
         # The gateway keeps a route for each id until it is closed. That is done one renewal late,

@@ -195,12 +195,11 @@ def test_a_renewal_that_finds_no_room_fails_only_the_waiting_commands(session, e
     sent(session)
     answer(session, 2, Status.SESSION_EXPIRED)
     sent(session)
-    if error is DiskFull:
-        session.receive(frames.Refused(DISK_FULL, OPEN, session.id, 0, ""))
-    else:
-        answer(session, 0, Status.TOO_MANY_SESSIONS)
+    known_id = session.id
+    refuse_open(session, error)
 
     assert error_of(command) is error
+    assert session.id != known_id  # Number 1 of that session must not name another command.
     sent(session)
     submit(session, is_query=True)
     assert sent(session) == [(QUERY, 1)]
@@ -208,6 +207,19 @@ def test_a_renewal_that_finds_no_room_fails_only_the_waiting_commands(session, e
     assert sent(session) == [(OPEN, 0)]
     answer(session, 0)
     assert sent(session) == [(COMMAND, 1)]
+
+
+@pytest.mark.parametrize("error", [DiskFull, TooManySessions])
+def test_a_client_that_finds_no_room_keeps_asking_with_one_id(error):
+    """Each id takes a route in the gateway. A full disk refuses the CLOSE that would free it, and
+    otherwise CLOSE would cut off the answer to a long poll."""
+    session = Session()
+    session.connected(WELCOME)
+    for _ in range(5):
+        command = submit(session)
+        assert sent(session) == [(OPEN, 0)]
+        refuse_open(session, error)
+        assert error_of(command) is error and session.id == session.first_id
 
 
 def test_a_client_outlasts_a_first_open_that_finds_no_room():
