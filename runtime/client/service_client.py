@@ -200,7 +200,8 @@ class ServiceClient:
                     f"The cluster refuses: {error}. Set LEFTFOLD_TOKEN to one with the role worker."
                 ) from None
             except DiskFull as error:  # A new connection would be accepted, and fare no better.
-                self._awaits_space |= not is_query
+                if not is_query:
+                    self._awaits_space = True
                 await self._outage.wait(error)
             except ClientError as error:
                 if isinstance(error, SessionExpired) and client.session.dead is None:
@@ -211,7 +212,8 @@ class ServiceClient:
                     if not was_paused:
                         await self._outage.wait(error)
             else:
-                self._awaits_space &= is_query
+                if not is_query:
+                    self._awaits_space = False
                 if not self._awaits_space:
                     self._outage.end()
                 return reply

@@ -168,7 +168,9 @@ class Session(SessionCore):
     @property
     def is_waiting(self) -> bool:
         """Whether an answer from the cluster is due."""
-        queries = len(self._queries) - len(self._held_numbers())
+        queries = len(self._queries)
+        if self.long_polls:
+            queries -= len(self._held_numbers())
         is_asking = self._commands or queries or self._backlog or self.subscriptions.starting
         return self.dead is None and (not self.opened or bool(is_asking))
 
@@ -497,12 +499,11 @@ class Session(SessionCore):
     def _take_failed_open(self, reply: frames.Reply) -> None:
         error = failure_of(reply)
         if self.opened:
-            self._fail_unopened(error)
+            self._fail_unconfirmed(error)
         elif reply.status == Status.TOO_MANY_SESSIONS and self.resumption is None:
             # A service that connects on first use must outlast this.
             self.open_failure = error
-            self._fail_unopened(error)
-            self._open()
+            self._fail_unconfirmed(error)
         else:
             self.expire(error)
 
@@ -546,15 +547,19 @@ class Session(SessionCore):
             self._commands.pop(request.number, None)
         self._replace_session(carried)
 
-    def _fail_unopened(self, error: Exception) -> None:
-        """The cluster has no room for the new session. The next command tries again."""
-        for request in [*self._commands.values(), *self._backlog]:
+    def _fail_unconfirmed(self, error: Exception) -> None:
+        """The cluster has no room for OPEN or the probe: fail the commands that cannot have run.
+        The next command tries again, and queries and subscriptions need no session."""
+        numbered = [] if self._open_confirmed else [*self._commands.values()]
+        for request in [*numbered, *self._backlog]:
             request.settle(None, copy(error))
         # A caller may know a command by its number. Otherwise the id stays, since each takes a route
         # in the gateway, and a full disk refuses the CLOSE that would free it.
-        if self._commands:
+        if numbered:
             self._replace_session([])
         self.is_unconfirmed, self._is_confirming = True, False
+        if not self.opened:
+            self._open()
 
     def _replace_session(self, carried: list[Request]) -> None:
         # The gateway keeps a route for each id until it is closed. That is done one renewal late,
@@ -752,28 +757,20 @@ class Session(SessionCore):
 
     def _is_open_repeated(self, frame: frames.Refused) -> bool:
         """OPEN or a probe was refused: whether it is sent again after a pause."""
-        is_probe = frame.request == PROBE
-        if not self.opened and frame.reason == DISK_FULL and self.resumption is None:
-            # Queries and subscriptions need no session. The next command asks for one again.
-            self.replies += 1
-            self._fail_unopened(DiskFull(why(frame)))
-            self._open()
-            return False
-        if not self.opened:
+        is_probe, is_disk_full = frame.request == PROBE, frame.reason == DISK_FULL
+        if self.opened:
+            if not self._is_confirming or is_probe != self._open_confirmed:
+                return False
+            self._is_confirming = False
+            if not is_disk_full:
+                return True
+        elif not is_disk_full or self.resumption is not None:
             if is_due := not (self._probed if is_probe else self._open_confirmed):
                 self._request_open()
             return is_due
-        if not self._is_confirming or is_probe != self._open_confirmed:
-            return False
-        self._is_confirming = False
-        if frame.reason != DISK_FULL:
-            return True
         # Repeating it would hold up the queries, which a full disk still serves.
         self.replies += 1
-        if not is_probe:
-            self._fail_unopened(DiskFull(why(frame)))
-        for request in [*self._backlog]:
-            request.settle(None, DiskFull(why(frame)))
+        self._fail_unconfirmed(DiskFull(why(frame)))
         return bool(self._unsent)
 
 
