@@ -183,14 +183,13 @@ class Upgrades:
             self._different_since_ns = now_ns
         elif not self._is_reported and now_ns - self._different_since_ns >= DIFFERENT_NS:
             self._is_reported = True
-            self.report(
-                {
-                    "notice": (
-                        f"Build {current} of the app stays active until all voters are started "
-                        f"with the same new one: {self._differences()}."
-                    )
-                }
-            )
+            others = [build for build in builds if not build.strictly_matches(current)]
+            withdrawn = self.active.withdrawn
+            if all(withdrawn in build.names for build in others):
+                fate = f"is active, and {withdrawn} was rolled back or not activated"
+            else:
+                fate = "stays active until all voters are started with the same new one"
+            self.report({"notice": f"Build {current} of the app {fate}: {self._differences()}."})
 
     def _differences(self) -> str:
         offers = self.offers_of_voters()

@@ -133,7 +133,7 @@ def upgrade(
     if json:
         print(json_module.dumps(report))
     else:
-        _print(report)
+        _print(report | {"refusal": None} if _is_refusal_settled(members) else report)
     return 0
 
 
@@ -266,6 +266,17 @@ def _offers(members: dict[str, Any]) -> dict[int, str]:
     }
 
 
+def _is_refusal_settled(members: dict[str, Any]) -> bool:
+    """Whether all reachable voters have returned from a refused build to the active one.
+
+    A build keeps its name when only its data files or its cluster version change, so the offers
+    say nothing about such a refusal. A leader of an earlier release does not name the refused build.
+    """
+    active = members["build"]
+    is_other_build = members.get("refused_build", active) != active
+    return is_other_build and set(_offers(members).values()) <= {active, ""}
+
+
 def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
     """The members whose next start may replay entries of an earlier build.
 
@@ -285,6 +296,10 @@ def _report(
 ) -> dict[str, Any]:
     offers, preparing = _offers(members), _preparing(members)
     is_switching = members.get("is_switching", False)
+    if "withdrawn_build" in members:  # A leader of an earlier release does not name these builds.
+        others = set(offers.values()) - {members["build"], ""}
+        is_refused = members["refused_build"] in others
+        is_rolled_back = not is_refused and members["withdrawn_build"] in others
     step = next_step(
         members["build"],
         offers,
@@ -333,24 +348,33 @@ def next_step(
     """Describe what has to happen before another build takes effect.
 
     `offers` has the build that each voter offers, empty for an unreachable one. `is_switching` says
-    that the leader has yet to apply an entry that may change the build, and `is_refused` that the
-    last build that it tried was refused or aborted.
+    that the leader has yet to apply an entry that may change the build. `is_rolled_back` and
+    `is_refused` say what has become of the other build that is offered; an abort is a refusal.
     """
     new = sorted({build for build in offers.values() if build not in ("", active)})
     if not new:
         return "All reachable voters offer the active build."
     if len(new) > 1:
         return f"The voters offer {len(new)} other builds: start all of them with the same code."
-    missing = [id for id, build in offers.items() if build != new[0]]
+    offering = [id for id, build in offers.items() if build == new[0]]
+    missing = [id for id in offers if id not in offering]
+    if missing and (is_rolled_back or is_refused):
+        fate = "is rolled back" if is_rolled_back else "was not activated"
+        return (
+            f"Build {new[0]} {fate}: restart {_replicas(offering)} with the code of the active "
+            "build. To try it again instead, start all voters with it, and run "
+            "`leftfold upgrade --now`."
+        )
     if missing:
-        noun = "replica" if len(missing) == 1 else "replicas"
-        ids = " and ".join(filter(None, (", ".join(map(str, missing[:-1])), str(missing[-1]))))
         verb = "is" if len(missing) == 1 else "are"
-        return f"Build {new[0]} takes effect once {noun} {ids} {verb} started with it too."
-    if is_rolled_back:
-        return f"Build {new[0]} is rolled back: `leftfold upgrade --now` activates it again."
+        return f"Build {new[0]} takes effect once {_replicas(missing)} {verb} started with it too."
     if is_switching:
         return f"Build {new[0]} is being activated: `leftfold status` shows a migration that runs."
+    if is_rolled_back:
+        return (
+            f"Build {new[0]} is rolled back: restart the replicas with the code of the active "
+            "build. Otherwise, `leftfold upgrade --now` activates it again."
+        )
     if is_refused:
         return (
             f"All voters offer build {new[0]}. Release corrected code, or remove the cause and try "
@@ -360,6 +384,12 @@ def next_step(
         f"All voters offer build {new[0]}, but it is not active, as after a rollback: "
         "`leftfold upgrade --now` activates it."
     )
+
+
+def _replicas(ids: list[int]) -> str:
+    """Name these replicas in a sentence."""
+    *others, last = map(str, ids)
+    return f"replicas {', '.join(others)} and {last}" if others else f"replica {last}"
 
 
 def _print(report: dict[str, Any]) -> None:

@@ -96,6 +96,14 @@ def test_an_unreachable_voter_is_waited_for_and_named() -> None:
     )
 
 
+def test_a_build_that_was_rolled_back_is_not_said_to_be_awaited() -> None:
+    leader = Leader(OLD, NEW, OLD)
+    leader.upgrades.active = evolve(leader.upgrades.active, withdrawn="new")
+
+    (notice,) = leader.notices_after_waiting()
+    assert notice.startswith("Build old of the app is active, and new was rolled back")
+
+
 def test_an_unreachable_voter_is_not_reported_if_no_upgrade_is_pending() -> None:
     assert Leader(OLD, OLD, None).notices_after_waiting() == []
 

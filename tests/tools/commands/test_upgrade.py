@@ -1,11 +1,13 @@
 """`leftfold upgrade`: showing the active build, switching it, and checking new code."""
 
+import io
 import json
 import re
 import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Any
 
@@ -266,6 +268,7 @@ def test_an_operator_rolls_a_build_back_and_forward(
         back = report_of("--back", "--drop-values")
         assert back["build"] == first
         assert "`leftfold upgrade --now` activates it" in back["next"]
+        assert report_of()["next"] == back["next"]
         assert sold(running.port) == 40
         status = [sys.executable, "-m", "leftfold.tools", "status", str(directory)]
         output = subprocess.run(status, capture_output=True, text=True, check=True).stdout
@@ -659,7 +662,47 @@ def test_a_refused_build_is_not_called_a_rollback() -> None:
 
 def test_a_rollback_says_so() -> None:
     assert next_step("a", {1: "b"}, is_rolled_back=True).startswith("Build b is rolled back: ")
-    assert "once replica 2 is started" in next_step("a", {1: "b", 2: "a"}, is_rolled_back=True)
+    assert "restart replica 1 with" in next_step("a", {1: "b", 2: "a"}, is_rolled_back=True)
+
+
+def _output_for(offers: str, withdrawn: str, refused: str, monkeypatch: pytest.MonkeyPatch) -> str:
+    """What the command prints while build `a` is active. Each letter of `offers` is a voter's."""
+    voters = [{"id": id, "kind": "voter", "offers": name} for id, name in enumerate(offers, 1)]
+    members = {"build": "a", "rules": 11, "members": voters}
+    members |= {"withdrawn_build": withdrawn, "refused_build": refused}
+    monkeypatch.setattr(command, "find_leader", lambda _: (None, members))
+    monkeypatch.setattr(command, "statuses", lambda *_: {})
+    monkeypatch.setattr(command, "ask", lambda *_: {"build_refusal": refused and "it is wrong"})
+    with redirect_stdout(io.StringIO()) as output:
+        command.upgrade(address="127.0.0.1:1")
+    return output.getvalue()
+
+
+@pytest.mark.parametrize(
+    ("offers", "withdrawn", "refused", "step", "shows_refusal"),
+    [
+        ("bbb", "b", "", "Build b is rolled back: restart the replicas with", False),
+        ("abb", "b", "", "Build b is rolled back: restart replicas 2 and 3 with", False),
+        ("aca", "b", "", "Build c takes effect once replicas 1 and 3 are", False),
+        ("bbb", "b", "b", "All voters offer build b. Release corrected code", True),
+        ("aab", "b", "b", "Build b was not activated: restart replica 3 with", True),
+        ("aca", "b", "b", "Build c takes effect once replicas 1 and 3 are", True),
+        ("aaa", "b", "b", "All reachable voters offer the active build.", False),
+        ("aaa", "", "a", "All reachable voters offer the active build.", True),
+    ],
+)
+def test_the_advice_follows_a_rollback_or_a_refusal_to_its_end(
+    offers: str,
+    withdrawn: str,
+    refused: str,
+    step: str,
+    shows_refusal: bool,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    output = _output_for(offers, withdrawn, refused, monkeypatch)
+
+    assert output.splitlines()[-1].startswith(step)
+    assert ("The last build that was tried was not activated" in output) == shows_refusal
 
 
 def test_only_an_uncommitted_switch_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
