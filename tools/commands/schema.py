@@ -31,6 +31,7 @@ from ...actors.machine.upgrade.predicting.rollback_conditions import (
 from ...actors.machine.upgrade.predicting.schema_check import (
     check_saved,
     findings_for,
+    refused_arguments,
     to_freeze,
 )
 from ...actors.schema.compatibility import Incompatibility, decode_schema, is_named
@@ -120,6 +121,7 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     old = _read(file)
     loaded = _numbered(loaded, old, file)
     findings = findings_for(old, loaded)
+    findings += refused_arguments(old, loaded)
     findings += (Incompatibility("app", 0, False, advice) for advice in advice_for(loaded))
     breaks = any(finding.breaks for finding in findings)
     is_frozen = to_freeze(old, loaded) == old

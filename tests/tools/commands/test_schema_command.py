@@ -184,3 +184,33 @@ def test_an_unwritable_file_is_a_one_line_error(leftfold: Leftfold) -> None:
         code == 1
         and error == "leftfold: no/where.json cannot be written: No such file or directory.\n"
     )
+
+
+TILL = """
+from typing import Annotated
+from leftfold import Actor, App, Was, command
+
+class Till(Actor[str], removed={removed}):
+    @command
+    def sell(self, cents: int, {argument}) -> None: ...
+
+app = App(actors=[Till], strict_releases=True)
+"""
+
+
+@pytest.mark.parametrize(
+    ("argument", "removed", "warns"),
+    [("", ["sell.note"], True), ("text: Annotated[str, Was('note')] = ''", [], False)],
+    ids=["removed", "renamed"],
+)
+def test_the_check_says_that_a_removed_argument_shuts_out_older_clients(
+    argument: str, removed: list[str], warns: bool, leftfold: Leftfold
+) -> None:
+    leftfold("freeze", "bank:app", source=TILL.format(argument="note: str = ''", removed=[]))
+
+    code, out, _ = leftfold(
+        "check", "bank:app", source=TILL.format(argument=argument, removed=removed)
+    )
+
+    assert code == 0
+    assert ("warning: Till.sell no longer takes note, so calls from older" in out) == warns

@@ -15,7 +15,7 @@ from attrs import evolve
 from ....app import App
 from ....message import message_names
 from ....schema.compatibility import Incompatibility, about, compare, kept
-from ....schema.field_compatibility import Schema
+from ....schema.field_compatibility import Schema, heirs_of
 from ...legacy.releases import frozen_schema
 from ...legacy.releases.frozen_schema import applied_migrations
 from ..inspecting.code_reading import described, mark_of, names_used_by
@@ -53,6 +53,25 @@ def findings_for(old: Schema, app: App) -> list[Incompatibility]:
     """What a cluster with the saved schema would make of this App, which has that schema's ids."""
     findings = _by_strict_rules(old, app) if app.strict_releases else _by_frozen_rules(old, app)
     return [*findings, *_changed_keys(old, full_schema(app))]
+
+
+def refused_arguments(old: Schema, app: App) -> Iterator[Incompatibility]:
+    """Warn of each argument that a command has lost. Declaring its removal does not help older
+    clients, which send even an argument that has its default."""
+    new = app.shared_schema()["messages"]
+    for id, was in old["messages"].items():
+        now, taken = new.get(id), was.get("taken")
+        is_from_clients = taken and taken["kind"] == "handler" and not taken["internal"]
+        if not is_from_clients or now is None or now["version"] != was["version"]:
+            continue
+        heirs = heirs_of(was, now)
+        for name in (field["name"] for field in was["fields"] if field["name"] not in heirs):
+            sentence = (
+                f"{now['name']} no longer takes {name}, so calls from older clients will be "
+                f"refused. Update those clients before the release, which works if {name} has a "
+                "default in the active build."
+            )
+            yield Incompatibility("message", int(id), False, sentence)
 
 
 def _by_frozen_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
