@@ -12,8 +12,9 @@ before a leader's snapshot. kept_history.py decides how much is kept.
 
 import errno
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -29,6 +30,8 @@ from .segments import read_header
 from .snapshot_store import list_snapshots
 
 _Header = TypeVar("_Header")
+SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+"""These errors say nothing about the file that was being read."""
 
 
 @frozen
@@ -90,28 +93,32 @@ def link_into_history(replica: Path, files: Sequence[Path]) -> None:
     sync_directory(directory)
 
 
-def read_history_files(replica: Path, owner: Owner) -> HistoryFiles:
+def read_history_files(replica: Path, owner: Owner, *, give_up: bool = False) -> HistoryFiles:
     """Read the headers of the history and of the replica's own files. Raises OSError, and in
-    particular FileNotFoundError if a running replica has just removed one of them."""
+    particular FileNotFoundError if a running replica has just removed one of them. With `give_up`,
+    a file of the history that cannot be read counts as damaged."""
     directory = history_directory(replica)
     # The replica's own first: a file that moves meanwhile is then listed twice, and not missed.
     own_snapshots, own_segments = _snapshots(replica / "snapshots"), _segments(replica / "journal")
     snapshots, segments = _snapshots(directory), _segments(directory)
     paths = segments | own_segments
-    headers = _unbroken_log(paths, max(own_segments, default=0), owner)
+    expendable = {*segments.values(), *snapshots.values()} if give_up else set[Path]()
+    headers = _unbroken_log(paths, max(own_segments, default=0), owner, expendable)
     sizes = {header.segment_id: paths[header.segment_id].stat().st_size for header in headers[:-1]}
     log_bytes = sum(sizes.values())
     candidates = sorted((snapshots | own_snapshots).items())
     starts: list[Start] = []
     for header, following in zip(headers, [*headers[1:], None], strict=False):
         id = header.segment_id
-        begin_ns = header.last_time_ns or _first_entry_ns(paths[id], header)
+        read_begin_ns = partial(_first_entry_ns, header=header)
+        begin_ns = header.last_time_ns or _intact(read_begin_ns, paths[id], expendable) or 0
         if header.first == 1 and not starts:
             starts.append(Start(0, begin_ns, id, begin_ns, log_bytes))
         while candidates and (following is None or candidates[0][0] + 1 < following.first):
             index, path = candidates.pop(0)
-            found = _intact(snapshot_file.read_header, path) if header.first <= index + 1 else None
-            if found is not None:
+            if header.first > index + 1:
+                continue
+            if (found := _intact(snapshot_file.read_header, path, expendable)) is not None:
                 file = (None, 0) if index in own_snapshots else (path, path.stat().st_size)
                 starts.append(Start(index, found.time_ns, id, begin_ns, log_bytes, *file))
         log_bytes -= sizes.get(id, 0)
@@ -135,7 +142,9 @@ def _segments(directory: Path) -> dict[int, Path]:
     return {}
 
 
-def _unbroken_log(paths: dict[int, Path], last_id: int, owner: Owner) -> list[SegmentHeader]:
+def _unbroken_log(
+    paths: dict[int, Path], last_id: int, owner: Owner, expendable: Container[Path]
+) -> list[SegmentHeader]:
     """The headers of the segments that lead up to the last one without a gap, oldest first."""
 
     def header_of(path: Path) -> SegmentHeader:
@@ -145,7 +154,7 @@ def _unbroken_log(paths: dict[int, Path], last_id: int, owner: Owner) -> list[Se
 
     headers: list[SegmentHeader] = []
     for id in range(last_id, 0, -1):
-        if id not in paths or (header := _intact(header_of, paths[id])) is None:
+        if id not in paths or (header := _intact(header_of, paths[id], expendable)) is None:
             break
         headers.append(header)
         if header.restarts_log:
@@ -153,16 +162,20 @@ def _unbroken_log(paths: dict[int, Path], last_id: int, owner: Owner) -> list[Se
     return headers[::-1]
 
 
-def _intact(read: Callable[[Path], _Header], path: Path) -> _Header | None:
+def _intact(
+    read: Callable[[Path], _Header], path: Path, expendable: Container[Path]
+) -> _Header | None:
     """The file's header; None if it is damaged. Any other failure may pass, and is raised, so that
-    no file is deleted for it."""
+    no file is deleted for it unless it is expendable."""
     try:
         return read(path)
     except (OperatorError, OSError) as error:
         cause = error if isinstance(error, OSError) else error.__context__
-        if isinstance(cause, OSError) and cause.errno != errno.EIO:
-            raise cause from None
-        return None
+        if not isinstance(cause, OSError) or cause.errno == errno.EIO:
+            return None
+        if path in expendable and cause.errno not in SHORTAGES:
+            return None
+        raise OSError(cause.errno, cause.strerror, str(path)) from None
 
 
 def _first_entry_ns(path: Path, header: SegmentHeader) -> int:

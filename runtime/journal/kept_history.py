@@ -7,7 +7,8 @@ than the age that the operator has asked for. Whatever the size and the age, the
 
 - when it may hold data that was deleted three quarters of `--forget-after` ago, which is as far as
   the journal itself reaches then;
-- when the journal will soon need its space.
+- when the journal will soon need its space;
+- when one of its files has been unreadable for some minutes, since nothing can be trimmed meanwhile.
 
 kept_states.py calls all of this, in the snapshot writer's thread.
 """
@@ -29,6 +30,8 @@ FORGETTING_MARGIN_NS_MIN = 2 * NS_PER_S
 second, and the thread may be busy with a snapshot."""
 CLOSE_SNAPSHOTS_MAX = 32
 """How many snapshots may stay although they are close to their neighbors. A tool opens them all."""
+UNREADABLE_MINUTES_MAX = 10
+"""After this long, a file that cannot be read counts as damaged."""
 
 
 @frozen
@@ -55,6 +58,8 @@ class KeptHistory:
     _own_files: object = field(default=None, init=False)
     _is_thin: bool = field(default=True, init=False)
     """Whether no snapshot is close to its neighbors."""
+    _unreadable_ns: int | None = field(default=None, init=False)
+    """Since when the files cannot be read."""
 
     def add(self, files: Sequence[Path]) -> None:
         """Keep these segments or snapshots, which the journal is about to remove."""
@@ -62,18 +67,28 @@ class KeptHistory:
             self._own_files = None
             link_into_history(self.replica, files)
 
-    def reload_if_changed(self, own_files: object) -> None:
-        """Read which files there are, and delete the useless ones. `own_files` changes whenever the
-        journal has removed one of its own."""
+    def reload_if_changed(self, own_files: object, now_ns: int) -> None:
+        """Read which files there are. `own_files` changes whenever the journal has removed one of
+        its own."""
         if own_files == self._own_files:
             return
-        self._files = read_history_files(self.replica, self.owner)
+        self._files = self._read(now_ns)
         self.size_bytes, self._is_thin = self._files.size_bytes, False
-        for path in self._files.useless:
-            path.unlink(missing_ok=True)
         while len(close := self._close_snapshots()) > CLOSE_SNAPSHOTS_MAX:
             self._remove_start(close[0])
         self._own_files = own_files
+
+    def remove_useless(self) -> None:
+        """Delete the files that nothing can replay. One that cannot be deleted spares no other."""
+        failures: list[OSError] = []
+        for path in tuple(self._files.useless):
+            try:
+                path.unlink(missing_ok=True)
+                self._files.useless.remove(path)
+            except OSError as error:
+                failures.append(error)
+        if failures:
+            raise failures[0]
 
     def fit(self, journal_bytes: int) -> None:
         """Delete what exceeds the allowance, and is not needed for the age. That is counted from the
@@ -116,6 +131,19 @@ class KeptHistory:
         if start.index < forgetting.marks[0].index:
             return 0  # Before the first sweep, events and replies stayed for any time.
         return min(start.segment_ns, forgetting.oldest_ns_in(start.index))
+
+    def _read(self, now_ns: int) -> HistoryFiles:
+        try:
+            files = read_history_files(self.replica, self.owner)
+        except FileNotFoundError:
+            raise
+        except OSError:
+            self._unreadable_ns = min(self._unreadable_ns or now_ns, now_ns)
+            if now_ns - self._unreadable_ns < UNREADABLE_MINUTES_MAX * 60 * NS_PER_S:
+                raise
+            files = read_history_files(self.replica, self.owner, give_up=True)
+        self._unreadable_ns = None
+        return files
 
     def _close_snapshots(self) -> list[int]:
         """Their places among the starts, first that of the one which would be missed least."""

@@ -28,7 +28,7 @@ from ..replica.clock import Clock
 from . import kept_files
 from .journal import Journal
 from .kept_files import KeptState
-from .kept_history import FORGETTING_MARGIN_NS_MIN, KeptHistory
+from .kept_history import FORGETTING_MARGIN_NS_MIN, UNREADABLE_MINUTES_MAX, KeptHistory
 from .snapshot_writer import SnapshotWriter
 
 FORGETTING_MARGIN_SHARE = 20
@@ -59,7 +59,7 @@ class KeptStates:
     """What the files were like when they were last read. A review follows each MiB of log, so it
     reads them again only if this has changed."""
     _is_reviewing: bool = field(default=False, init=False)
-    _warnings: set[str] = field(factory=set[str], init=False)
+    _warnings: set[object] = field(factory=set[object], init=False)
     """Those that each review would repeat. There is one for each kind of error at most."""
     _reports: deque[dict[str, str]] = field(
         factory=lambda: deque[dict[str, str]](maxlen=REPORTS_MAX), init=False
@@ -142,6 +142,7 @@ class KeptStates:
             # Each part on its own: a failure of one must not make the other outlive its period.
             for part in (
                 partial(self._review_history, own_files, journal_bytes),
+                self.history.remove_useless,
                 partial(self._review_states, own_files),
                 partial(self._make_room, missing_bytes),
             ):
@@ -157,7 +158,17 @@ class KeptStates:
 
     def _review_history(self, own_files: object, journal_bytes: int) -> None:
         history = self.history
-        history.reload_if_changed(own_files)
+        try:
+            history.reload_if_changed(own_files, self.clock.wall_ns())
+        except FileNotFoundError:
+            raise
+        except OSError as error:
+            self._warn_once(
+                f"Cannot trim the history: {error.strerror} ({error.filename}). A file that stays "
+                f"unreadable for {UNREADABLE_MINUTES_MAX} minutes is deleted, with the log before it.",
+                kind=("trim", error.errno),
+            )
+            return
         if self._forget_ns:
             history.forget(self.forgetting, self._forget_ns, self._now_ns())
         history.fit(journal_bytes)
@@ -234,9 +245,9 @@ class KeptStates:
         for at in range(KEPT_INDEXES_MAX):
             indexes[at] = newest[at].release.index if at < len(newest) else 0
 
-    def _warn_once(self, warning: str) -> None:
-        if warning not in self._warnings:
-            self._warnings.add(warning)
+    def _warn_once(self, warning: str, kind: object = None) -> None:
+        if (key := kind or warning) not in self._warnings:
+            self._warnings.add(key)
             self._reports.append({"warning": warning})
 
     def _warn_not_kept(self, release: AppRelease, reason: str) -> None:

@@ -259,6 +259,35 @@ def test_files_that_cannot_be_deleted_are_overdue_and_stop_no_replica(monkeypatc
         assert not (directory / "00000001.log").exists()
 
 
+@pytest.mark.parametrize("fault", ["passes", "lasts", "lasts, and it cannot be deleted"])
+def test_an_unreadable_file_stops_the_trimming_only_for_a_while(fault):
+    with Cluster(FIRST, history_bytes=1 << 30, **ALONE) as cluster:
+        replica, index = cluster[1], label(cluster, "T1")
+        compact(cluster)
+        compact(cluster)
+        path = history_directory(replica.directory) / "00000001.log"
+        aside = path.rename(path.with_suffix(".aside"))
+        if "cannot be deleted" in fault:
+            path.mkdir()
+        else:
+            path.symlink_to(path)  # Root could read it without permission.
+        cluster.restart(replica, history_bytes=1 << 30 if fault == "passes" else 1)
+        cluster.run(3)
+        assert replica.said("Cannot trim the history") and replica.said(str(path))
+        assert path.with_name("00000002.log").exists()
+
+        if fault == "passes":
+            aside.replace(path)
+        cluster.skipped_ns += kept_history.UNREADABLE_MINUTES_MAX * 60 * SECOND
+        cluster.run(3)
+
+        left = {each.name for each in path.parent.iterdir() if each != aside}
+        if fault == "passes":
+            assert tracking_at(replica, index) == "T1"
+        else:
+            assert left == ({path.name} if "cannot be deleted" in fault else set())
+
+
 def wall_s_at(cluster, time_s):
     return cluster[1].wall_ns() / SECOND - (cluster.now_s - time_s)
 
