@@ -28,8 +28,21 @@ from ..replicas.temporary_directory import sibling_directory
 S3 = "s3://"
 CHUNK_BYTES = 1 << 20
 WRITING = "writing"
-LOCKED = re.compile(r"object ?lock|\blocked\b|\bWORM\b|retention", re.IGNORECASE)
-"""Services have no common error code for an object that may not be deleted yet."""
+LOCKED_CODE = re.compile(r"ObjectLocked|UnderRetention|RetentionPolicy")
+LOCKED_MESSAGE = re.compile(
+    r"object (is )?lock|WORM protected|legal hold|under retention|retention (policy|period)",
+    re.IGNORECASE,
+)
+"""Services have no common error code for an object that may not be deleted yet. These are phrases,
+since a single word may be part of the name of a bucket, a user or a policy."""
+KEYS_REMEDY = (
+    "Check the bucket's name, AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
+)
+REMEDIES = {
+    "InvalidObjectState": "The backup has been archived: have the service restore that object first.",
+    "AccessDenied": f"The keys need permission to list, read, write and delete there. {KEYS_REMEDY}",
+}
+"""By the service's error code."""
 
 
 class Owner(NamedTuple):
@@ -137,7 +150,8 @@ class Folder:
                             os.fchown(copy.fileno(), *self.owner)
                     os.fsync(copy.fileno())
                     os.posix_fadvise(copy.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-                    _compare(source, copy, str(self.path))
+                    if _differs(source, copy):
+                        raise _altered(str(self.path))
                 (scratch / name).rename(self.path / name)
             sync_directory(self.path)
 
@@ -194,26 +208,35 @@ class Bucket:
         with self._client() as client:
             client.upload_file(str(source), self.bucket, self.prefix + name)
             stored = client.get_object(Bucket=self.bucket, Key=self.prefix + name)
-            try:
-                with closing(stored["Body"]) as copy:
-                    _compare(source, copy, S3 + self.bucket)
-            except OperatorError:
-                self.remove(name)
-                raise
+            with closing(stored["Body"]) as copy:
+                if not _differs(source, copy):
+                    return
+        is_removed = False
+        with suppress(OperatorError):  # The damage matters more.
+            is_removed = self.remove(name)
+        if is_removed:
+            raise _altered(S3 + self.bucket)
+        raise OperatorError(
+            f"{self._location(name)} reads back differently, and cannot be removed: check that "
+            "storage, and remove the object, which would pass for a good backup."
+        )
 
     def get(self, name: str, scratch: Path) -> Path:
         """Download an object."""
-        with self._client() as client:
+        with self._client(name) as client:
             client.download_file(self.bucket, self.prefix + name, str(scratch / name))
         return scratch / name
 
     def remove(self, name: str) -> bool:
         """Remove an object. A bucket with versions only hides it, even under Object Lock."""
-        with self._client() as client:
+        with self._client(name) as client:
             try:
                 client.delete_object(Bucket=self.bucket, Key=self.prefix + name)
             except client.exceptions.ClientError as error:
-                if LOCKED.search(str(error)):
+                code, message = _refusal(error)
+                if LOCKED_CODE.search(code) or LOCKED_MESSAGE.search(
+                    message.replace(self.prefix + name, "")
+                ):
                     return False
                 raise
         return True
@@ -221,9 +244,13 @@ class Bucket:
     def remove_unfinished(self, before_s: float) -> None:
         """An interrupted upload is not an object: that takes a lifecycle rule of the bucket."""
 
+    def _location(self, name: str) -> str:
+        return f"{S3}{self.bucket}/{self.prefix}{name}"
+
     @contextmanager
-    def _client(self) -> Generator[Any]:
-        """A new client each time, so that renewed credentials take effect without a restart."""
+    def _client(self, name: str = "") -> Generator[Any]:
+        """A new client each time, so that renewed credentials take effect without a restart.
+        `name` is the object that an error should name."""
         boto3, errors = import_module("boto3"), import_module("botocore.exceptions")
         failures: tuple[type[Exception], ...] = (
             errors.BotoCoreError,
@@ -242,10 +269,14 @@ class Bucket:
                 yield client
         except failures as error:
             reason = redact(" ".join(str(error).split()).rstrip("."))
-            raise OperatorError(
-                f"Cannot use {S3}{self.bucket}/{self.prefix}: {reason}. Check the bucket's name, "
-                "AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
-            ) from None
+            remedy = REMEDIES.get(_refusal(error)[0], KEYS_REMEDY)
+            raise OperatorError(f"Cannot use {self._location(name)}: {reason}. {remedy}") from None
+
+
+def _refusal(error: Exception) -> tuple[str, str]:
+    """The service's error code and message; empty if it gave none."""
+    fields = (getattr(error, "response", None) or dict[str, Any]()).get("Error", {})
+    return fields.get("Code") or "", fields.get("Message") or ""
 
 
 def _s3_config(profile: Container[str]) -> Any:
@@ -276,13 +307,15 @@ def _add_md5(params: dict[str, Any], **_: object) -> None:
     params["ContentMD5"] = base64.b64encode(digest.digest()).decode()
 
 
-def _compare(source: Path, copy: BinaryIO, location: str) -> None:
+def _differs(source: Path, copy: BinaryIO) -> bool:
     digest = hashlib.sha256()
     while chunk := copy.read(CHUNK_BYTES):
         digest.update(chunk)
     with source.open("rb") as original:
-        if hashlib.file_digest(original, "sha256").digest() != digest.digest():
-            raise OperatorError(
-                f"The backup reads back differently from {location}, and was removed: check that "
-                "storage."
-            )
+        return hashlib.file_digest(original, "sha256").digest() != digest.digest()
+
+
+def _altered(location: str) -> OperatorError:
+    return OperatorError(
+        f"The backup reads back differently from {location}, and was removed: check that storage."
+    )

@@ -34,7 +34,8 @@ class LockedBucket(BaseHTTPRequestHandler):
         self.wfile.write(text)
 
     def refuse(self, status, message):
-        self.answer(status, f"<Error><Code>No</Code><Message>{message}</Message></Error>".encode())
+        text = f"<Error><Code>{self.server.code}</Code><Message>{message}</Message></Error>"
+        self.answer(status, text.encode())
 
     def parts(self):
         name = urlsplit(self.path).path.removeprefix("/locked/")
@@ -76,6 +77,7 @@ def bucket(monkeypatch):
     use_dummy_account(monkeypatch)
     with ThreadingHTTPServer(("127.0.0.1", 0), LockedBucket) as server:
         server.objects, server.refusal = {}, "The object is protected by Object Lock"
+        server.code = "AccessDenied"
         monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
         threading.Thread(target=server.serve_forever).start()
         yield server
@@ -97,6 +99,52 @@ def test_a_locked_backup_stays_without_failing_the_next(bucket, data, capsys):
     bucket.refusal = "Access Denied"
     with pytest.raises(OperatorError, match="Access Denied"):
         stores.open_store("s3://locked").remove("any")
+
+
+@pytest.mark.parametrize(
+    ("code", "message"),
+    [
+        ("AccessDenied", "Access Denied because object protected by object lock."),
+        ("InvalidRequest", "Object is WORM protected"),
+        ("ObjectUnderRetention", "Not yet"),
+    ],
+)
+def test_a_lock_is_known_by_its_code_or_a_phrase(bucket, code, message):
+    bucket.code, bucket.refusal = code, message
+
+    assert not stores.open_store("s3://locked").remove("any")
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "user/objectlock may not delete arn:aws:s3:::locked/long-retention/worm",
+        "No access to retention policy/any",
+        "The account is locked",
+    ],
+)
+def test_a_missing_permission_is_not_taken_for_a_lock(bucket, message):
+    bucket.refusal = message
+
+    with pytest.raises(OperatorError, match="need permission"):
+        stores.open_store("s3://locked/retention policy").remove("any")
+
+
+@pytest.mark.parametrize("refusal", ["Access Denied", "Object Lock"])
+def test_a_damaged_upload_that_stays_is_named(bucket, refusal):
+    bucket.objects["new"], bucket.refusal = {2: b"a part too many"}, refusal
+
+    with pytest.raises(OperatorError, match=r"locked/new reads back .* cannot be removed"):
+        stores.open_store("s3://locked").put(Path(__file__), "new")
+
+
+def test_an_archived_backup_is_not_blamed_on_the_keys(bucket, tmp_path, monkeypatch):
+    bucket.code = "InvalidObjectState"
+    monkeypatch.setattr(LockedBucket, "do_HEAD", lambda self: self.answer(200), raising=False)
+    monkeypatch.setattr(LockedBucket, "do_GET", lambda self: self.refuse(403, "Not valid"))
+
+    with pytest.raises(OperatorError, match=r"locked/old: .* has been archived"):
+        stores.open_store("s3://locked").get("old", tmp_path)
 
 
 def test_each_part_of_a_large_backup_has_its_checksum(bucket, tmp_path):
