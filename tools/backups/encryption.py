@@ -15,6 +15,7 @@ from typing import Any, BinaryIO
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.durable_files import create_private
+from .manifest import UnusableBackup
 from .remembered_keys import split_keys
 
 SUFFIX = ".age"
@@ -104,7 +105,7 @@ def decrypt(source: BinaryIO, target: BinaryIO, name: str, key_files: Sequence[P
     except (pyrage.DecryptError, OSError) as error:
         if isinstance(error, OSError) and error.errno:
             raise
-        raise OperatorError(
+        raise UnusableBackup(
             f"Cannot decrypt {name}: {str(error).lower()}. It is truncated or altered, or was "
             "encrypted to other keys: use another backup, or another --identity."
         ) from None

@@ -144,7 +144,7 @@ def read_manifest(directory: Path, name: str) -> Manifest:
     try:
         text = path.read_bytes()
     except FileNotFoundError:
-        raise OperatorError(
+        raise UnusableBackup(
             f"{name} is not a backup, or one that was not finished: it has no {NAME}. "
             "Name what `leftfold backup` wrote."
         ) from None
@@ -181,8 +181,12 @@ def verify_bytes(file: BinaryIO, name: str, member: Member) -> None:
         raise damaged(name, member.size, "something follows its end")
 
 
-def damaged(name: str, offset: int, reason: str) -> OperatorError:
+class UnusableBackup(OperatorError):
+    """The fault is in this backup, so another one may work."""
+
+
+def damaged(name: str, offset: int, reason: str) -> UnusableBackup:
     """The error for a backup that must not be used."""
-    return OperatorError(
+    return UnusableBackup(
         f"The backup is damaged: {name} at offset {offset}: {reason}. Use another backup."
     )

@@ -244,6 +244,22 @@ def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> St
     return covering[-1]
 
 
+def substitutes_for(
+    chosen: StoredBackup, backups: Sequence[StoredBackup], moment: int | datetime | None
+) -> list[StoredBackup]:
+    """The other backups that restore to the same point as the one that `choose` gave, newest first."""
+
+    def holds_the_point(backup: StoredBackup) -> bool:
+        if isinstance(moment, datetime):
+            return backup.begins <= moment and (
+                moment <= backup.taken or backup.last == chosen.last
+            )
+        index = chosen.last if moment is None else moment
+        return backup.last == index or (backup.last > index and backup.begins <= chosen.begins)
+
+    return [backup for backup in reversed(backups) if backup != chosen and holds_the_point(backup)]
+
+
 def local_text(at: datetime) -> str:
     """Format a time in this machine's time zone."""
     return f"{at.astimezone():%Y-%m-%d %H:%M:%S %Z}"

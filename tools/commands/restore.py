@@ -20,7 +20,7 @@ import shlex
 import sys
 import time
 import zlib
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -52,10 +52,10 @@ from ...runtime.replica.durable_files import sync_directory, write_new
 from ...runtime.replica.identity import IDENTITY_NAME, Identity
 from ..backups.forgotten import Summary, list_forgotten, summary_lines
 from ..backups.later_logs import LaterLogs
-from ..backups.manifest import verify
+from ..backups.manifest import UnusableBackup, verify
 from ..backups.opening import SCRATCH, is_series, list_series, unpacked
 from ..backups.restore_target import move_into_place, require_empty, scratch_directory
-from ..backups.series import StoredBackup, by_history, choose, local_text
+from ..backups.series import StoredBackup, by_history, choose, local_text, substitutes_for
 from ..backups.stores import open_store
 from ..history.builds import recorded_builds
 from ..history.comparing.digest_worker import digest_log
@@ -67,6 +67,8 @@ from ..replicas.temporary_directory import sibling_file, temporary_directory
 from ..terminal.progress_bar import progress
 
 REPLICA_ID = 1
+BACKUPS_TRIED_MAX = 3
+"""With a wrong key, every backup of a series fails, each after its download."""
 
 
 def restore(
@@ -133,9 +135,11 @@ def restore(
         )
     with ExitStack() as stack:
         place = directory or stack.enter_context(temporary_directory(SCRATCH))
-        chosen, name = stack.enter_context(_fetch_backup(backup, cluster, history, moment, place))
-        source, label = stack.enter_context(unpacked(chosen, place, identity, name))
-        log = _open_backup(source, label)
+        if is_series(backup):
+            series = list(list_series(backup, cluster, history))
+            log = _open_from_series(backup, series, moment, place, identity, stack)
+        else:
+            log = _open_backup(*stack.enter_context(unpacked(backup, place, identity)))
         index = _restore_index(log, moment)
         logs = LaterLogs(log, index, identity, stack)
         for location in (backup, *later) if is_series(backup) else later:
@@ -254,26 +258,52 @@ def _list(backups: dict[StoredBackup, int], json: bool) -> None:
         print(f"{times}{stored.last:>10}{size / 2**20:>9.1f}  {owner}{note}")
 
 
-@contextmanager
-def _fetch_backup(
-    location: str, cluster: str, history: str, moment: int | datetime | None, directory: Path
-) -> Generator[tuple[str, str]]:
-    """The backup at `location`; for a series, the one that covers `moment`, as a local file, and
-    with the name that it has there."""
-    if not is_series(location):
-        yield location, ""
-        return
-    stored = choose(list(list_series(location, cluster, history)), moment)
-    if isinstance(moment, datetime) and moment > stored.taken:
+def _open_from_series(
+    location: str,
+    series: Sequence[StoredBackup],
+    moment: int | datetime | None,
+    directory: Path,
+    key_files: Sequence[Path],
+    stack: ExitStack,
+) -> History:
+    """The backup that covers `moment`. A damaged one is replaced only by one with the same point:
+    whether to lose more is the operator's decision."""
+    chosen = choose(series, moment)
+    if isinstance(moment, datetime) and moment > chosen.taken:
         print(
             f"leftfold: No backup covers {local_text(moment)}: using the last one before it, from "
-            f"{local_text(stored.taken)}.",
+            f"{local_text(chosen.taken)}.",
             file=sys.stderr,
         )
+    candidates = [chosen, *substitutes_for(chosen, series, moment)][:BACKUPS_TRIED_MAX]
+    failure = ""
+    for stored in candidates:
+        if failure:
+            print(f"leftfold: {failure} Trying one that holds the same point.", file=sys.stderr)
+        try:
+            with ExitStack() as attempt:
+                file = attempt.enter_context(_fetched(location, stored, directory))
+                name = f"{location.rstrip('/')}/{stored.name}"
+                source = attempt.enter_context(unpacked(str(file), directory, key_files, name))
+                log = _open_backup(*source)
+                stack.enter_context(attempt.pop_all())
+                return log
+        except UnusableBackup as error:
+            failure = str(error)
+    if earlier := [each for each in series if each.last < chosen.last and each not in candidates]:
+        failure += (
+            f" An earlier one is from {local_text(earlier[-1].taken)}: restore it with "
+            f"--to {earlier[-1].last}."
+        )
+    raise OperatorError(failure)
+
+
+@contextmanager
+def _fetched(location: str, stored: StoredBackup, directory: Path) -> Generator[Path]:
+    """A backup of a series as a local file."""
     try:
         with scratch_directory(directory, "fetched") as scratch:
-            file = open_store(location).get(stored.name, scratch)
-            yield str(file), f"{location.rstrip('/')}/{stored.name}"
+            yield open_store(location).get(stored.name, scratch)
     except OSError as error:
         raise OperatorError(_failure_message(directory, error.strerror or str(error))) from None
 
