@@ -347,7 +347,8 @@ def _set_of_kinds(hint: Any) -> int:
     parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
     kinds = 0
     for part in parts:
-        if part is not None and part not in KINDS:
+        # Only classes are looked up, since the metadata of `Annotated` need not be hashable.
+        if part is not None and (type(part) is not type or part not in KINDS):
             return 0
         kinds |= KINDS[NoneType if part is None else part]
     return kinds

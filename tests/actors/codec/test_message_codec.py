@@ -12,6 +12,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from leftfold import Actor, App, Folded, command, event, timer
 from leftfold.actors import Command, _native, message
 from leftfold.actors.codec.integers import encode_64_bits
 from leftfold.actors.codec.message_codec import codec_for
@@ -316,3 +317,31 @@ def test_a_failed_constructor_leaks_no_reference() -> None:
     gc.collect()
 
     assert sys.getrefcount(Short) <= before
+
+
+Distance = Annotated[int, {"unit": "km"}]
+
+
+@pytest.mark.parametrize("strict", [True, False])
+@pytest.mark.parametrize(
+    ("hint", "value"), [(Distance, 7), (list[Distance], [7]), (dict[str, Distance], {"a": 7})]
+)
+def test_a_message_may_have_metadata_that_cannot_be_hashed(hint, value, strict):
+    @event
+    class Driven:
+        distance: hint
+
+    class Car(Actor[str], emits=[Driven]):
+        @command
+        def drive(self, distance: hint) -> hint:
+            self.context.set_timer(Car.arrive(distance), after_ns=0)
+            return distance
+
+        @timer
+        def arrive(self, distance: hint) -> None:
+            self.context.emit(Driven(distance))
+
+    fold = Folded(App(actors=[Car]), strict=strict)
+    assert fold.at(Car, "a").drive(value) == value
+    fold.advance()
+    assert [each.message for each in fold.events] == [Driven(value)]
