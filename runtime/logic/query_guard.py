@@ -16,6 +16,7 @@ from ...actors.machine.machine import Machine
 from ...actors.machine_state.state import State
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND
+from ...actors.system_messages.effect_requests import ListEffectsOf, ListGivenUp
 from ...actors.system_messages.operator_requests import (
     PrepareCall,
     PrepareCorrection,
@@ -47,7 +48,7 @@ ANSWERS_NS = 1_000_000
 is woken once for many."""
 CRASHED = "this query has crashed the replica's logic process, and is not run again"
 LARGE = (
-    *(TrackQuery, QueryAs, ListParked, ListEffects),
+    *(TrackQuery, QueryAs, ListParked, ListEffects, ListEffectsOf, ListGivenUp),
     *(PrepareCall, PrepareCorrection, PrepareRows, ShowReply, ShowAnswer, ShowAnswerAs),
 )
 _SHIPPED = tuple(SHIPPED)

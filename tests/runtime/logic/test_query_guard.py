@@ -5,13 +5,18 @@ import random
 from pathlib import Path
 
 import pytest
+from apps import unheard
 
-from leftfold import App, Command, Context, Rejected, actor, handler, message, query
+from leftfold import App, Command, Context, Folded, Rejected, actor, handler, message, query
 from leftfold.actors.limits import ANSWER_BYTES_MAX, Limits
 from leftfold.actors.machine.machine import Machine, Outputs
+from leftfold.actors.message import message_version
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
-from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
+from leftfold.actors.protocol.slot_layout import EntryKind, SlotType, Status, padded
+from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages.effect_requests import ListEffectsOf, ListGivenUp
+from leftfold.actors.system_messages.system_requests import SYSTEM
 from leftfold.runtime.logic import query_guard
 from leftfold.runtime.logic.query_guard import QueryGuard, QueryInterrupted
 from leftfold.runtime.protocol import client_frames as frames
@@ -174,3 +179,19 @@ def test_a_query_that_crashes_is_recorded_for_the_supervisor_and_refused_later(
     guard.crashed = {fingerprint(guard.running.query)}
     answers = answer_all(guard, machine_with_boxes(), run_of(*queries))
     assert statuses(answers) == [Status.OK, Status.FAILED, Status.OK]
+
+
+@pytest.mark.filterwarnings("ignore:.*W209")
+@pytest.mark.parametrize("listing", [ListEffectsOf, ListGivenUp])
+def test_a_long_page_of_effects_is_sent_in_parts(guard: QueryGuard, listing: type) -> None:
+    fold = Folded(unheard.app)
+    for number in range(20):
+        fold.at(unheard.User, f"user {number}").mail()
+    fold.advance(seconds=60 if listing is ListGivenUp else 0)
+    body = encode_body(listing(fold.app.id_of(unheard.Mail), 0, 20))
+    query = frames.query(SYSTEM, SESSION, 1, b"", body, version=message_version(listing))
+
+    answers, _ = guard.answer(fold.machine, run_of(query), part_bytes=512)
+
+    kinds = [kind for kind, _, _ in slots.slots_of(memoryview(answers))]
+    assert len(kinds) > 1 and set(kinds) == {SlotType.ANSWER_PART}
