@@ -334,6 +334,10 @@ class Timers:
 
     def cancel(self, id: int | str, actor_type: int, key: bytes) -> None:
         """Remove a timer of this actor, if it has not fired. A string is the key of an effect."""
+        if isinstance(id, str):
+            kept = self.find_given_up(id)  # The app has not heard that it was given up.
+            if kept is not None and kept.timer.owner == (actor_type, key):
+                self.forget_given_up(id)
         timer = self.by_id.get(self.effects.by_key.get(id, 0) if isinstance(id, str) else id)
         if timer is None or timer.key != key or timer.actor_type != actor_type:
             return

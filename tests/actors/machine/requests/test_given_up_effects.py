@@ -172,3 +172,16 @@ def test_a_bulk_retry_ends_pauses_but_no_lease():
     fold.advance()
     assert kept(fold) == [paused, running]
     fold.check_replay()
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_an_effect_that_its_actor_cancels_afterward_cannot_be_retried(strict):
+    fold = Folded(app, strict=strict)
+    key, other = (fold.at(User, user).mail() for user in ("ann", "bob"))
+    fold.advance(seconds=60)
+
+    fold.at(User, "ann").cancel(key)
+    fold.at(User, "ann").cancel(other)  # It is not hers.
+
+    assert kept(fold) == [other] and retry(fold, key) == 0
+    fold.check_replay()
