@@ -90,8 +90,9 @@ class Watchdog:
             for task in tasks:
                 task.cancel()
 
-    def _note_signal(self, *_: object) -> None:
-        self._end_within(TICK_S * 2 if self._is_signalled else self.lease_s + EXIT_S)
+    def _note_signal(self, signum: int, _: object) -> None:
+        is_urgent = self._is_signalled and signum == signal.SIGINT
+        self._end_within(TICK_S * 2 if is_urgent else self.lease_s + EXIT_S)
         self._is_signalled = True
 
     def _end_within(self, seconds: float) -> None:

@@ -10,6 +10,7 @@ option_ranges.py   the valid ranges of numeric options
 periods.py         periods such as 14d
 spellings.py       --dir and --connect in every command
 service.py         output and shutdown of a worker, an exporter or an importer
+forked_signals.py  a child that a service forks does not share its signals
 servers.py         the event loop and the file limit of the web server and the FIX acceptor
 sigterm.py         SIGTERM stops a command as Ctrl-C does
 """

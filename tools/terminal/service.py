@@ -1,7 +1,9 @@
 """Runs a worker, an exporter or an importer in the foreground, and handles output and shutdown.
 
 Each line has a timestamp, or is a JSON object; output never blocks. Ctrl-C, SIGTERM and a closed
-terminal cancel the work, and the command exits with code 0, or 130 with --once.
+terminal cancel the work, and the command exits with code 0, or 130 with --once. Only Ctrl-C
+cancels it a second time: a service manager and a parent process may each send SIGTERM, and a terminal
+and its shell each send SIGHUP.
 """
 
 import asyncio
@@ -17,10 +19,12 @@ from ...actors.protocol.plain_text import one_line
 from ...runtime.builds.later_imports import pin_later_imports
 from ...runtime.client.service_client import ServiceClient
 from .background_output import BackgroundOutput
+from .forked_signals import restored_in_children
 from .log_lines import INFO, WARNING, LogLines, time_text
 
 PROGRESS_S = 10.0
 ONCE_TIMEOUT_S = 30.0
+SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Service:
@@ -30,6 +34,7 @@ class Service:
         """With `once`, the work is finite, and not finishing it is a failure."""
         self._once = once
         self._as_json = as_json
+        self._is_stopping = False
         self._lines = LogLines.to(sys.stdout)
         self.cluster = ServiceClient(addresses, self.report, ONCE_TIMEOUT_S if once else inf)
 
@@ -66,18 +71,24 @@ class Service:
         async def main() -> bool:
             async with self.cluster:
                 task, reporter = asyncio.create_task(work()), asyncio.create_task(report_changes())
-                for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+                for signum in SIGNALS:
                     if signal.getsignal(signum) is not signal.SIG_IGN:  # As under nohup.
-                        asyncio.get_running_loop().add_signal_handler(signum, task.cancel)
+                        asyncio.get_running_loop().add_signal_handler(signum, self._stop, task, signum)
                 with suppress(asyncio.CancelledError):
                     await task
                 reporter.cancel()
             return task.cancelled()
 
-        is_cancelled = asyncio.run(main())
+        with restored_in_children(SIGNALS):
+            is_cancelled = asyncio.run(main())
         report_progress()
         if is_cancelled and self._once:
             raise KeyboardInterrupt
+
+    def _stop(self, task: asyncio.Task[None], signum: int) -> None:
+        if signum == signal.SIGINT or not self._is_stopping:
+            task.cancel()
+        self._is_stopping = True
 
     def _show(self, level: str, fields: dict[str, Any], at_s: float) -> None:
         if level == "lost":
