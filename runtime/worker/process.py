@@ -13,7 +13,7 @@ import time
 import traceback
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from attrs import define, field
 
@@ -69,6 +69,8 @@ IDS_S = 1.0
 """How often a worker with newer code than the cluster's checks whether its effects have ids."""
 WAIT_S = 5.0
 """How long the cluster may hold a query that finds no effect."""
+LEASING_S = 2.0
+"""How long a worker that is stopping waits for the leases that it has asked for."""
 NEW_CODE = "; if the app was upgraded or rolled back, restart the workers with the active code"
 
 
@@ -90,6 +92,8 @@ class Worker:
     )
     """Those of them whose function has not ended."""
     _watching: asyncio.Task[None] = field(init=False)
+    _leasing: asyncio.Task[None] | None = field(default=None, init=False)
+    """The last request for leases."""
     _waiting: tuple[ReadyEffects, asyncio.Timeout] | None = field(default=None, init=False)
     """The effects that it is waiting for, and the means to end that wait."""
     _failure: BaseException | None = field(default=None, init=False)
@@ -157,19 +161,31 @@ class Worker:
         except (asyncio.CancelledError, WorkerHangs):
             if self._failure is not None:
                 raise self._failure from None
-            if self._attempts:
-                notice = (
-                    f"Waiting for {len(self._attempts)} effects; Ctrl-C again stops immediately."
-                )
-                self.cluster.report("info", notice)
-                await asyncio.wait(self._attempts, timeout=self.lease_s)
+            await self._finish_attempts()
             raise
         finally:
             self._watching.cancel()
+            if self._leasing is not None:
+                self._leasing.cancel()
             self._threads.retire()
 
+    async def _finish_attempts(self) -> None:
+        if self._leasing is not None:
+            await asyncio.wait([self._leasing], timeout=LEASING_S)
+            self._leasing.cancel()
+        if self._attempts:
+            notice = f"Waiting for {len(self._attempts)} effects; Ctrl-C again stops immediately."
+            self.cluster.report("info", notice)
+            await asyncio.wait(self._attempts, timeout=self.lease_s)
+        if self._attempts:
+            warning = (
+                f"The cluster has no result for {len(self._attempts)} effects that this worker "
+                "began: they may run again."
+            )
+            self.cluster.report("warning", warning)
+
     async def _lease_effects(self) -> None:
-        poll, slots, refresh_s = Poll(), self._slots, time.monotonic()
+        poll, refresh_s = Poll(), time.monotonic()
         while True:
             if time.monotonic() >= refresh_s:
                 await self._refresh_ids()
@@ -180,25 +196,29 @@ class Worker:
             if (ready := await self._wait_for_effects()) is None:
                 continue
             taken, is_alone = self._take(ready)
-            leases = await self.cluster.ask_each(
-                [LeaseEffect(slot.key, is_alone) for slot in taken]
-            )
-            for slot, lease in zip(taken, leases, strict=True):
-                if lease.effect is None:
-                    self._release(slot)
-                    continue
-                if slot.key == self._trials.running:
-                    warning = (
-                        f"{self._name(lease.effect)} may have killed its workers: trying it alone."
-                    )
-                    self.cluster.report("warning", warning)
-                if slots.by_key[slot.key] > 1:
-                    warning = f"An earlier attempt of {self._name(lease.effect)} has not ended."
-                    self.cluster.report("warning", warning)
-                self._attempts.add(task := asyncio.create_task(self._attempt(lease.effect)))
-                self._calls[task] = slot
-            await asyncio.sleep(0)  # The functions start, and quick ones free their slots.
+            if taken:
+                # The cluster grants these leases even if the worker is stopped meanwhile, and no
+                # other worker could take their effects until they expire.
+                self._leasing = asyncio.create_task(self._begin_attempts(taken, is_alone))
+                await asyncio.shield(self._leasing)
             await poll.wait(found_work=bool(taken))
+
+    async def _begin_attempts(self, taken: list[Slot], is_alone: bool) -> None:
+        leases = await self.cluster.ask_each([LeaseEffect(slot.key, is_alone) for slot in taken])
+        for slot, lease in zip(taken, leases, strict=True):
+            if lease.effect is None:
+                self._release(slot)
+                continue
+            if slot.key == self._trials.running:
+                warning = (
+                    f"{self._name(lease.effect)} may have killed its workers: trying it alone."
+                )
+                self.cluster.report("warning", warning)
+            if self._slots.by_key[slot.key] > 1:
+                warning = f"An earlier attempt of {self._name(lease.effect)} has not ended."
+                self.cluster.report("warning", warning)
+            self._attempts.add(task := asyncio.create_task(self._attempt(lease.effect)))
+            self._calls[task] = slot
 
     async def _wait_for_effects(self) -> Keys | None:
         """The ready effects for which there is room. None if the worker has to look again first."""
@@ -287,7 +307,7 @@ class Worker:
         except BaseException as error:
             if self._is_ending:
                 raise
-            return error
+            return _cause_of(error)
         finally:
             lease.stop()
             if follower := self._overdue.pop(attempt, None):
@@ -437,6 +457,17 @@ class Worker:
             if code is not None and frame.filename == code.co_filename:
                 return f" ({frame.filename}:{frame.lineno})"
         return ""
+
+
+def _cause_of(error: BaseException) -> BaseException:
+    """A TaskGroup wraps its tasks' errors in a group, whose text names none of them. Of several
+    errors, one that allows a retry decides, and the longest delay is honored."""
+    if not isinstance(error, BaseExceptionGroup):
+        return error
+    causes = [*map(_cause_of, cast(BaseExceptionGroup[BaseException], error).exceptions)]
+    if delays := [cause for cause in causes if isinstance(cause, RetryAfter)]:
+        return max(delays, key=lambda delay: delay.seconds)
+    return next((cause for cause in causes if not isinstance(cause, PermanentError)), causes[0])
 
 
 def _new_task(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> asyncio.Task[Any]:

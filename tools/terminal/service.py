@@ -73,7 +73,9 @@ class Service:
                 task, reporter = asyncio.create_task(work()), asyncio.create_task(report_changes())
                 for signum in SIGNALS:
                     if signal.getsignal(signum) is not signal.SIG_IGN:  # As under nohup.
-                        asyncio.get_running_loop().add_signal_handler(signum, self._stop, task, signum)
+                        asyncio.get_running_loop().add_signal_handler(
+                            signum, self._stop, task, signum
+                        )
                 with suppress(asyncio.CancelledError):
                     await task
                 reporter.cancel()

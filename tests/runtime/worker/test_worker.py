@@ -133,6 +133,15 @@ async def exits_in_a_task(*_):
     await asyncio.gather(awaiting(sys.exit)(3))
 
 
+def in_a_task_group(*errors):
+    async def function(*_):
+        async with asyncio.TaskGroup() as group:
+            for error in errors:
+                group.create_task(awaiting(raising(error))())
+
+    return function
+
+
 RAISED = [Panic, SystemExit, KeyboardInterrupt, GeneratorExit, asyncio.CancelledError]
 
 
@@ -146,6 +155,8 @@ RAISED = [Panic, SystemExit, KeyboardInterrupt, GeneratorExit, asyncio.Cancelled
         *((awaiting(raising(cls())), cls.__name__) for cls in RAISED),
         (cancels_itself, "CancelledError"),
         (exits_in_a_task, "SystemExit(3)"),
+        (in_a_task_group(PermanentError(), OSError("refused")), "OSError: refused"),
+        (in_a_task_group(OSError(), RetryAfter(5), RetryAfter(9)), "retry after 9 s"),
         (raising(OSError("at https://ann:pw@h/?token=pw&a=1")), "at https://...@h/?token=...&a=1"),
     ],
 )
@@ -191,6 +202,7 @@ def run_until(worker, condition):
         (lambda *_: Charged(7), "Expected `str`, got `int`"),
         (lambda *_: Charged("x" * 70_000), "49152 are allowed"),
         (raising(PermanentError("no such card")), "no such card"),
+        (in_a_task_group(PermanentError("no such card")), "no such card"),
     ],
 )
 def test_a_permanent_failure_gives_up_after_one_attempt(function, error):
