@@ -565,6 +565,13 @@ void hash_table_release_positions(struct hash_table *table, int is_commit)
         (void)make_room(table);
 }
 
+void hash_table_shrink(struct hash_table *table)
+{
+    /* So few records are copied quickly, and their copy fits even when memory is full. */
+    if (is_mapped(table) && table->count < capacity_of(table) / 16)
+        (void)rebuild(table, table->row_bytes);
+}
+
 int hash_table_copy(struct hash_table *copy, const struct hash_table *table)
 {
     if (!table->count)

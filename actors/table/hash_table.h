@@ -89,6 +89,8 @@ void hash_table_remove(struct hash_table *table, struct record *record);
 int hash_table_restore(struct hash_table *table, const struct key *key, uint64_t value, uint32_t position);
 /* Stop keeping the holes: no removed record will be restored. Records may move. */
 void hash_table_release_positions(struct hash_table *table, int is_commit);
+/* Return the memory of a large table that is nearly empty, in one step. Records may move. */
+void hash_table_shrink(struct hash_table *table);
 /* Give each record a row, which moves with it; the table has none so far. 0: no memory, and nothing has changed. */
 int hash_table_add_rows(struct hash_table *table, uint32_t row_bytes);
 /* Fill an empty table with the same keys and values, without rows. 0: no memory, and it stays empty. */

@@ -57,6 +57,7 @@ static int adopt_written(struct undo_log *log, struct change *change)
 static int release_positions(struct change *change)
 {
     hash_table_release_positions(items_of(change->owner), 1);
+    hash_table_shrink(items_of(change->owner));
     return 1;
 }
 
