@@ -494,10 +494,12 @@ class Machine:
             will += state.jumps_ns
             timer = will if timer is None else min(timer, will)
         check = state.sessions.next_check_ns
+        if state.receipts.by_key:
+            expiry = state.receipts.next_expiry_ns
+            check = expiry if check is None else min(check, expiry)
         if check is None:
             return timer
-        # Sessions may expire late. Together they then need at most eight TIME entries per timeout
-        # period.
+        # Sessions and receipts may expire late, and then all together: eight times per timeout.
         step = max(1, state.sessions.timeout_ns // 8)
         session = -(-check // step) * step + state.jumps_ns
         return session if timer is None else min(timer, session)

@@ -70,6 +70,11 @@ class Receipts:
         self.by_key[receipt.key] = receipt
         self._charge(receipt.caller, receipt.units)
 
+    @property
+    def next_expiry_ns(self) -> int:
+        """When the oldest receipt expires, on the session clock. There must be one."""
+        return next(iter(self.by_key.values())).expires_ns
+
     def expire(self, clock_ns: int) -> None:
         """Remove expired receipts."""
         for _ in range(EXPIRED_PER_STEP_MAX):

@@ -54,6 +54,20 @@ def test_a_caller_beyond_its_quota_can_still_retry_and_gets_new_keys_after_an_ho
     assert run_once(fold, 3) == Status.OK
 
 
+def test_all_keys_of_a_burst_expire_although_no_request_follows(monkeypatch) -> None:
+    monkeypatch.setattr(receipts, "EXPIRED_PER_STEP_MAX", 2)
+    fold = Folded(app)
+    assert not any(run_once(fold, key, keys_max=50) for key in range(50))
+
+    fold.advance(seconds=3_599)
+    assert len(fold.machine.state.receipts.by_key) == 50
+    fold.advance(seconds=452)
+
+    assert not fold.machine.state.receipts.by_key
+    assert fold.machine.next_deadline_ns is None
+    fold.check_replay()
+
+
 def test_a_key_that_an_older_web_server_has_used_is_not_run_again() -> None:
     fold, key, command = Folded(app), (1).to_bytes(16), encoded(Say("."))
     sent = frames.command(command.message_id, key, 1, 1, command.key, command.body)
