@@ -19,6 +19,7 @@ from ...raft import Raft, Role
 from ..protocol.replay_verdict import Finding
 from ..replica.config import NS_PER_MS
 from ..replica.identity import Identity
+from ..replica.running_command import INDEX, RunningCommand
 from .leadership.election_timeout import ElectionTimeout
 from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
@@ -50,6 +51,8 @@ class Readiness:
     peers: PeerMessages
     repair: StateRepair
     report: Callable[[dict[str, Any]], None]
+    running: RunningCommand | None = None
+    """None where no logic process runs, as in tests."""
     is_ready: bool = field(default=False, init=False)
     _checked_at: int = field(default=0, init=False)
     """The commit index when logic had applied all that preceded the start; 0 until then."""
@@ -103,6 +106,9 @@ class Readiness:
         """Say how far the replay has got, or that a new cluster waits for its members."""
         if now_ns >= self._next_report_ns and (goal := self._replay_goal(now_ns, applied)):
             self._next_report_ns = now_ns + REPORT_NS
+            # Logic confirms thousands of small entries at a time, however long they take.
+            if self.running is not None and (index := self.running.words[INDEX]) <= goal:
+                applied = max(applied, index - 1)
             self.report({"replayed": applied, "of": goal})
         elif self.raft.is_founding and now_ns >= self._next_notice_ns:
             if self._next_notice_ns:

@@ -338,7 +338,15 @@ class Startup:
             skips=skips,
             repair=peers.repair,
             readiness=Readiness(
-                election_timeout, identity, recovered.last, raft, feed, peers, peers.repair, report
+                election_timeout,
+                identity,
+                recovered.last,
+                raft,
+                feed,
+                peers,
+                peers.repair,
+                report,
+                self.running_command,
             ),
             drain=Drain(raft, feed, snapshots, placement, config.snapshot_at_stop, report),
             admin_replies=admin_replies,

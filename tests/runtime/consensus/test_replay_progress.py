@@ -9,6 +9,7 @@ from harnesses.consensus_rings import ConsensusRings
 from leftfold.raft import TERM_START, AppendEntries, Entry
 from leftfold.runtime.consensus.readiness import CATCH_UP_SILENT_NS, REPORT_NS
 from leftfold.runtime.protocol import raft_messages, slots
+from leftfold.runtime.replica.running_command import INDEX, RunningCommand
 
 LEADER, TERM = 2, 1
 
@@ -56,6 +57,19 @@ def test_the_goal_grows_with_the_committed_entries(follower: ConsensusRings) -> 
 
     apply(follower, 20, REPORT_NS)
     assert progress(follower) == [(4, 10), (12, 20)] and follower.shell.lifecycle.serving
+
+
+def test_progress_shows_within_a_long_run_of_entries(
+    follower: ConsensusRings, tmp_path: Path
+) -> None:
+    logic = follower.shell.readiness.running = RunningCommand.create(tmp_path / "running")
+    commit(follower, 900)
+    apply(follower, 4, CATCH_UP_SILENT_NS)
+
+    logic.words[INDEX] = 500
+    apply(follower, 4, REPORT_NS)
+
+    assert progress(follower) == [(4, 900), (499, 900)]
 
 
 @pytest.mark.parametrize("waited_ns", [0, 10 * CATCH_UP_SILENT_NS])
