@@ -28,7 +28,6 @@ import signal
 import time
 import traceback
 from collections.abc import Callable, Collection
-from pathlib import Path
 from types import FrameType
 from typing import NoReturn
 
@@ -37,6 +36,7 @@ from setproctitle import setproctitle
 
 from ...shm import die_with_parent, request_slice
 from ..replica.cpu_time import Idleness, cpu_time_ns
+from ..replica.out_of_memory import make_expendable
 
 NICENESS = 10
 EXIT_DONE, EXIT_BROKEN = range(2)
@@ -143,8 +143,7 @@ class ForkedChild:
             Throttle(parent).begin()
             with contextlib.suppress(OSError):  # A container's cores may have changed since.
                 os.sched_setaffinity(0, self.cores)
-            with contextlib.suppress(OSError):  # If memory runs out, only this work is lost.
-                Path("/proc/self/oom_score_adj").write_text("1000")
+            make_expendable()
             setproctitle(self.title)
             _keep_only(kept)
             status = work()

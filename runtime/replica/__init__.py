@@ -18,6 +18,8 @@ durable_files.py    writes small files atomically and durably
 placement.py        assigns the processes to cores
 cgroups.py          reads the limits on CPU time and memory
 memory_use.py       how much memory the replica uses, and how much it may
+memory_neighbors.py how much of a small limit the other processes take
+out_of_memory.py    whom the kernel kills when memory runs out, and whether it has
 cpu_time.py         tells from a process's CPU time whether it hangs
 clock.py            the wall clock, the monotonic clock and log time
 host_address.py     parses and formats host:port

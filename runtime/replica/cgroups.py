@@ -1,4 +1,5 @@
-"""The CPU and memory limits that cgroups of version 1 or 2 put on this process.
+"""The CPU and memory limits that cgroups of version 1 or 2 put on this process, and what counts
+toward them.
 
 A limit may be at any level: a container sees its own at the top, and systemd sets it on a service or
 on a slice above that.
@@ -6,6 +7,7 @@ on a slice above that.
 
 import contextlib
 import math
+import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -32,13 +34,47 @@ def _levels(controller: str, membership: str, cgroups: Path) -> Iterator[Path]:
             yield root / level
 
 
-def memory_limits(membership: str, cgroups: Path) -> Iterator[int]:
-    """The limits in bytes. `memory.high` counts as one: above it, the kernel slows a process almost
-    to a halt."""
+def memory_limits(membership: str, cgroups: Path) -> Iterator[tuple[int, Path]]:
+    """The limits in bytes, each with its group's directory. `memory.high` counts as one: above it,
+    the kernel slows a process almost to a halt."""
     for level in _levels("memory", membership, cgroups):
         for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
             with contextlib.suppress(OSError, ValueError):  # It holds "max" if unlimited.
-                yield int((level / name).read_text())
+                yield int((level / name).read_text()), level
+
+
+def held_bytes(group: Path) -> int:
+    """The memory of a group and of those below it, without the cached files that the kernel can
+    drop."""
+    figures = figures_in(group / "memory.stat")
+    names = ("total_rss", "total_shmem") if "total_rss" in figures else ("anon", "shmem")
+    return sum(figures.get(name, 0) for name in names)
+
+
+def processes_in(group: Path) -> list[str]:
+    """The ids of the processes in a group and in those below it."""
+    pids: list[str] = []
+    for directory, _, _ in os.walk(group):
+        with contextlib.suppress(OSError):
+            pids += Path(directory, "cgroup.procs").read_text().split()
+    return pids
+
+
+def oom_kills(membership: str, cgroups: Path) -> int:
+    """How many processes of this group the kernel has killed for lack of memory."""
+    for level in _levels("memory", membership, cgroups):
+        for name in ("memory.events", "memory.oom_control"):
+            if (kills := figures_in(level / name).get("oom_kill")) is not None:
+                return kills
+    return 0
+
+
+def figures_in(path: Path) -> dict[str, int]:
+    """The figures of a kernel's file with a name and a number on each line; none if it is missing."""
+    with contextlib.suppress(OSError, ValueError):
+        lines = map(str.split, path.read_text().splitlines())
+        return {name: int(number) for name, number, *_ in lines}
+    return {}
 
 
 def quota_cores(membership: str, cgroups: Path) -> int:

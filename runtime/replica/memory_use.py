@@ -1,12 +1,13 @@
 """How much memory a replica uses, and how much it may. It only reads the kernel's figures.
 
-Three limits can apply, each to a figure of its own, and the one with the least room counts:
+Several limits can apply, each to a figure of its own, and the one with the least room counts:
 
     --memory-max-gib or else the machine, and the cgroup    the resident memory of all five processes
     ulimit -d                                               logic's data
     ulimit -v                                               logic's address space
 
-Forks and other programs are left out: a snapshot or a backup must not get commands refused.
+If the limit of the machine or the cgroup is small, the other processes under it count as well
+(memory_neighbors.py). Forks never do: a snapshot or a backup must not get commands refused.
 """
 
 import contextlib
@@ -14,6 +15,8 @@ import mmap
 import os
 import re
 import resource
+import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
@@ -22,6 +25,7 @@ from attrs import define, field
 
 from .cgroups import CGROUPS, memory_limits, own_membership
 from .config import KIB, MIB
+from .memory_neighbors import Neighbors
 
 GIB = 1024 * MIB
 SMALL_LIMIT_BYTES, SHARING_REFRESHES = 4 * GIB, 30
@@ -84,16 +88,14 @@ class MemoryGauge:
     _shared_bytes: int = field(default=0, init=False)
     _refreshes: int = field(default=0, init=False)
     _resident_limit: tuple[int, str] = field(default=(0, ""), init=False)
+    _shared_limit: tuple[int, str, Neighbors] | None = field(default=None, init=False)
+    """The limit of the machine or the cgroup, if it is small."""
     _rlimits: tuple[int, int] = field(default=(-1, -1), init=False)
 
     def refresh(self, logic: int) -> None:
         """Read what changes slowly: the limits, which an operator may raise at any time, and the
         other processes. Raises OSError if logic is gone."""
-        machine = os.sysconf("SC_PHYS_PAGES") * mmap.PAGESIZE, "the machine's memory"
-        limits = [(self.configured_bytes, "--memory-max-gib") if self.configured_bytes else machine]
-        found = memory_limits(own_membership(), CGROUPS)
-        limits += ((limit, "the cgroup's limit") for limit in found)
-        self._resident_limit = min(limits)
+        self._read_limits()
         self._rlimits = (
             resource.prlimit(logic, resource.RLIMIT_DATA)[0],
             resource.prlimit(logic, resource.RLIMIT_AS)[0],
@@ -108,14 +110,35 @@ class MemoryGauge:
         resident = _total(lambda pid: sizes_of(pid).resident, others)
         self._others_bytes = self.ring_bytes + max(0, resident - self._shared_bytes)
 
+    def _read_limits(self) -> None:
+        found: list[tuple[int, Path | None]] = [*memory_limits(own_membership(), CGROUPS)]
+        if not self.configured_bytes:
+            found.append((os.sysconf("SC_PHYS_PAGES") * mmap.PAGESIZE, None))
+        limit, group = min(found, key=lambda each: each[0], default=(sys.maxsize, None))
+        source = "the machine's memory" if group is None else "the cgroup's limit"
+        configured = self.configured_bytes or sys.maxsize, "--memory-max-gib"
+        self._resident_limit = min((limit, source), configured)
+        if limit >= SMALL_LIMIT_BYTES:
+            self._shared_limit = None
+        elif self._shared_limit and self._shared_limit[2].group == group:
+            self._shared_limit = limit, source, self._shared_limit[2]
+        else:
+            self._shared_limit = limit, source, Neighbors(group)
+
     def read(self, logic: int) -> Usage:
         """The usage now; `refresh` comes first. Raises OSError if logic is gone."""
         resident, data, address_space = sizes_of(logic)
-        usages = (
-            Usage(resident + self._others_bytes, resident, *self._resident_limit),
+        own = resident + self._others_bytes
+        usages = [
+            Usage(own, resident, *self._resident_limit),
             Usage(data, resident, self._rlimits[0], "ulimit -d"),
             Usage(address_space, resident, self._rlimits[1], "ulimit -v"),
-        )
+        ]
+        if self._shared_limit:
+            limit, source, neighbors = self._shared_limit
+            if (theirs := neighbors.measure(time.monotonic_ns(), own)) >= MIB:
+                source += f", including {theirs // MIB:,} MiB of other processes"
+                usages.append(Usage(own + theirs, resident, limit, source))
         limited = (usage for usage in usages if usage.limit_bytes > 0)
         return min(limited, key=lambda usage: usage.limit_bytes - usage.used_bytes)
 

@@ -45,7 +45,7 @@ ELECTION_S = 10.0
 
 
 class UnverifiedBackup(OperatorError):
-    """A backup was stored, but its replay differs from what clients received."""
+    """A backup was stored, but its replay did not finish, or differs from what clients received."""
 
 
 @define

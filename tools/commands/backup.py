@@ -11,7 +11,8 @@ manifest is incomplete.
 
 A backup in a series (tools/backups/) is first written to the temporary directory, and restored and
 replayed there. Only then is it stored, and only after that do older ones expire. If the replay
-differs from what clients received, the backup fails, but is still stored: its data is intact.
+differs from what clients received, or finds no memory, the backup fails, but is still stored: its
+data is intact.
 
 An encrypted backup is a tar that is verified in the temporary directory too. Only the encrypted bytes
 reach the target.
@@ -53,7 +54,7 @@ from ..backups.series import (
 from ..backups.stores import Folder, Store, open_store, owner_to_serve
 from ..backups.targets import STDOUT, Target, open_target
 from ..history.cluster_log import choose_replica
-from ..history.comparing.digest_worker import ReplayStuck, digest_log
+from ..history.comparing.digest_worker import ReplayOutOfMemory, ReplayStuck, digest_log
 from ..history.fold import check_index
 from ..history.log_reader import BEGINNING, History, open_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
@@ -288,14 +289,10 @@ def add_backup(
             copied = open_history(copy)
             copied.acknowledged = history.acknowledged  # It covers the newest commands.
             restore_history(copied, manifest.last, scratch / "restored")
-        try:
-            replayed = digest_log(scratch / "restored")
-            difference, state_digest = replayed.difference, replayed.state_digest
-        except ReplayStuck as stuck:
-            difference, state_digest = str(stuck), ""
+        failure, state_digest = _verify(scratch / "restored")
         # Round up, because backup names truncate to milliseconds.
         begins_s = time_ns_of(history, manifest.first) / NS_PER_S + 0.001
-        new = evolve(new, begins=datetime.fromtimestamp(begins_s, UTC), verified=not difference)
+        new = evolve(new, begins=datetime.fromtimestamp(begins_s, UTC), verified=not failure)
         store.put(encrypt(tar, recipients) if recipients else tar, new.name)
     expired = _expired(retention, existing, new)
     removed = [stored.name for stored in expired if store.remove(stored.name)]
@@ -308,12 +305,10 @@ def add_backup(
             file=sys.stderr,
             flush=True,
         )
-    if difference:
+    if failure:
         raise UnverifiedBackup(
             f"The backup {new.name} is stored, but is not verified, and displaces no verified "
-            f"one. {difference} To restore it, use the libraries and version of Python that the "
-            "app ran with. If the replica is still running, `leftfold snapshot` lets later "
-            "backups be restored without those versions."
+            f"one. {failure}"
         )
     return {
         "name": new.name,
@@ -325,6 +320,23 @@ def add_backup(
         "locked": len(expired) - len(removed),
         "of_other_histories": len(others),
     }
+
+
+def _verify(restored: Path) -> tuple[str, str]:
+    """Replay a restored backup. Return why it is not verified, if so, and the state's digest."""
+    try:
+        replayed = digest_log(restored)
+        difference, state_digest = replayed.difference, replayed.state_digest
+    except ReplayStuck as stuck:
+        difference, state_digest = str(stuck), ""
+    except ReplayOutOfMemory as killed:
+        return f"{killed} Give this machine more memory, or delete actors.", ""
+    remedy = (
+        " To restore it, use the libraries and version of Python that the app ran with. If the "
+        "replica is still running, `leftfold snapshot` lets later backups be restored without "
+        "those versions."
+    )
+    return (difference + remedy if difference else ""), state_digest
 
 
 def _write_tar(history: History, tar: Path, first: int) -> Manifest:

@@ -28,6 +28,7 @@ from ...runtime.builds.load_app import load_app
 from ...runtime.builds.source_archive import preload_schedules
 from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import load_identity
+from ...runtime.replica.out_of_memory import ending_of
 from ...runtime.supervisor.forked_process import ForkedProcess
 from ...runtime.supervisor.stalls import STUCK_BUDGETS
 from ..history.builds import Builds, builds_for_replay, newest_stored_build
@@ -134,7 +135,7 @@ class Check:
 
 
 def _exit_message(code: int) -> str:
-    return f"The check of the saved code exited with code {code}."
+    return f"The check of the saved code {ending_of(code)}."
 
 
 def main() -> int:

@@ -6,7 +6,6 @@ Every finding is looked up or measured on the spot, and every warning comes with
 is changed; the file used to measure fsync is removed.
 """
 
-import contextlib
 import json
 import os
 import platform
@@ -29,6 +28,7 @@ from ...actors.machine.self_test import check_interpreter
 from ...runtime.errors import OperatorError
 from ...runtime.journal.direct_io import BlockBuffer
 from ...runtime.protocol.slots import CONTROL_STATUS
+from ...runtime.replica.cgroups import CGROUPS, held_bytes, memory_limits, own_membership
 from ...runtime.replica.config import MIB, TransportLimits
 from ...runtime.replica.topology import RINGS
 from ..replicas.admin_client import AdminClient, address_of
@@ -44,14 +44,6 @@ KERNEL_MIN = (5, 3)
 NOFILE_SPARE = 256
 PROCESS_BYTES = 25 * MIB
 """The memory that each of the five processes uses at startup."""
-CGROUP_MEMORY = (
-    (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory.current")),
-    (
-        Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"),
-        Path("/sys/fs/cgroup/memory/memory.usage_in_bytes"),
-    ),
-)
-"""This container's memory limit and usage, in cgroups v2 and v1."""
 GOOD_CLOCKS = ("tsc", "kvm-clock", "arch_sys_counter", "hyperv_clocksource_tsc_page")
 MEMORY_FILESYSTEMS = ("tmpfs", "ramfs")
 
@@ -226,9 +218,8 @@ def _shared_memory() -> Finding:
 def _available_bytes() -> int:
     available = re.search(r"MemAvailable: +(\d+) kB", Path("/proc/meminfo").read_text())
     free = int(available[1]) * 1024 if available else sys.maxsize
-    for limit, used in CGROUP_MEMORY:
-        with contextlib.suppress(OSError, ValueError):  # It holds "max" if unlimited.
-            free = min(free, int(limit.read_text()) - int(used.read_text()))
+    for limit, group in memory_limits(own_membership(), CGROUPS):
+        free = min(free, max(0, limit - held_bytes(group)))
     return free
 
 

@@ -12,7 +12,6 @@ import signal
 import socket
 import traceback
 from collections.abc import Callable
-from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, NoReturn
@@ -21,6 +20,7 @@ import msgspec
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
+from ...runtime.replica.out_of_memory import make_expendable
 from ...shm import die_with_parent
 
 CHECKPOINTS_MAX = 48
@@ -126,8 +126,7 @@ def _pages_at_most(faults: list[int], resident_pages: int) -> int:
 def _serve(listener: socket.socket, answer: RequestHandler, parent: int) -> NoReturn:
     try:
         die_with_parent(parent)
-        with suppress(OSError):  # If memory runs out, this is killed before any replica.
-            Path("/proc/self/oom_score_adj").write_text("1000")
+        make_expendable()
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The kernel reaps the children.
         gc.freeze()  # A collection in a fork would copy all of its pages.
         while True:

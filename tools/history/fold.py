@@ -22,6 +22,7 @@ from ...actors.snapshot.writer import empty
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, padded, slots_of
 from ...runtime.replica.identity import Identity
+from ...runtime.replica.out_of_memory import make_expendable
 from ..terminal.progress_bar import progress
 from .checked_replay import CutEntry, Replay
 from .log_reader import TOO_OLD, History
@@ -88,6 +89,7 @@ def begin(
     It comes from the newest snapshot up to `index`, or is new, at the log's beginning. Raises
     OperatorError if neither is available.
     """
+    make_expendable()  # A replica beside this process must outlive it.
     try:
         machine = restore_nearest(
             history.snapshots, history.identity, app, index, position, watch, load

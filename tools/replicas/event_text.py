@@ -12,6 +12,7 @@ from typing import Any
 from ...actors.protocol.failure import Code
 from ...actors.protocol.plain_text import one_line
 from ...runtime.replica.config import MIB
+from ...runtime.replica.out_of_memory import ending_of
 from ...runtime.supervisor.stalls import SLICE, message_name
 from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING
 
@@ -27,9 +28,7 @@ def messages_of(event: str, fields: dict[str, Any], directory: Path) -> Iterator
             if fields["generation"] > 1:
                 yield f"Starting, generation {fields['generation']}.", INFO
         case "died":
-            status = fields["status"]
-            how = f"was killed by signal {-status}" if status < 0 else f"exited with code {status}"
-            process = fields["process"]
+            process, how = fields["process"], ending_of(fields["status"])
             yield f"The {process} process {how}; all four are restarting from the log.", WARNING
         case "overrun":
             yield from _overrun(fields)

@@ -16,12 +16,12 @@ import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Self, TypeVar
 
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
+from ...runtime.replica.out_of_memory import ending_of, make_expendable
 from ...shm import memory_file
 
 if TYPE_CHECKING:
@@ -176,8 +176,7 @@ class Sidecar:
             )
             self._process = process
         if self.expendable:
-            with contextlib.suppress(OSError):
-                Path(f"/proc/{process.pid}/oom_score_adj").write_text("1000")
+            make_expendable(process.pid)
         self._missed_heartbeats = None
         with output:
             for line in output:
@@ -187,7 +186,7 @@ class Sidecar:
             return f"hung for {MISSED_HEARTBEATS_MAX * HEARTBEAT_S:g} s, and was killed"
         if self._restart_reason:
             return self._restart_reason
-        return f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
+        return ending_of(code)
 
     def _spawn(self, code_fd: int) -> "tuple[subprocess.Popen[str], IO[str]]":
         """A new interpreter, and its output."""

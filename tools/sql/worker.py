@@ -4,7 +4,6 @@ DuckDB works in memory only. Before it sees the statement, its access to files, 
 extensions and Python's variables is turned off, and its settings are locked.
 """
 
-import contextlib
 import gc
 import os
 import re
@@ -26,6 +25,7 @@ from ...actors.machine_state.wills import WILLS_PER_OWNER_MAX
 from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
+from ...runtime.replica.out_of_memory import make_expendable
 from ...shm import die_with_parent
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
@@ -62,9 +62,7 @@ def main() -> int:
     """Run the job that arrives on stdin."""
     job = msgspec.json.decode(sys.stdin.buffer.read(), type=Job)
     die_with_parent(job.parent)
-    # This process holds a second copy of the state: if memory runs out, a replica must not die.
-    with contextlib.suppress(OSError):
-        Path("/proc/self/oom_score_adj").write_text("1000")
+    make_expendable()
     gc.freeze()
     gc.set_threshold(1_000_000)
     try:

@@ -3,6 +3,7 @@
 import gc
 import json
 import os
+import sys
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -17,6 +18,7 @@ from services.s3 import mock_bucket
 
 from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.replica import out_of_memory
 from leftfold.runtime.replica.identity import member_identity, open_identity
 from leftfold.shm import Snapshot
 from leftfold.tools.backups import schedule, stores
@@ -394,6 +396,31 @@ def test_unverified_backups_expire_too_but_displace_no_verified_one(
     kept, newest = backups_among(store.sizes())
     assert kept == good
     assert not newest.verified and newest.name in str(failure.value)
+
+
+def test_a_backup_is_stored_even_if_there_is_no_memory_to_verify_it(
+    running: RunningReplica, folder: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    killed_if_expendable = """
+from pathlib import Path
+from leftfold.tools.history.comparing.digest_worker import main
+score = Path("/proc/self/oom_score_adj")
+score.write_text("999")
+main()
+if score.read_text() == "1000\\n":
+    import os
+    os.kill(os.getpid(), 9)
+"""
+    command = [sys.executable, "-c", killed_if_expendable]
+    monkeypatch.setattr(digest_worker, "command_for", lambda _: command)
+    monkeypatch.setattr(out_of_memory, "_KILLS_AT_START", -1)
+    store = stores.open_store(folder)
+
+    with pytest.raises(schedule.UnverifiedBackup, match="lack of memory") as failure:
+        add_backup(running.directory, store, Retention.parse("1"))
+
+    (stored,) = backups_among(store.sizes())
+    assert not stored.verified and "libraries" not in str(failure.value)
 
 
 @pytest.mark.campaign

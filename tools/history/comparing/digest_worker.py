@@ -29,6 +29,7 @@ from ....actors.post import POST
 from ....actors.protocol.slot_layout import EntryKind, SlotType
 from ....runtime.errors import OperatorError
 from ....runtime.protocol.slots import EntryHeader, slots_of
+from ....runtime.replica.out_of_memory import ending_of, has_lacked_memory
 from ..builds import builds_of
 from ..fold import apply, begin, entries_between, environment_of
 from ..log_reader import open_history
@@ -43,6 +44,10 @@ POSITION = Struct("QQQ")
 
 class ReplayStuck(OperatorError):
     """A handler has not returned."""
+
+
+class ReplayOutOfMemory(OperatorError):
+    """The kernel has killed the replay."""
 
 
 @frozen(kw_only=True)
@@ -78,8 +83,14 @@ def digest_log(directory: Path, index: int | None = None) -> LogDigest:
             f"In a replay, the handler at {entry}.{ordinal} has not returned within {STUCK_S} s. "
             f"If it never does, start the replica with --skip {entry}.{ordinal}."
         )
+    if has_lacked_memory(result.returncode):
+        raise ReplayOutOfMemory(
+            "The replay of the log was killed, probably for lack of memory: it needs room for a "
+            "copy of the state."
+        )
     if result.returncode:
-        raise OperatorError(f"The log cannot be replayed: {result.stderr.decode().strip()}")
+        reason = result.stderr.decode().strip() or f"the replay {ending_of(result.returncode)}."
+        raise OperatorError(f"The log cannot be replayed: {reason}")
     return LogDigest(**json.loads(result.stdout))
 
 

@@ -20,6 +20,7 @@ from attrs import define, field
 
 from ....runtime.errors import OperatorError
 from ....runtime.replica.identity import Identity
+from ....runtime.replica.out_of_memory import ending_of
 from ....runtime.supervisor.forked_process import ForkedProcess
 from ....shm import die_with_parent
 from ..fold import environment_of
@@ -248,4 +249,4 @@ def take_stdin() -> BinaryIO:
 
 def error_text(process: "subprocess.Popen[bytes] | Fork", errors: bytes) -> str:
     """Why the process failed."""
-    return errors.decode(errors="replace").strip() or f"it exited with code {process.returncode}"
+    return errors.decode(errors="replace").strip() or f"it {ending_of(process.returncode or 0)}"

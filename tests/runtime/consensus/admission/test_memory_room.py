@@ -141,7 +141,7 @@ def test_the_limit_of_any_enclosing_cgroup_is_found(tmp_path, membership, files)
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    assert list(memory_limits(membership, tmp_path)) == [7]
+    assert [limit for limit, _ in memory_limits(membership, tmp_path)] == [7]
 
 
 def test_the_option_is_the_limit_if_it_has_the_least_room():
