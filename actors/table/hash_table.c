@@ -6,6 +6,7 @@
 #define EMPTY 0u
 #define REMOVED UINT32_MAX
 enum { RECORDS_MIN = 4, RECORDS_MAX = 1 << 30, SMALL_PAGE_BYTES = 4096, HUGE_PAGE_BYTES = 2 << 20, INDEX_BATCH = 32 };
+_Static_assert(sizeof(struct record) == 32, "a record never crosses a cache line");
 
 /* The index that a table will have once it has doubled or been compacted. Positions are the same in both indexes:
  * doubling keeps the holes, and compaction corrects the current index as it moves each record. */
@@ -16,8 +17,6 @@ struct growth {
     uint32_t gap_end;       /* compaction has left only holes from `indexed` to here */
     uint32_t steps_due;     /* they wait while no record may move */
 };
-
-_Static_assert(sizeof(struct record) == 32, "a record never crosses a cache line");
 
 size_t large_tables;
 uint64_t large_tables_released;
@@ -567,8 +566,7 @@ void hash_table_release_positions(struct hash_table *table, int is_commit)
 
 void hash_table_shrink(struct hash_table *table)
 {
-    /* So few records are copied quickly, and their copy fits even when memory is full. */
-    if (is_mapped(table) && table->count < capacity_of(table) / 16)
+    if (is_mapped(table) && table->count < capacity_of(table) / 16) /* so the copy fits even when memory is full */
         (void)rebuild(table, table->row_bytes);
 }
 
