@@ -112,7 +112,7 @@ class Client(ClusterClient):
         self._closing = True
         link = self._link
         if link is not None and link.transport is not None:
-            if not self.keep and self.session.is_settled and not self._unresolved:
+            if self._may_close_session:
                 link.write(frames.close_session(self.session.id))
             link.transport.close()
         # Before the first await, which a cancelled task never gets past.
@@ -134,6 +134,7 @@ class Client(ClusterClient):
         """The client's event loop. The first use chooses it, and begins to connect."""
         loop = asyncio.get_running_loop()
         if self._loop is None:
+            self._settle_id()
             self._begin_recording()
             self._loop = loop
             self._start()
@@ -475,7 +476,10 @@ class Client(ClusterClient):
                 link = Connection(self)
                 try:
                     adopt = partial(self._adopt, link)
-                    await self._watcher.use(link, self._lookout, self._check, self.connect_s, adopt)
+                    leave = partial(self._leave_unclosed, link)
+                    await self._watcher.use(
+                        link, self._lookout, self._check, self.connect_s, adopt, leave
+                    )
                 finally:
                     self._link = None
                     if self.session.connected_now:
@@ -490,6 +494,11 @@ class Client(ClusterClient):
     def _adopt(self, link: Connection) -> None:
         self._link = link
         self._flush_soon()
+
+    def _leave_unclosed(self, link: Connection) -> None:
+        """The event loop is ending, and has cancelled the connection's task."""
+        if self.session.connected_now and self._may_close_session_unasked:
+            link.write(frames.close_session(self.session.id))
 
     def _received(self, connection: Connection, count: int) -> None:
         self._begin_step()

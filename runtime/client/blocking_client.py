@@ -133,6 +133,16 @@ class BlockingClient(ClusterClient):
     ) -> None:
         self.close()
 
+    def __del__(self) -> None:
+        # No call is under way, so this needs no turn, and cannot deadlock in a collection.
+        try:
+            if self._process == os.getpid() and self._may_close_session_unasked:
+                self._close_session()
+            if self._socket is not None:
+                self._drop()
+        except (AttributeError, TypeError):
+            pass  # `__init__` has failed, or the interpreter has already cleared the modules.
+
     def close(self) -> None:
         """Close the connection, and the session unless `keep` is set or an outcome is unknown.
         Calls that wait in other threads raise ClientClosed."""
@@ -144,20 +154,19 @@ class BlockingClient(ClusterClient):
 
     def _close(self) -> None:
         if self._socket is not None:
-            if (
-                not self.keep
-                and self.session.is_settled
-                and not self._unresolved
-                and not self._unsent
-            ):
-                try:
-                    self._socket.send(frames.close_session(self.session.id))
-                except OSError:
-                    pass  # it expires by itself
+            if self._may_close_session:
+                self._close_session()
             self._drop()
         self._lookout.recall()
         if self.session.dead is None:
             self.session.expire(ClientClosed("the client was closed"))
+
+    def _close_session(self) -> None:
+        if self._socket is not None and not self._unsent:
+            try:
+                self._socket.send(frames.close_session(self.session.id))
+            except OSError:
+                pass  # it expires by itself
 
     # Asking
 
@@ -562,6 +571,7 @@ class BlockingClient(ClusterClient):
 
     def _connect(self, deadline: float) -> bool:
         """Connect to the next address, after any backoff. Returns False past the deadline."""
+        self._settle_id()
         if (tls := self._tls.refreshed()) is not None:
             self._lookout.io = ScoutThreads(tls, self.token)
         address, pause_s = self._lookout.next(time.monotonic())
@@ -582,19 +592,23 @@ class BlockingClient(ClusterClient):
         return True
 
     def _exchange(self, left_s: float) -> None:
-        assert self._socket is not None and self._wait_for_socket is not None
+        """A signal handler that closes or uses the client drops the connection, at any point."""
+        connected, wait_for_socket, link = self._socket, self._wait_for_socket, self._link
+        if connected is None or wait_for_socket is None:
+            return
         if not self._unsent:
             self._unsent = self.session.outgoing()
         if self._unsent:
             try:
-                self._unsent = self._unsent[self._socket.send(self._unsent) :]
+                self._unsent = self._unsent[connected.send(self._unsent) :]
             except NOT_YET:
                 pass
         timeout_s = max(0.0, min(left_s, self._check_liveness(), HOLD_S))
-        if self._wait_for_socket(bool(self._unsent), timeout_s):
-            self._receive(self._socket)
-            while isinstance(self._socket, ssl.SSLSocket) and self._socket.pending():
-                self._receive(self._socket)  # `poll` does not see what TLS has buffered.
+        has_input = connected is self._socket and wait_for_socket(bool(self._unsent), timeout_s)
+        while has_input and connected is self._socket:
+            self._receive(connected, link)
+            # `poll` does not see what TLS has buffered.
+            has_input = isinstance(connected, ssl.SSLSocket) and connected.pending()
 
     def _check_liveness(self) -> float:
         """How long to wait for data. Raises _Leave if the replica has been silent for too long."""
@@ -611,19 +625,21 @@ class BlockingClient(ClusterClient):
             return 0.0
         return SCOUT_POLL_S if self._lookout.is_scouting else check_s
 
-    def _receive(self, connected: socket.socket) -> None:
+    def _receive(self, connected: socket.socket, link: Link) -> None:
         try:
-            count = connected.recv_into(self._link.buffer)
+            count = connected.recv_into(link.buffer)
         except NOT_YET:
             return  # A TLS record is still incomplete.
-        departure = self._take(self._link, count, time.monotonic()) if count else failover.CLOSED
+        if connected is not self._socket:
+            return
+        departure = self._take(link, count, time.monotonic()) if count else failover.CLOSED
         if departure is not None:
             raise _Leave(departure)
         if self.session.connected_now:
             self._greet_by_s = None
         else:
-            self._unsent += self._link.unsent
-            self._link.unsent = b""
+            self._unsent += link.unsent
+            link.unsent = b""
 
     def _refused(self, refusal: frames.Refused, deadline: float) -> None:
         """Go to the leader or to another replica, or retry this one after a pause."""

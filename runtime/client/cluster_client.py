@@ -5,6 +5,7 @@ asyncio_client.py and blocking_client.py add the sockets, clocks and waiting.
 """
 
 import logging
+import os
 import time
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -120,6 +121,10 @@ class ClusterClient:
     )
     """Commands whose callers stopped waiting, by session and number."""
     _idleness: Idleness = field(factory=lambda: Idleness(time.time()), init=False, repr=False)
+    _is_id_provisional: bool = field(default=False, init=False, repr=False)
+    """Whether the session gets its real id when the client first connects."""
+    _is_id_known: bool = field(default=False, init=False, repr=False)
+    """Whether the program has read `session_id`, so that another process may resume the session."""
     _has_moved: bool = field(default=False, init=False, repr=False)
     """Whether `on_restore` is due."""
     _liveness: Liveness = field(init=False)
@@ -165,15 +170,18 @@ class ClusterClient:
         never learned. `cluster` refuses any cluster with a different id.
         """
         first, *others = addresses.parse(to)
-        initial = Session(cluster_id=cluster)
+        initial = Session(os.urandom(16), cluster_id=cluster)
         if session is not None:
             initial = Session(session, cluster_id=cluster, resumption=Resumption())
-        return cls(*first, tuple(others), session=initial, **options)
+        client = cls(*first, tuple(others), session=initial, **options)
+        client._is_id_provisional = session is None
+        return client
 
     @property
     def session_id(self) -> bytes:
         """The id with which another process can resume the session. It changes when the client
         replaces a session that has expired, so save it along with each request number."""
+        self._is_id_known = True
         return self.session.id
 
     @property
@@ -196,6 +204,25 @@ class ClusterClient:
     @property
     def _addresses(self) -> Addresses:
         return self._lookout.addresses
+
+    def _settle_id(self) -> None:
+        """Call it before connecting. Serverless platforms start many processes from one memory
+        image, and an id that was drawn at import would put them all into one session."""
+        if self._is_id_provisional and not self._is_id_known:
+            self.session.draw_id()
+        self._is_id_provisional = False
+
+    @property
+    def _may_close_session(self) -> bool:
+        """Whether nobody needs the session once the client is closed."""
+        return not self.keep and self.session.is_settled and not self._unresolved
+
+    @property
+    def _may_close_session_unasked(self) -> bool:
+        """The same for a client that is never closed, whose session would otherwise take up room
+        for an hour. Its process may be crashing, so a session that can be resumed stays."""
+        is_resumable = self._is_id_known or self.session.resumption is not None
+        return self._may_close_session and not is_resumable
 
     def _check(self, now_s: float) -> tuple[Departure | None, bool, float]:
         """Whether to leave the replica, whether to ping it, and the time until the next check."""

@@ -147,6 +147,11 @@ class Session(SessionCore):
         self._out: list[bytes] = []
         self.subscriptions = Subscriptions(self.id, self._out)
 
+    def draw_id(self) -> None:
+        """Take a new id, before anything has been sent."""
+        self.id = self.first_id = self._retired_id = secrets.token_bytes(16)
+        self.subscriptions.session = self.id
+
     # Asking
 
     @property

@@ -10,6 +10,7 @@ from attrs import define, field
 
 from ..codec import ATTEMPT_S
 from ..transport.asyncio_connection import set_done
+from ..transport.host_names import is_name, look_up
 from .failover import CLOSED, Departure, on_exception
 from .liveness import SILENCE_S
 from .lookout import SCOUT_S, Lookout, Scout
@@ -45,9 +46,11 @@ class Watcher:
         check: Check,
         connect_s: float,
         on_connected: Callable[[], None] = lambda: None,
+        on_cancelled: Callable[[], None] = lambda: None,
     ) -> None:
         """Connect to the next address, and watch the connection until it ends. It then has a
-        departure. `connect_s` applies, up to SILENCE_S, if there is no other address to try."""
+        departure. `connect_s` applies, up to SILENCE_S, if there is no other address to try.
+        `on_cancelled` may still write to the connection."""
         address, pause_s = lookout.next(asyncio.get_running_loop().time())
         if pause_s:
             await asyncio.sleep(pause_s)
@@ -60,14 +63,31 @@ class Watcher:
             await self._watch(connection, check)
         except (OSError, UnicodeError) as error:
             connection.leave(on_exception(error))
+        except asyncio.CancelledError:
+            on_cancelled()
+            raise
         finally:
             connection.leave(CLOSED)
 
     async def _connect(self, protocol: asyncio.BaseProtocol, address: Address) -> None:
-        host = None if self.tls is None else address[0]
-        await asyncio.get_running_loop().create_connection(
-            lambda: protocol, *address, ssl=self.tls, server_hostname=host
-        )
+        name, port = address
+        hosts, error = [name], OSError("the name has no address")
+        if is_name(name):
+            lookup = look_up(address)
+            await asyncio.wrap_future(lookup.done)
+            hosts = lookup.take()
+        expected = None if self.tls is None else name
+        for host in hosts:
+            try:
+                await asyncio.get_running_loop().create_connection(
+                    lambda: protocol, host, port, ssl=self.tls, server_hostname=expected
+                )
+                return
+            except ssl.SSLError:
+                raise  # It says more than another IP address's refusal would.
+            except OSError as failure:
+                error = failure
+        raise error
 
     async def _watch(self, connection: Watched, check: Check) -> None:
         loop = asyncio.get_running_loop()

@@ -5,6 +5,7 @@ asyncio_batch.py       `ask_many` of `Client`
 deadlines.py           the deadlines of its calls, on one timer
 blocking_socket.py     the socket of `BlockingClient`
 turns.py               how its threads take turns
+host_names.py          the lookup of a replica's name
 credentials.py         the certificate authority and the token
 greeting.py            how a connection begins, and who is sent the token; no I/O
 """

@@ -4,7 +4,6 @@ Each scout (lookout.py) has a thread, since connecting blocks.
 It also works where `select.poll` is missing, as it is under eventlet.
 """
 
-import ipaddress
 import select
 import socket
 import ssl
@@ -12,13 +11,13 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
 
 from attrs import field, frozen
 
 from ..reconnecting.failover import on_exception
 from ..reconnecting.lookout import SCOUT_S, Scout
 from ..reconnecting.reconnect import Address
+from .host_names import is_name, look_up
 from .turns import HOLD_S
 
 SCOUT_READ_BYTES = 4096
@@ -30,10 +29,10 @@ Wait = Callable[[bool, float], bool]
 def open_socket(
     address: Address, tls: ssl.SSLContext | None, attempt_s: float, deadline: float
 ) -> socket.socket:
-    """A connected, non-blocking socket. Each IP address of the host gets `attempt_s`, since the
-    first may be unreachable. The deadline covers them all, the name lookup and the handshake."""
+    """A connected, non-blocking socket. The name lookup gets `attempt_s`, and so does each IP
+    address, since the first may be unreachable. The deadline covers them all, and the handshake."""
     error = OSError("the name has no address")
-    for host in _hosts_of(address, deadline):
+    for host in _hosts_of(address, min(attempt_s, _left_s(deadline))):
         try:
             limit_s = min(attempt_s, _left_s(deadline))
             connected = socket.create_connection((host, address[1]), limit_s)
@@ -119,27 +118,9 @@ def _left_s(deadline: float) -> float:
     return left_s
 
 
-def _hosts_of(address: Address, deadline: float) -> list[str]:
-    """The IP addresses of a host. `getaddrinfo` has no timeout, so a thread calls it."""
-    try:
-        ipaddress.ip_address(address[0])
-    except ValueError:
-        pass
-    else:
+def _hosts_of(address: Address, limit_s: float) -> list[str]:
+    if not is_name(address[0]):
         return [address[0]]
-    outcome: list[Any] = []
-
-    def look_up() -> None:
-        try:
-            outcome.append(socket.getaddrinfo(*address, type=socket.SOCK_STREAM))
-        except (OSError, UnicodeError) as error:
-            outcome.append(error)
-
-    thread = threading.Thread(target=look_up, name="leftfold name lookup", daemon=True)
-    thread.start()
-    thread.join(min(_left_s(deadline), threading.TIMEOUT_MAX))
-    if not outcome:
-        raise TimeoutError
-    if isinstance(outcome[0], Exception):
-        raise outcome[0]
-    return [found[4][0] for found in outcome[0]]
+    lookup = look_up(address)
+    lookup.done.result(min(limit_s, threading.TIMEOUT_MAX))
+    return lookup.take()

@@ -1,0 +1,71 @@
+"""Looks up the IP addresses of a replica's host name, for both clients.
+
+`getaddrinfo` has no timeout, so a thread calls it. An attempt to connect waits only briefly, so that
+one slow name does not hold up the others. The next attempt takes over the unfinished lookup, so a
+client also gets through if every lookup takes longer than an attempt.
+"""
+
+import ipaddress
+import os
+import socket
+import threading
+import time
+from concurrent.futures import Future
+
+from attrs import field, frozen
+
+from ..reconnecting.reconnect import Address
+
+TAKE_OVER_S = 60.0
+"""The age up to which a lookup is taken over. An older one may be stuck, or out of date."""
+
+_unclaimed: "dict[tuple[int, Address], Lookup]" = {}
+"""The lookups whose outcome nobody has taken yet. The key holds the process id, since a forked
+child lacks their threads."""
+
+
+@frozen(eq=False)
+class Lookup:
+    """One call of `getaddrinfo`. Wait until it is `done`, and then `take` its outcome."""
+
+    address: Address
+    began_s: float = field(factory=time.monotonic)
+    done: "Future[None]" = field(factory=Future[None])
+    _outcome: "Future[list[str]]" = field(factory=Future[list[str]])
+
+    def take(self) -> list[str]:
+        """The IP addresses, or the error. The next attempt looks them up again."""
+        _unclaimed.pop((os.getpid(), self.address), None)
+        return self._outcome.result()
+
+    def run(self) -> None:
+        """The thread's work."""
+        try:
+            found = socket.getaddrinfo(*self.address, type=socket.SOCK_STREAM)
+            self._outcome.set_result([str(each[4][0]) for each in found])
+        except Exception as error:  # noqa: BLE001 - `take` raises it.
+            self._outcome.set_exception(error)
+        self.done.set_result(None)
+
+
+def is_name(host: str) -> bool:
+    """Whether the host has to be looked up."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return True
+    return False
+
+
+def look_up(address: Address) -> Lookup:
+    """The lookup that an earlier attempt has left, or else a new one."""
+    for key, each in list(_unclaimed.items()):
+        if time.monotonic() - each.began_s > TAKE_OVER_S:
+            _unclaimed.pop(key, None)
+    key = os.getpid(), address
+    if (lookup := _unclaimed.get(key)) is None:
+        lookup = Lookup(address)
+        lookup.done.set_running_or_notify_cancel()  # So that a waiter cannot cancel it.
+        threading.Thread(target=lookup.run, name="leftfold name lookup", daemon=True).start()
+        _unclaimed[key] = lookup
+    return lookup

@@ -1,0 +1,156 @@
+"""Clients of scripts and serverless functions: they leave no session behind, and share none."""
+
+import asyncio
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+
+import pytest
+from harnesses.gateway_thread import Fold, RunningGateway, until
+
+from leftfold import Actor, App, BlockingClient, Client, ClientClosed, command
+from leftfold.runtime.client import blocking_client, cluster_client
+from leftfold.runtime.client.reconnecting import asyncio_lookout
+
+NEVER_S = 3_600
+
+
+class Visits(Actor[str]):
+    count: int = 0
+
+    @command
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+
+app = App(actors=[Visits])
+
+
+@pytest.fixture
+def served():
+    fold = Fold(app)
+    fold.start_term()
+    with RunningGateway(fold, linger_ns=10**8) as served:
+        served.address = f"{served.host}:{served.port}"
+        served.sessions = fold.machine.state.sessions
+        yield served
+
+
+def visit(address, kind, use=lambda client: None, **options):
+    """Send one command from a client that is never closed. Returns the reply."""
+
+    async def in_a_loop():
+        client = Client.connect(address, **options)
+        use(client)
+        return await client.ask("a", Visits.add())
+
+    if kind is Client:
+        return asyncio.run(in_a_loop())
+    client = BlockingClient.connect(address, **options)
+    use(client)
+    return client.ask("a", Visits.add())
+
+
+each_client = pytest.mark.parametrize("kind", [BlockingClient, Client])
+
+
+@each_client
+def test_a_client_that_is_never_closed_leaves_no_session(served, kind):
+    assert [visit(served.address, kind) for _ in range(3)] == [1, 2, 3]
+    until(lambda: len(served.sessions) == 0, "no session is left")
+
+
+def test_a_script_that_just_ends_leaves_no_session(served):
+    script = (
+        "from leftfold import BlockingClient\n"
+        f"client = BlockingClient.connect({served.address!r}, connect_s=60).__enter__()\n"
+        "def main(): return client\n"
+    )
+    ended = subprocess.run([sys.executable, "-c", script], capture_output=True, check=False)
+    assert (ended.returncode, ended.stderr) == (0, b"")
+    until(lambda: len(served.sessions) == 0, "no session is left")
+
+
+@each_client
+def test_a_session_whose_id_was_read_can_be_resumed_after_its_client_is_gone(served, kind):
+    saved = []
+    visit(served.address, kind, lambda client: saved.append(client.session_id))
+    with BlockingClient.connect(served.address, session=saved[0], connect_s=60) as successor:
+        assert successor.resolve(1, "a", Visits.add()) == 1
+
+
+def test_a_forked_child_does_not_close_the_session_of_its_parent(served, monkeypatch):
+    with BlockingClient.connect(served.address) as client:
+        client.ask("a", Visits.add())
+        session = client.session.id
+        with monkeypatch.context() as in_child:
+            in_child.setattr(os, "getpid", lambda: -1)
+            client.__del__()
+        assert client.ask("a", Visits.add()) == 2
+        assert client.session.id == session
+
+
+@each_client
+def test_copies_of_an_unused_client_get_sessions_of_their_own(served, kind, monkeypatch):
+    """As in processes that were started from one memory image."""
+    original = cluster_client.Session
+    monkeypatch.setattr(
+        cluster_client, "Session", lambda _, **options: original(b"i" * 16, **options)
+    )
+    for _ in range(2):
+        visit(served.address, kind, keep=True)
+    assert [session.last for session in served.sessions] == [1, 1]
+
+
+def test_closing_in_a_signal_handler_ends_the_waiting_call(served):
+    client = BlockingClient.connect(served.address, deadline_s=NEVER_S)
+    client.ask("a", Visits.add())
+    wait = client._wait_for_socket
+
+    def wait_and_get_a_signal(*arguments):
+        if has_input := wait(*arguments):
+            signal.raise_signal(signal.SIGUSR1)
+        return has_input
+
+    client._wait_for_socket = wait_and_get_a_signal
+    before = signal.signal(signal.SIGUSR1, lambda *_: client.close())
+    try:
+        with pytest.raises(ClientClosed):
+            client.ask("a", Visits.add())
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+
+
+@pytest.fixture
+def slow_names(served, monkeypatch):
+    """`stuck.test` is never resolved. `slow.test` is, once `next.test` has been tried."""
+    look_up, is_over, has_moved_on = socket.getaddrinfo, threading.Event(), threading.Event()
+
+    def resolve(host, *rest, **named):
+        if host == "slow.test":
+            has_moved_on.clear()
+            has_moved_on.wait()
+        elif host == "stuck.test":
+            is_over.wait()
+        elif host == "next.test":
+            has_moved_on.set()
+        if host in ("stuck.test", "next.test"):
+            raise socket.gaierror(socket.EAI_AGAIN, "no answer")
+        return look_up(served.host, *rest, **named)
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    monkeypatch.setattr(blocking_client, "ATTEMPT_S", 0.3)
+    monkeypatch.setattr(asyncio_lookout, "ATTEMPT_S", 0.3)
+    yield
+    is_over.set()
+    has_moved_on.set()
+
+
+@each_client
+@pytest.mark.parametrize("hosts", [("stuck.test", "quick.test"), ("slow.test", "next.test")])
+def test_a_lookup_that_outlasts_an_attempt_keeps_no_client_out(served, slow_names, kind, hosts):
+    assert visit([(host, served.port) for host in hosts], kind) == 1
