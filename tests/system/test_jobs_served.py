@@ -5,6 +5,7 @@ LEFTFOLD_BETS sets the size of the long test; `-s` shows its progress.
 
 import json
 import os
+import signal
 import sys
 import time
 from pathlib import Path
@@ -121,15 +122,19 @@ def test_each_bet_is_paid_and_exported_once_through_leader_kills_and_an_upgrade(
             def paid():
                 return client.query(NO_KEY, ListJobs()).rows[0].progress.done
 
+            def restart(id, **options):
+                """The exporter waits meanwhile, or a slow start would let the job finish."""
+                running.kill(id)
+                exporter.process.send_signal(signal.SIGSTOP)
+                running.start(id, **options)
+                running.wait_ready(id)
+                exporter.process.send_signal(signal.SIGCONT)
+
             for kill in range(KILLS):
                 wait_for(BETS * (kill + 1) // 20, paid)
-                running.kill(leader := running.leader())
-                running.start(leader)
-                running.wait_ready(leader)
+                restart(running.leader())
             for id in running.replicas:
-                running.kill(id)
-                running.start(id, app_directory=new)
-                running.wait_ready(id)
+                restart(id, app_directory=new)
 
             def is_upgraded():
                 status = running.control(running.leader(), CONTROL_STATUS)
