@@ -25,6 +25,8 @@ from leftfold.shm import Counters
 from leftfold.tools.replicas.local_cluster import free_ports
 from processes.fork_server import ForkServer, can_fork
 
+PF_EXITING = 0x4
+"""The kernel's flag for a process that has begun to exit."""
 DEADLINE_S = 60.0
 LIMITS = TransportLimits(segment_bytes=16 * MIB)
 """Small segments, since each new replica zero-fills two of them."""
@@ -158,10 +160,15 @@ class RunningReplica:
 
 
 def _is_running(pid: int) -> bool:
+    """A dying process loses its command line before it closes its ports, so that is not its end."""
     try:
-        return b"leftfold" in Path(f"/proc/{pid}/cmdline").read_bytes()
+        command = Path(f"/proc/{pid}/cmdline").read_bytes()
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:
         return False
+    state, flags, threads = fields[0], int(fields[6]), int(fields[17])
+    has_ended = state == "Z" and threads == 1
+    return b"leftfold" in command or bool(flags & PF_EXITING and not has_ended)
 
 
 def shm_leftovers(directory: Path) -> list[str]:
