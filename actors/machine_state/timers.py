@@ -191,10 +191,12 @@ class Timers:
         factory=dict[int, dict[str, Dropped]], kw_only=True
     )
     """The effects that were given up, by message id and key, oldest first. No class is empty."""
-    _dropped_for: set[tuple[int, bytes]] = field(
-        factory=set[tuple[int, bytes]], init=False, eq=False
+    _dropped_for: dict[tuple[int, bytes], list[int | str]] = field(
+        factory=dict[tuple[int, bytes], list[int | str]], init=False, eq=False
     )
-    """Includes every living actor with a dropped item, so that other deletions need no search."""
+    """Includes the ids and keys of each living actor's dropped items, so that no deletion searches."""
+    _noted_count: int = field(default=0, init=False, eq=False)
+    """How many of those were noted since `_collect_owners` began. Some may be gone."""
 
     def __repr__(self) -> str:
         """It can reach a reply of an old cluster version, so it keeps its released form."""
@@ -252,14 +254,26 @@ class Timers:
         """Remember a timer, a result or an effect, which was taken out."""
         if item.is_given_up:
             effect = decode_effect(item.timer.body)
-            self.forget_given_up(effect.key)  # A named key may be used again.
-            _append(self.given_up.setdefault(effect.message_id, {}), effect.key, item, GIVEN_UP_MAX)
+            name = effect.key
+            self.forget_given_up(name)  # A named key may be used again.
+            _append(self.given_up.setdefault(effect.message_id, {}), name, item, GIVEN_UP_MAX)
         else:
+            name = item.timer.id
             dropped = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
-            _append(dropped, item.timer.id, item, DROPPED_MAX)
-        self._dropped_for.add(item.timer.owner)
-        if len(self._dropped_for) > 4 * DROPPED_MAX + 2 * GIVEN_UP_MAX * len(self.given_up):
-            self._dropped_for = {each.timer.owner for each in self.all_dropped()}
+            _append(dropped, name, item, DROPPED_MAX)
+        self._note_owner(name, item)
+        if self._noted_count > 4 * DROPPED_MAX + 2 * GIVEN_UP_MAX * len(self.given_up):
+            self._collect_owners()
+
+    def _note_owner(self, name: int | str, item: Dropped) -> None:
+        self._dropped_for.setdefault(item.timer.owner, []).append(name)
+        self._noted_count += 1
+
+    def _collect_owners(self) -> None:
+        self._dropped_for, self._noted_count = {}, 0
+        for dropped in self._shelves():
+            for name, item in dropped.items():
+                self._note_owner(name, item)
 
     def find_given_up(self, key: str) -> Dropped | None:
         """The effect with this key that was given up, if it is kept."""
@@ -281,13 +295,12 @@ class Timers:
 
     def orphan_dropped(self, owner: tuple[int, bytes]) -> None:
         """Mark the dropped items of an actor that was deleted."""
-        if owner in self._dropped_for:
-            self._dropped_for.remove(owner)
-            actor_type, key = owner
-            for dropped in self._shelves():
-                for id, item in dropped.items():
-                    if item.timer.key == key and item.timer.actor_type == actor_type:
-                        dropped[id] = evolve(item, is_orphaned=True)
+        names = self._dropped_for.pop(owner, ())
+        for dropped in self._shelves() if names else ():
+            for name in names:
+                # Another actor may have used a named key since.
+                if (item := dropped.get(name)) and item.timer.owner == owner:
+                    dropped[name] = evolve(item, is_orphaned=True)
 
     def forget_orphaning(self) -> None:
         """Remove the marks of `orphan_dropped`, which older cluster versions do not record."""

@@ -185,3 +185,33 @@ def test_an_effect_that_its_actor_cancels_afterward_cannot_be_retried(strict):
 
     assert kept(fold) == [other] and retry(fold, key) == 0
     fold.check_replay()
+
+
+def test_a_deletion_looks_only_at_the_effects_of_its_own_actor(monkeypatch):
+    class Unsearchable(dict):
+        def items(self):
+            raise AssertionError("deleting many actors would take quadratic time")
+
+    fold, [key, other] = given_up("ann", "bob")
+    by_class, id = fold.machine.state.timers.given_up, fold.app.id_of(Mail)
+    monkeypatch.setitem(by_class, id, Unsearchable(by_class[id]))
+
+    fold.at(User, "ann").leave()
+
+    assert by_class[id][key].is_orphaned and not by_class[id][other].is_orphaned
+
+
+def test_a_deletion_finds_its_effects_after_many_others_were_given_up(monkeypatch):
+    monkeypatch.setattr(timers, "DROPPED_MAX", 1)
+    monkeypatch.setattr(timers, "GIVEN_UP_MAX", 2)
+    fold = Folded(app)
+    text = fold.at(User, "ann").text()
+    for user in ["ann", "bob"] * 10:
+        mail = fold.at(User, user).mail("welcome")
+        fold.advance(seconds=60)
+
+    fold.at(User, "ann").leave()
+    fold.at(User, "ann").greet()
+
+    assert retry(fold, text, mail) == 1 and kept(fold, Text) == [text]
+    fold.check_replay()
