@@ -53,8 +53,11 @@ groups:
         annotations:
           summary: "The replica at {{ $labels.instance }} is running, but has not served clients for 10 minutes."
           runbook: docs/operations/monitoring.md#leftfoldnotready
+      # If all the others follow a leader, only its metrics are missing.
       - alert: LeftfoldNoLeader
-        expr: max by (job) (leftfold_leads) == 0
+        expr: >-
+          max by (job) (leftfold_leads) == 0
+          unless min by (job) (leftfold_leader_known and leftfold_ready == 1) == 1
         for: 30s
         labels: {severity: critical}
         annotations:

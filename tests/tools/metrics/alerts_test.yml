@@ -214,3 +214,19 @@ tests:
           - {labels: '{alertname="LeftfoldServerDown", job="bad", instance="1"}', value: 2}
           - {labels: '{alertname="LeftfoldReplicaBehind", job="bad", instance="2"}', value: 1}
           - {labels: '{alertname="LeftfoldDiskStalled", job="bad", instance="2"}', value: 1}
+  - name: a leader whose metrics are missing is still a leader, if all the others follow it
+    interval: 30s
+    input_series:
+      - {series: 'leftfold_leads{job="unseen", instance="1"}', values: "0x4"}
+      - {series: 'leftfold_ready{job="unseen", instance="1"}', values: "1x4"}
+      - {series: 'leftfold_leader_known{job="unseen", instance="1"}', values: "1x4"}
+      - {series: 'leftfold_leads{job="lost", instance="1"}', values: "0x4"}
+      - {series: 'leftfold_ready{job="lost", instance="1"}', values: "1x4"}
+      - {series: 'leftfold_leader_known{job="lost", instance="1"}', values: "0x4"}
+      - {series: 'leftfold_ready{job="lost", instance="frozen"}', values: "1x4"}
+      - {series: 'leftfold_leader_known{job="lost", instance="frozen"}', values: "1x4"}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="LeftfoldNoLeader", job="lost"}', value: 1}
