@@ -28,7 +28,7 @@ app = App(actors=[Caller])
 def terminate_children():
     codes = set()
     for _ in range(10):
-        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(1,))
+        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(30,))
         child.start()
         child.terminate()
         child.join()
