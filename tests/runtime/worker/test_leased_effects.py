@@ -13,9 +13,10 @@ from leftfold.runtime.worker.process import Worker
 
 SOURCE = """
 from typing import Annotated, NamedTuple
+import attrs
 from leftfold import Actor, App, Effect, Was, command, effect, state
 
-@state
+@attrs.frozen
 class Money:
     {money}
 
@@ -47,6 +48,9 @@ PLACES = [
     ("dict[int, list[Money]]", "{{7: [{}]}}"),
     ("tuple[int, Money]", "(2**70, {})"),
     ("Line", "Line({})"),
+    ("frozenset[Money]", "frozenset([{}])"),
+    ("dict[Money, int]", "{{{}: 1}}"),
+    ("dict[tuple[int, int], Money]", "{{(1, 2): {}}}"),
 ]
 
 
