@@ -290,7 +290,10 @@ def _open_from_series(
                 return log
         except UnusableBackup as error:
             failure = str(error)
-    if earlier := [each for each in series if each.last < chosen.last and each not in candidates]:
+    earlier = [stored for stored in series if stored.last < chosen.last]
+    if isinstance(moment, datetime):
+        earlier = [stored for stored in earlier if stored.taken < moment]
+    if earlier:
         failure += (
             f" An earlier one is from {local_text(earlier[-1].taken)}: restore it with "
             f"--to {earlier[-1].last}."

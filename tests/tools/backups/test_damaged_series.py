@@ -57,3 +57,13 @@ def test_a_restore_gets_past_a_damaged_backup(has_more, tmp_path, monkeypatch, c
     output = capsys.readouterr()
     assert json.loads(output.out)["index"] == open_history(tmp_path / "restored").last == LAST
     assert bad.name in (output.out if has_more else output.err)
+
+
+def test_the_advice_never_goes_beyond_the_time_asked_for(tmp_path, capsys):
+    for hour in range(1, 6):
+        (tmp_path / StoredBackup(MONDAY + hour * HOUR, MONDAY, hour, "ab" * 16, 1).name).touch()
+
+    for hours, advice in [(0.5, "Use another backup.\n"), (1.5, "--to 1.\n")]:
+        to = (MONDAY + hours * HOUR).isoformat()
+        assert call(["restore", str(tmp_path), str(tmp_path / "restored"), "--to", to]) == 1
+        assert capsys.readouterr().err.endswith(advice)
