@@ -6,7 +6,7 @@ names another. A time of day without a date means its most recent occurrence.
 
 import re
 from bisect import bisect_right
-from datetime import datetime, time, timedelta
+from datetime import UTC, datetime, time, timedelta
 
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.snapshot_file import read_header
@@ -22,7 +22,7 @@ def parse_moment(text: str) -> int | datetime:
         try:
             if re.match(r"\d\d?:", text):
                 return _last_time_of_day(text)
-            return datetime.fromisoformat(text).astimezone()
+            return _date_and_time(text)
         except (ValueError, OverflowError):
             raise OperatorError(
                 f"{text!r} is neither a position in the log nor a time: write an index such as "
@@ -35,6 +35,21 @@ def parse_moment(text: str) -> int | datetime:
             f"{index}."
         )
     return index
+
+
+def _date_and_time(text: str) -> datetime:
+    """It may end with UTC or this machine's zone, as the times that the tools print do."""
+    match = re.fullmatch(r"(.*:[\d.]+) ([A-Z]{3,5})", text)
+    if match is None:
+        return datetime.fromisoformat(text).astimezone()
+    bare = datetime.fromisoformat(match[1])
+    if bare.tzinfo is None:
+        if match[2] == "UTC":
+            return bare.replace(tzinfo=UTC).astimezone()
+        for fold in (0, 1):  # When summer time ends, only the zone tells two hours apart.
+            if (local := bare.replace(fold=fold).astimezone()).tzname() == match[2]:
+                return local
+    raise ValueError(text)
 
 
 def _last_time_of_day(text: str) -> datetime:

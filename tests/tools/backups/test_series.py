@@ -143,6 +143,21 @@ def test_backups_are_ordered_by_log_index_despite_a_wrong_clock(
     assert Retention.parse("2h").expired(series) == series[:1]
 
 
+def test_a_time_may_be_given_as_the_tools_print_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    summer = datetime(2024, 10, 27, 0, 30, tzinfo=UTC)
+    try:
+        with monkeypatch.context() as patches:
+            patches.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+            time.tzset()
+            assert parse_moment("2024-10-27 00:30:00 UTC") == summer
+            assert parse_moment("2024-10-27 02:30:00 CEST") == summer
+            assert parse_moment("2024-10-27 02:30:00 CET") == summer + HOUR
+            with pytest.raises(OperatorError, match="nor a time"):
+                parse_moment("2024-10-27 02:30:00 KST")
+    finally:
+        time.tzset()
+
+
 def test_a_time_of_day_means_its_most_recent_occurrence() -> None:
     now = datetime.now(UTC).replace(microsecond=0)
 
