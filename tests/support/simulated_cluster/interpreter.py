@@ -41,6 +41,10 @@ def shared(loop):
             mock.patch("leftfold.runtime.logic.process.in_child", lambda trial: trial()),
             mock.patch("leftfold.runtime.client.cluster_client.time", clock),
             mock.patch("leftfold.runtime.client.session.secrets", ids),
+            # The simulated network takes host names as they are.
+            mock.patch(
+                "leftfold.runtime.client.reconnecting.asyncio_lookout.is_name", lambda _: False
+            ),
             mock.patch("leftfold.runtime.client.session_renewal.QUIET_S", QUIET_S),
             mock.patch("leftfold.runtime.client.cluster_client.RESOLUTION_S", QUIET_S / 10),
             mock.patch.object(_Reader, "open", lambda path: _Reader(path, FallibleFile(path))),
