@@ -72,6 +72,18 @@ def test_each_alert_has_its_heading_in_the_manual() -> None:
     ]
 
 
+def test_the_manuals_config_is_valid(tmp_path: Path) -> None:
+    promtool = shutil.which("promtool")
+    if promtool is None:
+        pytest.skip("promtool is not installed: apt install prometheus")
+    page = (ROOT / "docs/operations/monitoring.md").read_text()
+    (config,) = re.findall(r"```yaml\n(.*?)```", page, re.DOTALL)
+    (tmp_path / "prometheus.yml").write_text(config)
+    (tmp_path / "leftfold-alerts.yml").write_text(ALERTS)
+
+    subprocess.run([promtool, "check", "config", "prometheus.yml"], cwd=tmp_path, check=True)
+
+
 def test_alerts_fire_when_they_should(tmp_path: Path) -> None:
     promtool = shutil.which("promtool")
     if promtool is None:
