@@ -63,6 +63,7 @@ MAY_SKIP_ON_CI = {
     "test_the_react_page_survives_every_failure": "the same",
     "test_a_monitoring_callback_may_read_the_clock": "needs Python 3.12; CI runs it on the newest",
     "test_alerts_fire_when_they_should": "needs promtool, whose package would start a server",
+    "test_the_manuals_config_is_valid": "the same",
     "test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later": "needs permission to mount",
 }
 """The tests that may skip on CI, and what they need. The CI machine may lack a privilege, but not
