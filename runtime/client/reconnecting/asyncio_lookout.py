@@ -8,9 +8,10 @@ from typing import Protocol, cast
 
 from attrs import define, field
 
+from ...replica.host_address import is_numeric
 from ..codec import ATTEMPT_S
 from ..transport.asyncio_connection import set_done
-from ..transport.host_names import is_name, look_up
+from ..transport.host_names import look_up
 from .failover import CLOSED, Departure, on_exception
 from .liveness import SILENCE_S
 from .lookout import SCOUT_S, Lookout, Scout
@@ -72,7 +73,7 @@ class Watcher:
     async def _connect(self, protocol: asyncio.BaseProtocol, address: Address) -> None:
         name, port = address
         hosts, error = [name], OSError("the name has no address")
-        if is_name(name):
+        if not is_numeric(name):
             lookup = look_up(address)
             await asyncio.wrap_future(lookup.done)
             hosts = lookup.take()

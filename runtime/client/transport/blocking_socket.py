@@ -14,10 +14,11 @@ from contextlib import suppress
 
 from attrs import field, frozen
 
+from ...replica.host_address import is_numeric
 from ..reconnecting.failover import on_exception
 from ..reconnecting.lookout import SCOUT_S, Scout
 from ..reconnecting.reconnect import Address
-from .host_names import is_name, look_up
+from .host_names import look_up
 from .turns import HOLD_S
 
 SCOUT_READ_BYTES = 4096
@@ -119,7 +120,7 @@ def _left_s(deadline: float) -> float:
 
 
 def _hosts_of(address: Address, limit_s: float) -> list[str]:
-    if not is_name(address[0]):
+    if is_numeric(address[0]):
         return [address[0]]
     lookup = look_up(address)
     lookup.done.result(min(limit_s, threading.TIMEOUT_MAX))

@@ -5,7 +5,6 @@ one slow name does not hold up the others. The next attempt takes over the unfin
 client also gets through if every lookup takes longer than an attempt.
 """
 
-import ipaddress
 import os
 import socket
 import threading
@@ -46,15 +45,6 @@ class Lookup:
         except Exception as error:  # noqa: BLE001 - `take` raises it.
             self._outcome.set_exception(error)
         self.done.set_result(None)
-
-
-def is_name(host: str) -> bool:
-    """Whether the host has to be looked up."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return True
-    return False
 
 
 def look_up(address: Address) -> Lookup:

@@ -43,7 +43,7 @@ def shared(loop):
             mock.patch("leftfold.runtime.client.session.secrets", ids),
             # The simulated network takes host names as they are.
             mock.patch(
-                "leftfold.runtime.client.reconnecting.asyncio_lookout.is_name", lambda _: False
+                "leftfold.runtime.client.reconnecting.asyncio_lookout.is_numeric", lambda _: True
             ),
             mock.patch("leftfold.runtime.client.session_renewal.QUIET_S", QUIET_S),
             mock.patch("leftfold.runtime.client.cluster_client.RESOLUTION_S", QUIET_S / 10),
