@@ -120,7 +120,9 @@ class ClusterClient:
         factory=dict[tuple[bytes, int], Request], init=False, repr=False
     )
     """Commands whose callers stopped waiting, by session and number."""
-    _idleness: Idleness = field(factory=lambda: Idleness(time.time()), init=False, repr=False)
+    _idleness: Idleness = field(
+        factory=lambda: Idleness(time.time(), time.monotonic()), init=False, repr=False
+    )
     _is_id_provisional: bool = field(default=False, init=False, repr=False)
     """Whether the session gets its real id when the client first connects."""
     _is_id_known: bool = field(default=False, init=False, repr=False)
@@ -212,6 +214,14 @@ class ClusterClient:
             self.session.draw_id()
         self._is_id_provisional = False
 
+    def _leave_session_if_paused(self) -> None:
+        """Call it on a new connection. After a pause, this process may be one of many copies, which
+        must not share a session (session_renewal.py)."""
+        if self._may_close_session_unasked:
+            self._notice_idleness()
+            if self.session.is_unconfirmed:
+                self.session.start_over()
+
     @property
     def _may_close_session(self) -> bool:
         """Whether nobody needs the session once the client is closed."""
@@ -250,6 +260,8 @@ class ClusterClient:
                     is_own = session.cluster_id in (frames.ANY_CLUSTER, frame.cluster_id)
                     if self.on_restore and not is_own:
                         return self._meet_other_cluster(frame, now_s)
+                    if is_own:
+                        self._leave_session_if_paused()
                     session.connected(frame)
                     self._lookout.greeted(frame, now_s)
                 elif isinstance(frame, frames.Roster) and session.connected_now:
@@ -350,8 +362,8 @@ class ClusterClient:
         """Before a command is submitted: have it wait for a probe, if the session may be gone."""
         now_s, session = time.time(), self.session
         if abs(now_s - self._idleness.checked_s) > RESOLUTION_S:
-            is_long = self._idleness.is_long(now_s, (session.answered, session.confirmations))
-            if is_long and session.opened:
+            progress = session.answered, session.confirmations
+            if self._idleness.needs_probe(now_s, time.monotonic(), progress) and session.opened:
                 session.is_unconfirmed = True
 
     def _request(
@@ -480,7 +492,7 @@ class ClusterClient:
             return str(self._unopened())
         if not self.session.connected_now:
             return f"No replica answers at {self._addresses.report()}"
-        if self.session.is_unconfirmed:
+        if self.session.is_renewing:
             return f"No leader has renewed the session at {self._addresses.report()}"
         return ""
 

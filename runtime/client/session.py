@@ -121,7 +121,7 @@ class Session(SessionCore):
         self._probed = False
         """The probe of a resumed session was answered."""
         self.first_id = self.id
-        """The id before any renewal. Subscriptions keep it."""
+        """The id that subscriptions use. They keep it when an expired session is replaced."""
         self.confirmations = 0
         """How often a probe or a later OPEN has shown that the session exists."""
         self.gaps = 0
@@ -148,7 +148,7 @@ class Session(SessionCore):
         self.subscriptions = Subscriptions(self.id, self._out)
 
     def draw_id(self) -> None:
-        """Take a new id, before anything has been sent."""
+        """Take a new id for all frames, before any has been sent on the connection."""
         self.id = self.first_id = self._retired_id = secrets.token_bytes(16)
         self.subscriptions.session = self.id
 
@@ -183,6 +183,11 @@ class Session(SessionCore):
     def is_settled(self) -> bool:
         """Whether the session is open, and every command has an outcome."""
         return self.opened and self.dead is None and not self._commands
+
+    @property
+    def is_renewing(self) -> bool:
+        """Whether a probe or OPEN awaits its answer, or a pause after its refusal."""
+        return self.is_unconfirmed and (self._is_confirming or self.held)
 
     @property
     def held(self) -> bool:
@@ -486,6 +491,8 @@ class Session(SessionCore):
         if reply.status != Status.OK:
             self._take_failed_open(reply)
             return
+        if reply.index < self._answered_index:
+            raise LogReplaced
         self._answered_index, self._answered_ordinal = reply.index, reply.ordinal
         if self.opened:
             self._open_confirmed, self.open_failure = True, None
@@ -529,6 +536,15 @@ class Session(SessionCore):
         self.subscriptions.start()
 
     # Renewing
+
+    def start_over(self) -> None:
+        """Close the session, and take an id that no copy of this process has. Call it before
+        `connected`. The next command opens the new session."""
+        assert self.is_settled and not self.connected_now
+        if self._open_confirmed:
+            self._out.append(frames.close_session(self.id))
+        self._renumber([])
+        self.draw_id()
 
     def _confirm(self) -> None:
         self.confirmations += 1

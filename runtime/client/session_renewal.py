@@ -3,15 +3,20 @@
 The cluster forgets a session that sends no command for an hour. Only commands need one, so queries
 and subscriptions are not affected by anything here.
 
-1. Probe: after a quiet period, commands wait until a probe (session_resume.py) has shown whether the
-   session still exists. A command that was written to a dead connection would be in doubt; the probe
-   finds that out in its place.
+1. Probe: after a quiet period or a suspension of the machine, commands wait until a probe
+   (session_resume.py) has shown whether the session still exists. A command that was written to a dead
+   connection would be in doubt; the probe finds that out in its place.
 2. Replace: once the cluster says that the session is gone, in reply to the probe or to a command, the
-   client takes a new id. It never does so on suspicion: a process that resumed the old id would then
+   client takes a new id. Suspicion is not enough: a process that resumed the old id would then
    take the commands of the new session for unapplied, and repeat them.
 3. Carry over: a command that cannot have run gets a number in the new session. One that may have run
    fails with SessionExpired, and so do those behind it, which must not overtake it (I9).
 4. Open: OPEN is sent as soon as a command waits.
+
+A process may also be one of many that were started from one memory image. If they shared a session,
+each would take the others' replies for its own. Such a process has been paused, and has lost its
+connection. So a client that reconnects in step 1 leaves its session without a probe, provided that
+every command has an outcome and nobody can resume the session.
 
 session.py performs the steps.
 """
@@ -45,16 +50,19 @@ class Idleness:
     clock stands still while a machine is suspended."""
 
     checked_s: float
+    _checked_monotonic_s: float
     _progress: object = field(default=None, init=False)
     _active_s: float = field(default=-inf, init=False)
     """A time before the session's last answer."""
 
-    def is_long(self, now_s: float, progress: object) -> bool:
-        """Whether the session needs a probe. `progress` changes whenever it has got an answer."""
+    def needs_probe(self, now_s: float, monotonic_s: float, progress: object) -> bool:
+        """Whether the session has been quiet for long, or the machine was suspended since the last
+        check. `progress` changes whenever the session has got an answer."""
         if progress != self._progress:
             self._progress, self._active_s = progress, self.checked_s
-        self.checked_s = now_s
-        return abs(now_s - self._active_s) > QUIET_S
+        suspended_s = (now_s - self.checked_s) - (monotonic_s - self._checked_monotonic_s)
+        self.checked_s, self._checked_monotonic_s = now_s, monotonic_s
+        return abs(now_s - self._active_s) > QUIET_S or abs(suspended_s) > RESOLUTION_S
 
 
 def split_at_doubt(

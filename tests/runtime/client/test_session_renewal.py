@@ -306,9 +306,43 @@ def test_a_log_that_has_gone_backwards_gets_no_new_session(session):
         answer(session, 2, Status.SESSION_EXPIRED, index=3)
 
 
+def test_starting_over_closes_the_session_and_opens_the_next_for_a_command(session):
+    old = session.id
+    session.disconnected()
+    session.start_over()
+    session.connected(WELCOME)
+
+    assert old not in (session.id, session.subscriptions.session)
+    assert session.outgoing() == frames.close_session(old)
+    submit(session)
+    assert sent(session) == [(OPEN, 0)]
+    answer(session, 0)
+    assert sent(session) == [(COMMAND, 1)]
+
+
+def test_starting_over_notices_a_log_that_has_gone_backwards(session):
+    session.disconnected()
+    session.start_over()
+    session.connected(WELCOME)
+    submit(session)
+    sent(session)
+    with pytest.raises(LogReplaced):
+        answer(session, 0, index=3)
+
+
 def test_only_answers_end_a_quiet_period():
-    idleness = Idleness(0.0)
-    assert not any(idleness.is_long(now_s, now_s) for now_s in range(10, 1000, 10))
-    assert idleness.is_long(1000 + QUIET_S, 1000)
-    assert idleness.is_long(1001 + QUIET_S, 1000)
-    assert not idleness.is_long(1002 + QUIET_S, 1001)
+    idleness = Idleness(0.0, 0.0)
+
+    def needs_probe(now_s, progress):
+        return idleness.needs_probe(now_s, now_s, progress)
+
+    assert not any(needs_probe(now_s, now_s) for now_s in range(10, 1000, 10))
+    assert needs_probe(1000 + QUIET_S, 1000)
+    assert needs_probe(1001 + QUIET_S, 1000)
+    assert not needs_probe(1002 + QUIET_S, 1001)
+
+
+def test_even_a_short_suspension_calls_for_a_probe():
+    idleness = Idleness(1000.0, 5.0)
+    assert idleness.needs_probe(1010.0, 7.0, progress=1)
+    assert not idleness.needs_probe(1020.0, 17.0, progress=2)

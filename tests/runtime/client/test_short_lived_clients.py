@@ -7,13 +7,16 @@ import socket
 import subprocess
 import sys
 import threading
+import time
+from types import SimpleNamespace
 
 import pytest
 from harnesses.gateway_thread import Fold, RunningGateway, until
 
-from leftfold import Actor, App, BlockingClient, Client, ClientClosed, command
+from leftfold import Actor, App, BlockingClient, Client, ClientClosed, command, query
 from leftfold.runtime.client import blocking_client, cluster_client
 from leftfold.runtime.client.reconnecting import asyncio_lookout
+from leftfold.runtime.client.session_renewal import QUIET_S
 
 NEVER_S = 3_600
 
@@ -24,6 +27,10 @@ class Visits(Actor[str]):
     @command
     def add(self) -> int:
         self.count += 1
+        return self.count
+
+    @query
+    def total(self) -> int:
         return self.count
 
 
@@ -104,6 +111,66 @@ def test_copies_of_an_unused_client_get_sessions_of_their_own(served, kind, monk
     for _ in range(2):
         visit(served.address, kind, keep=True)
     assert [session.last for session in served.sessions] == [1, 1]
+
+
+async def reply_to(call):
+    return call if isinstance(call, int) else await call
+
+
+def cut_off(client):
+    """End the connection behind the client's back."""
+    is_blocking = isinstance(client, BlockingClient)
+    connection = client._socket if is_blocking else client._link.transport.get_extra_info("socket")
+    connection.shutdown(socket.SHUT_RDWR)
+
+
+@pytest.fixture(params=[(10, 0), (2 * QUIET_S, 2 * QUIET_S)], ids=["suspended", "quiet"])
+def pause(request, monkeypatch):
+    """Moves the clocks on, as they appear to a process that starts from a memory image."""
+    wall_s, monotonic_s = request.param
+    clock = SimpleNamespace(
+        time=lambda: time.time() + wall_s, monotonic=lambda: time.monotonic() + monotonic_s
+    )
+    return lambda: monkeypatch.setattr(cluster_client, "time", clock)
+
+
+@each_client
+@pytest.mark.parametrize("reads_first", [False, True])
+def test_a_copy_of_a_used_client_does_not_get_the_reply_of_another(
+    served, kind, pause, reads_first
+):
+    async def main():
+        client = kind.connect(served.address)
+        assert await reply_to(client.ask("a", Visits.add())) == 1
+        cut_off(client)
+        # Another copy has gone on in the same session, with request 2.
+        other = BlockingClient(served.host, served.port, keep=True)
+        other.session.id = client.session.id
+        with other:
+            assert (other.ask("a", Visits.add()), other.last_request) == (2, 2)
+        pause()
+
+        if reads_first:
+            assert await reply_to(client.query("a", Visits.total())) == 2
+        assert await reply_to(client.ask("a", Visits.add())) == 3
+        until(lambda: len(served.sessions) == 1, "the shared session is closed")
+
+    asyncio.run(main())
+
+
+@each_client
+def test_a_session_that_can_be_resumed_outlasts_a_pause(served, kind, pause):
+    async def main():
+        client = kind.connect(served.address)
+        await reply_to(client.ask("a", Visits.add()))
+        saved = client.session_id
+        cut_off(client)
+        pause()
+
+        assert await reply_to(client.ask("a", Visits.add())) == 2
+        assert (client.session_id, client.last_request) == (saved, 2)
+
+    asyncio.run(main())
 
 
 def test_closing_in_a_signal_handler_ends_the_waiting_call(served):

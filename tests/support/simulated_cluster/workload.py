@@ -142,11 +142,13 @@ class Workload:
     async def _client(self, number):
         while not self._is_over:
             async with self.connect() as client:
+                # The others start a new session when they reconnect after a silence.
+                client._is_id_known = number % 2 == 0
                 await asyncio.gather(*(self._calls(client, number) for _ in range(2)))
 
     @contextlib.contextmanager
     def _until_expired(self, client):
-        id = client.session_id
+        id = client.session.id
         was_gone = id in self._expired_in_silence
         try:
             yield
@@ -155,7 +157,7 @@ class Workload:
             is_later_session = client.session._retired_id != id
             require(not was_gone or is_later_session, "a command has failed for idleness alone")
             self.cluster.reached["expired session"] += 1
-        self.cluster.reached["renewed session"] += client.session_id != id
+        self.cluster.reached["renewed session"] += client.session.id != id
 
     async def _keep_silent(self, client, number):
         cluster, until_s = self.cluster, self._silent_until_s
