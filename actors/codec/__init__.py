@@ -19,5 +19,6 @@ unions.py          unions of classes, tagged by name
 json_values.py     the same values as JSON
 state_json.py      JSON that an operator can type back in
 json_input.py      messages from JSON
+unknown_fields.py  the fields in a message that its classes lack
 coercion.py        the lenient reading of scalars in a query string
 """

@@ -6,11 +6,11 @@ by the declared type, and then validated in the same way.
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache, partial
-from itertools import chain, count, repeat
+from itertools import chain, repeat
 from typing import Any, NamedTuple, NoReturn, TypeVar, cast
 
 import msgspec
@@ -76,11 +76,12 @@ def from_plain(data: object, cls: type[T], *, strict: bool = True, is_typed: boo
     """The message in parsed JSON. Unless `strict`, a scalar that fits none of its types is coerced,
     so numbers and the like may be strings. What `is_typed` by an operator is in the format STATE,
     and may name the members of enums. Raises msgspec's errors."""
-    data = _with_current_names(data, cls)
+    data = with_current_names(data, cls)
     return _convert(_translated(data, type_info(cls), _Reading(strict, is_typed)), cls)
 
 
-def _with_current_names(data: object, cls: type) -> object:
+def with_current_names(data: object, cls: type) -> object:
+    """Plain values of this class, with each renamed field under its newest name."""
     renamer = renamer_for(cls)
     return data if renamer is None else renamer.renamed(data, current_name)
 
@@ -219,7 +220,7 @@ def item_types(members: list[inspect.Type]) -> Iterable[inspect.Type] | None:
     return array and repeat(array.item_type)
 
 
-def _record_type(fields: Any, members: list[inspect.Type]) -> inspect.DataclassType | None:
+def record_type(fields: Any, members: list[inspect.Type]) -> inspect.DataclassType | None:
     """The class that an object stands for."""
     records = [member for member in members if isinstance(member, inspect.DataclassType)]
     if len(records) > 1:
@@ -263,7 +264,7 @@ def _from_object(
             _finished(key, keys, how): _translated(item, mapping.value_type, how)
             for key, item in pairs
         }
-    record = _record_type(fields, members)
+    record = record_type(fields, members)
     if record is None:
         return fields
     translated = fields | {
@@ -309,46 +310,3 @@ def is_read_back(key: object, info: inspect.Type) -> bool:
 def _number_of_name(name: str, cls: Any) -> object:
     (number,) = msgspec.convert({name: None}, dict[cls, None], str_keys=True)
     return number
-
-
-class Step(NamedTuple):
-    """One step from a value to a part of it."""
-
-    label: str
-    is_field: bool = False
-
-
-class UnknownField(NamedTuple):
-    """A field in the JSON that the class of its object lacks."""
-
-    path: tuple[Step, ...]
-    name: str
-    known: list[str]
-
-
-def unknown_field(data: object, cls: type) -> UnknownField | None:
-    """The first one in parsed JSON. msgspec drops it silently, but the sender meant something."""
-    return next(_unknown_fields(_with_current_names(data, cls), type_info(cls), ()), None)
-
-
-def _unknown_fields(
-    data: Any, info: inspect.Type, path: tuple[Step, ...]
-) -> Iterator[UnknownField]:
-    members, is_object = alternatives(info), data.__class__ is dict
-    parts: Iterable[tuple[object, Any, inspect.Type]] = ()
-    record = _record_type(data, members) if is_object else None
-    if record:
-        known = {field.name: field.type for field in record.fields}
-        for name, item in data.items():
-            if name not in known and not (name == TAG and item and item == tag_of(record.cls)):
-                yield UnknownField(path, name, list(known))
-        parts = ((name, data.get(name), inner) for name, inner in known.items())
-    elif not is_object and (types := item_types(members)):
-        parts = zip(count(), data, types, strict=False)
-    elif mapping := _find(members, inspect.DictType):
-        pair = inspect.TupleType((mapping.key_type, mapping.value_type))
-        items = data.items() if is_object else enumerate(data)
-        parts = ((label, item, mapping.value_type if is_object else pair) for label, item in items)
-    for label, item, inner in parts:
-        if item.__class__ in NESTING:
-            yield from _unknown_fields(item, inner, (*path, Step(str(label), record is not None)))

@@ -173,8 +173,9 @@ class Executor(ABC):
             known_fields=rules.unknown_fields_refused,
         )
         self._all_queries = targets.of(app.queries)
+        self.ignored_fields = ignored = targets.ignored_fields
         self._queries = {
-            id: target
+            id: target._replace(decode=ignored.sampling(target.route, target.decode))
             for id, target in self._all_queries.items()
             if not target.route.method.internal
         }
@@ -473,6 +474,8 @@ class Executor(ABC):
             codec = self._query_codecs.get((id, version))
             if codec is None or (message := codec.decode(body)) is None:
                 message = self._with_stack(target.route.decoder(version), body)
+                if version == target.route.versions.current:
+                    self.ignored_fields.samples[target.route] = body
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)

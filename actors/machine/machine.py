@@ -61,6 +61,7 @@ from .upgrade.converting.preparation import Preparation
 from .upgrade.report import ReleaseReport
 from .upgrade.transfer import Transfer
 from .warnings.declaration_warnings import warn_about_declarations
+from .warnings.ignored_fields import IgnoredFields
 from .warnings.shared_counts import SharedCounts
 
 T = TypeVar("T")
@@ -409,6 +410,11 @@ class Machine:
     def check_counts(self) -> None:
         """Warn if the timers, actors or sessions have passed half of their limit."""
         self._counts.check(self.app, self.state, self.active_limits)
+
+    @property
+    def ignored_fields(self) -> IgnoredFields:
+        """Samples of the clients' messages, which may have fields that the app lacks."""
+        return self._executor.ignored_fields
 
     @property
     def web_loads(self) -> dict[bytes, WebLoad]:

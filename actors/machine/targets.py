@@ -28,6 +28,7 @@ from ..system_messages.operator_requests import Correct
 from ..system_messages.system_requests import SYSTEM
 from ..table import Table
 from .legacy import nested_values
+from .warnings.ignored_fields import IgnoredFields
 
 GuardKind = IntEnum("GuardKind", "ANYONE USERS OWNER LISTED LISTED_BY_ACTOR", start=0)
 """Whom a guard allows, as guards.c distinguishes it."""
@@ -105,6 +106,7 @@ class Targets:
             for id, actor in app.actor_types.items()
             if checks_nested
         }
+        self.ignored_fields = IgnoredFields(app)
         self._actors = state.actors
         self._rules = rules
         self._rows = _rows(app, metrics)
@@ -122,10 +124,11 @@ class Targets:
             decode = route.decode
             if not self._rules.any_integer:
                 decode = msgspec.msgpack.Decoder(route.message).decode
+            if known_fields:
+                sampler = self.ignored_fields.sampler(route)
+                decode = from_clients(route, known_fields_only(route.message, decode, sampler))
             targets[id] = Target(
-                from_clients(route, known_fields_only(route.message, decode))
-                if known_fields
-                else decode,
+                decode,
                 self._actors.setdefault(route.actor.id, Table()),
                 nested_values.checked(self._call(route), route.actor.cls, shapes),
                 route.replies,

@@ -262,9 +262,14 @@ _decode_names = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
 @lru_cache(256)  # `App.decode_whole` asks for each message.
-def known_fields_only(message: type, decode: Decode) -> Decode:
+def known_fields_only(
+    message: type, decode: Decode, on_decoded: Callable[[bytes], None] | None = None
+) -> Decode:
     """Wrap `decode` for clients' commands: refuse a field that the class lacks, since ignoring it
     would drop something that the sender intended.
+
+    `on_decoded` gets each accepted body. Another wrapper would leave `decode` less of the stack,
+    which could change a reply.
     """
     fields = attrs.fields(message)
     names = frozenset(field.name for field in fields)
@@ -282,6 +287,8 @@ def known_fields_only(message: type, decode: Decode) -> Decode:
                     RUNNING_ENTRY.rules, message=message.__qualname__, field=min(unknown)
                 )
             )
+        if on_decoded is not None:
+            on_decoded(body)
         return decoded
 
     return decode_known

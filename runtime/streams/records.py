@@ -25,8 +25,9 @@ from ...actors.app import App
 from ...actors.codec.client_json import encode_for_clients
 from ...actors.codec.former_names import all_names, renamer_for
 from ...actors.codec.integers import decode_untyped
-from ...actors.codec.json_input import NESTING, decode_json, unknown_field
+from ...actors.codec.json_input import NESTING, decode_json
 from ...actors.codec.json_values import encode_json
+from ...actors.codec.unknown_fields import unknown_field
 from ...actors.fields.text_keys import Key
 from ...actors.limits import OUTSIDE_BYTES_MAX, POST_BYTES_MAX
 from ...actors.machine_state.retained_events import Position

@@ -21,8 +21,8 @@ from ...actors.codec.json_input import (
     decode_json,
     from_bare_text,
     from_plain,
-    unknown_field,
 )
+from ...actors.codec.unknown_fields import unknown_field
 from ...actors.schema.routes import encode_key
 from ..protocol.client_frames import KEY_BYTES_MAX
 

@@ -26,10 +26,10 @@ from ...codec.json_input import (
     decode_exactly,
     from_plain,
     type_info,
-    unknown_field,
 )
 from ...codec.records import is_record
 from ...codec.state_json import to_state
+from ...codec.unknown_fields import unknown_field
 from ...errors import Rejected
 from ...limits import ANSWER_BYTES_MAX
 from ...machine_state.state import State
