@@ -134,7 +134,6 @@ class Client(ClusterClient):
         """The client's event loop. The first use chooses it, and begins to connect."""
         loop = asyncio.get_running_loop()
         if self._loop is None:
-            self._settle_id()
             self._begin_recording()
             self._loop = loop
             self._start()

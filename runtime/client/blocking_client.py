@@ -571,7 +571,6 @@ class BlockingClient(ClusterClient):
 
     def _connect(self, deadline: float) -> bool:
         """Connect to the next address, after any backoff. Returns False past the deadline."""
-        self._settle_id()
         if (tls := self._tls.refreshed()) is not None:
             self._lookout.io = ScoutThreads(tls, self.token)
         address, pause_s = self._lookout.next(time.monotonic())

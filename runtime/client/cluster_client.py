@@ -5,7 +5,6 @@ asyncio_client.py and blocking_client.py add the sockets, clocks and waiting.
 """
 
 import logging
-import os
 import time
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -123,8 +122,6 @@ class ClusterClient:
     _idleness: Idleness = field(
         factory=lambda: Idleness(time.time(), time.monotonic()), init=False, repr=False
     )
-    _is_id_provisional: bool = field(default=False, init=False, repr=False)
-    """Whether the session gets its real id when the client first connects."""
     _is_id_known: bool = field(default=False, init=False, repr=False)
     """Whether the program has read `session_id`, so that another process may resume the session."""
     _has_moved: bool = field(default=False, init=False, repr=False)
@@ -172,12 +169,10 @@ class ClusterClient:
         never learned. `cluster` refuses any cluster with a different id.
         """
         first, *others = addresses.parse(to)
-        initial = Session(os.urandom(16), cluster_id=cluster)
+        initial = Session(cluster_id=cluster)
         if session is not None:
             initial = Session(session, cluster_id=cluster, resumption=Resumption())
-        client = cls(*first, tuple(others), session=initial, **options)
-        client._is_id_provisional = session is None
-        return client
+        return cls(*first, tuple(others), session=initial, **options)
 
     @property
     def session_id(self) -> bytes:
@@ -207,20 +202,25 @@ class ClusterClient:
     def _addresses(self) -> Addresses:
         return self._lookout.addresses
 
-    def _settle_id(self) -> None:
-        """Call it before connecting. Serverless platforms start many processes from one memory
-        image, and an id that was drawn at import would put them all into one session."""
-        if self._is_id_provisional and not self._is_id_known:
-            self.session.draw_id()
-        self._is_id_provisional = False
-
-    def _leave_session_if_paused(self) -> None:
-        """Call it on a new connection. After a pause, this process may be one of many copies, which
-        must not share a session (session_renewal.py)."""
-        if self._may_close_session_unasked:
+    def _avoid_shared_session(self) -> None:
+        """Call it on each new connection. This process may be one of many that were started from one
+        memory image, and each needs an id of its own (session_renewal.py)."""
+        session = self.session
+        if self._is_resumable:
+            return
+        if not session.opened:
+            session.draw_id()
+        elif session.is_settled and not self.keep:
             self._notice_idleness()
-            if self.session.is_unconfirmed:
-                self.session.start_over()
+            if session.is_unconfirmed:
+                # An Unknown names the session, so another process may yet resolve it there.
+                is_named = any(id == session.id for id, _ in list(self._unresolved))
+                session.start_over(close=not is_named)
+
+    @property
+    def _is_resumable(self) -> bool:
+        """Whether the program knows the session's id, so that another process may resume it."""
+        return self._is_id_known or self.session.is_id_given
 
     @property
     def _may_close_session(self) -> bool:
@@ -231,8 +231,7 @@ class ClusterClient:
     def _may_close_session_unasked(self) -> bool:
         """The same for a client that is never closed, whose session would otherwise take up room
         for an hour. Its process may be crashing, so a session that can be resumed stays."""
-        is_resumable = self._is_id_known or self.session.resumption is not None
-        return self._may_close_session and not is_resumable
+        return self._may_close_session and not self._is_resumable
 
     def _check(self, now_s: float) -> tuple[Departure | None, bool, float]:
         """Whether to leave the replica, whether to ping it, and the time until the next check."""
@@ -261,7 +260,7 @@ class ClusterClient:
                     if self.on_restore and not is_own:
                         return self._meet_other_cluster(frame, now_s)
                     if is_own:
-                        self._leave_session_if_paused()
+                        self._avoid_shared_session()
                     session.connected(frame)
                     self._lookout.greeted(frame, now_s)
                 elif isinstance(frame, frames.Roster) and session.connected_now:
@@ -362,9 +361,11 @@ class ClusterClient:
         """Before a command is submitted: have it wait for a probe, if the session may be gone."""
         now_s, session = time.time(), self.session
         if abs(now_s - self._idleness.checked_s) > RESOLUTION_S:
-            progress = session.answered, session.confirmations
-            if self._idleness.needs_probe(now_s, time.monotonic(), progress) and session.opened:
+            monotonic_s, progress = time.monotonic(), (session.answered, session.confirmations)
+            if self._idleness.needs_probe(now_s, monotonic_s, progress) and session.opened:
                 session.is_unconfirmed = True
+            # Last, so that neither an interrupt nor another thread can miss a suspension.
+            self._idleness.note_check(now_s, monotonic_s)
 
     def _request(
         self,

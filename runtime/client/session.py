@@ -103,6 +103,7 @@ class Session(SessionCore):
         caller: bytes = b"",
     ) -> None:
         self.id = secrets.token_bytes(16) if id is None else id
+        self.is_id_given = id is not None
         self.caller = caller
         self.dead = None
         self.cluster_id = cluster_id
@@ -537,11 +538,11 @@ class Session(SessionCore):
 
     # Renewing
 
-    def start_over(self) -> None:
-        """Close the session, and take an id that no copy of this process has. Call it before
+    def start_over(self, *, close: bool) -> None:
+        """Leave the session, and take an id that no copy of this process has. Call it before
         `connected`. The next command opens the new session."""
         assert self.is_settled and not self.connected_now
-        if self._open_confirmed:
+        if close and self._open_confirmed:
             self._out.append(frames.close_session(self.id))
         self._renumber([])
         self.draw_id()

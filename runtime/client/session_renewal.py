@@ -61,8 +61,11 @@ class Idleness:
         if progress != self._progress:
             self._progress, self._active_s = progress, self.checked_s
         suspended_s = (now_s - self.checked_s) - (monotonic_s - self._checked_monotonic_s)
-        self.checked_s, self._checked_monotonic_s = now_s, monotonic_s
         return abs(now_s - self._active_s) > QUIET_S or abs(suspended_s) > RESOLUTION_S
+
+    def note_check(self, now_s: float, monotonic_s: float) -> None:
+        """The client has acted on what `needs_probe` said at this time."""
+        self.checked_s, self._checked_monotonic_s = now_s, monotonic_s
 
 
 def split_at_doubt(

@@ -309,7 +309,7 @@ def test_a_log_that_has_gone_backwards_gets_no_new_session(session):
 def test_starting_over_closes_the_session_and_opens_the_next_for_a_command(session):
     old = session.id
     session.disconnected()
-    session.start_over()
+    session.start_over(close=True)
     session.connected(WELCOME)
 
     assert old not in (session.id, session.subscriptions.session)
@@ -322,7 +322,7 @@ def test_starting_over_closes_the_session_and_opens_the_next_for_a_command(sessi
 
 def test_starting_over_notices_a_log_that_has_gone_backwards(session):
     session.disconnected()
-    session.start_over()
+    session.start_over(close=True)
     session.connected(WELCOME)
     submit(session)
     sent(session)
@@ -334,7 +334,9 @@ def test_only_answers_end_a_quiet_period():
     idleness = Idleness(0.0, 0.0)
 
     def needs_probe(now_s, progress):
-        return idleness.needs_probe(now_s, now_s, progress)
+        is_needed = idleness.needs_probe(now_s, now_s, progress)
+        idleness.note_check(now_s, now_s)
+        return is_needed
 
     assert not any(needs_probe(now_s, now_s) for now_s in range(10, 1000, 10))
     assert needs_probe(1000 + QUIET_S, 1000)
@@ -345,4 +347,6 @@ def test_only_answers_end_a_quiet_period():
 def test_even_a_short_suspension_calls_for_a_probe():
     idleness = Idleness(1000.0, 5.0)
     assert idleness.needs_probe(1010.0, 7.0, progress=1)
+    assert idleness.needs_probe(1010.5, 7.5, progress=1)  # As after an interrupt.
+    idleness.note_check(1010.5, 7.5)
     assert not idleness.needs_probe(1020.0, 17.0, progress=2)

@@ -13,12 +13,25 @@ from types import SimpleNamespace
 import pytest
 from harnesses.gateway_thread import Fold, RunningGateway, until
 
-from leftfold import Actor, App, BlockingClient, Client, ClientClosed, command, query
+from leftfold import (
+    Actor,
+    App,
+    BlockingClient,
+    Client,
+    ClientClosed,
+    TimedOut,
+    Unknown,
+    command,
+    query,
+)
 from leftfold.runtime.client import blocking_client, cluster_client
 from leftfold.runtime.client.reconnecting import asyncio_lookout
+from leftfold.runtime.client.session import Session
 from leftfold.runtime.client.session_renewal import QUIET_S
 
 NEVER_S = 3_600
+IMAGE = b"i" * 16
+"""The session id in a memory image."""
 
 
 class Visits(Actor[str]):
@@ -102,15 +115,25 @@ def test_a_forked_child_does_not_close_the_session_of_its_parent(served, monkeyp
 
 
 @each_client
-def test_copies_of_an_unused_client_get_sessions_of_their_own(served, kind, monkeypatch):
+def test_copies_of_an_unused_client_get_sessions_of_their_own(served, kind):
     """As in processes that were started from one memory image."""
-    original = cluster_client.Session
-    monkeypatch.setattr(
-        cluster_client, "Session", lambda _, **options: original(b"i" * 16, **options)
-    )
     for _ in range(2):
-        visit(served.address, kind, keep=True)
+        visit(served.address, kind, lambda client: setattr(client.session, "id", IMAGE), keep=True)
     assert [session.last for session in served.sessions] == [1, 1]
+
+
+def test_a_client_that_has_never_reached_the_cluster_counts_as_unused(served, monkeypatch):
+    def refuse(*_):
+        raise ConnectionRefusedError
+
+    client = BlockingClient(served.host, served.port)
+    with monkeypatch.context() as unreachable, pytest.raises(TimedOut):
+        unreachable.setattr(blocking_client, "open_socket", refuse)
+        client.query("a", Visits.total(), deadline_s=0.05)
+    in_image = client.session.id
+
+    with client:
+        assert client.session.id != in_image
 
 
 async def reply_to(call):
@@ -144,8 +167,9 @@ def test_a_copy_of_a_used_client_does_not_get_the_reply_of_another(
         assert await reply_to(client.ask("a", Visits.add())) == 1
         cut_off(client)
         # Another copy has gone on in the same session, with request 2.
-        other = BlockingClient(served.host, served.port, keep=True)
-        other.session.id = client.session.id
+        other = BlockingClient(
+            served.host, served.port, keep=True, session=Session(client.session.id)
+        )
         with other:
             assert (other.ask("a", Visits.add()), other.last_request) == (2, 2)
         pause()
@@ -171,6 +195,19 @@ def test_a_session_that_can_be_resumed_outlasts_a_pause(served, kind, pause):
         assert (client.session_id, client.last_request) == (saved, 2)
 
     asyncio.run(main())
+
+
+def test_an_old_unknown_keeps_no_copy_in_its_session_and_can_be_resolved(served, pause):
+    with BlockingClient.connect(served.address) as client:
+        with pytest.raises(Unknown) as raised:
+            client.ask("a", Visits.add(), deadline_s=0)
+        assert client.ask("a", Visits.add()) == 2
+        cut_off(client)
+        pause()
+
+        assert client.ask("a", Visits.add()) == 3
+        assert [session.last for session in served.sessions] == [2, 1]
+        assert client.resolve(raised.value) == 1
 
 
 def test_closing_in_a_signal_handler_ends_the_waiting_call(served):

@@ -142,8 +142,8 @@ class Workload:
     async def _client(self, number):
         while not self._is_over:
             async with self.connect() as client:
-                # The others start a new session when they reconnect after a silence.
-                client._is_id_known = number % 2 == 0
+                # Half of the clients start a new session when they reconnect after a silence.
+                client.session.is_id_given = number % 2 == 0
                 await asyncio.gather(*(self._calls(client, number) for _ in range(2)))
 
     @contextlib.contextmanager
