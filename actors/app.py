@@ -11,7 +11,7 @@ values.
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from copy import copy
-from functools import cached_property
+from functools import cached_property, lru_cache
 from types import NoneType
 from typing import Any
 
@@ -68,6 +68,10 @@ def _checked_limits(**limits: int | None) -> dict[str, int]:
                 f"App({name}={value!r}): give an integer from 1 to {RAISED_MAX[name]:,}"
             )
     return given
+
+
+_whole_decoder = lru_cache(256)(known_fields_only)
+"""`App.decode_whole` asks for one for each message."""
 
 
 class App:
@@ -327,7 +331,7 @@ class App:
         """Like `decode`, but raises on an unknown field, which newer code must have written."""
         if version != self.versions.get(id, 0) or id in self._boxed_ids:
             return self.decode(id, body, version)
-        return known_fields_only(self.messages[id], self._decoders[id])(body)
+        return _whole_decoder(self.messages[id], self._decoders[id])(body)
 
     def encode_result(self, effect: object, result: object) -> Outcome:
         """The result of an effect as bytes; TypeError or ValueError if it cannot be its result."""

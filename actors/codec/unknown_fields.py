@@ -5,14 +5,12 @@ the caller.
 """
 
 from collections.abc import Iterable, Iterator
-from itertools import count
-from typing import Any, NamedTuple, cast
+from itertools import count, islice, repeat
+from typing import Any, NamedTuple
 
 from msgspec import inspect
 
-from .integers import decode_any
 from .json_input import (
-    NESTING,
     alternatives,
     item_types,
     record_type,
@@ -20,6 +18,10 @@ from .json_input import (
     with_current_names,
 )
 from .unions import TAG, tag_of
+
+CONTAINERS = (dict, list, tuple)
+Part = tuple[object, Any, inspect.Type]
+"""The label, the value and the type of something in a container."""
 
 
 class Step(NamedTuple):
@@ -35,6 +37,7 @@ class UnknownField(NamedTuple):
     path: tuple[Step, ...]
     name: str
     known: list[str]
+    owner: type
 
     @property
     def dotted_name(self) -> str:
@@ -43,65 +46,50 @@ class UnknownField(NamedTuple):
 
 
 def unknown_field(data: object, cls: type) -> UnknownField | None:
-    """The first one in parsed JSON."""
-    return next(_search(data, cls), None)
+    """The first one in a message's plain values."""
+    return next(unknown_fields(data, cls), None)
 
 
-def unknown_fields_in(body: bytes, cls: type) -> Iterator[UnknownField]:
-    """All of those in msgpack."""
-    return _search(_like_json(decode_any(body)), cls)
+def unknown_fields(
+    data: object, cls: type, containers_max: int | None = None
+) -> Iterator[UnknownField]:
+    """Those in plain values from JSON or msgpack. It looks into at most so many objects and arrays."""
+    containers = _containers(with_current_names(data, cls), type_info(cls), ())
+    for path, fields, record in islice(containers, containers_max):
+        if record is None:
+            continue
+        known = [field.name for field in record.fields]
+        for name, item in fields.items():
+            if name not in known and not (name == TAG and item and item == tag_of(record.cls)):
+                yield UnknownField(path, name, known, record.cls)
 
 
-def _search(data: object, cls: type) -> Iterator[UnknownField]:
-    return _Search().within(with_current_names(data, cls), type_info(cls), ())
+def _containers(
+    data: Any, info: inspect.Type, path: tuple[Step, ...]
+) -> Iterator[tuple[tuple[Step, ...], Any, inspect.DataclassType | None]]:
+    """This object or array and all those inside it, each with its path and any class it stands for."""
+    members, is_object = alternatives(info), issubclass(data.__class__, dict)
+    record = record_type(data, members) if is_object else None
+    yield path, data, record
+    parts: Iterable[Part] = ()
+    if record:
+        parts = ((field.name, data.get(field.name), field.type) for field in record.fields)
+    elif not is_object and (types := item_types(members)):
+        parts = zip(count(), data, types, strict=False)
+    elif mapping := next((each for each in members if isinstance(each, inspect.DictType)), None):
+        parts = _entries(data, mapping) if is_object else _pairs(data, mapping)
+    for label, item, inner in parts:
+        if isinstance(item, CONTAINERS):
+            yield from _containers(item, inner, (*path, Step(str(label), record is not None)))
 
 
-class _Search:
-    """One walk through a value and its type."""
-
-    def __init__(self) -> None:
-        self._members: dict[int, tuple[inspect.Type, list[inspect.Type]]] = {}
-        """By the `id` of a type, which is kept alive. Expanding a union for each item is slow."""
-
-    def within(
-        self, data: Any, info: inspect.Type, path: tuple[Step, ...]
-    ) -> Iterator[UnknownField]:
-        members, is_object = self._members_of(info), data.__class__ is dict
-        parts: Iterable[tuple[object, Any, inspect.Type]] = ()
-        record = record_type(data, members) if is_object else None
-        if record:
-            known = {field.name: field.type for field in record.fields}
-            for name, item in data.items():
-                if name not in known and not (name == TAG and item and item == tag_of(record.cls)):
-                    yield UnknownField(path, name, list(known))
-            parts = ((name, data.get(name), inner) for name, inner in known.items())
-        elif not is_object and (types := item_types(members)):
-            parts = zip(count(), data, types, strict=False)
-        elif mapping := next(
-            (each for each in members if isinstance(each, inspect.DictType)), None
-        ):
-            pair = inspect.TupleType((mapping.key_type, mapping.value_type))
-            items = data.items() if is_object else enumerate(data)
-            item_type = mapping.value_type if is_object else pair
-            parts = ((label, item, item_type) for label, item in items)
-        for label, item, inner in parts:
-            if item.__class__ in NESTING:
-                yield from self.within(item, inner, (*path, Step(str(label), record is not None)))
-
-    def _members_of(self, info: inspect.Type) -> list[inspect.Type]:
-        if id(info) not in self._members:
-            self._members[id(info)] = info, alternatives(info)
-        return self._members[id(info)][1]
+def _entries(data: dict[Any, Any], mapping: inspect.DictType) -> Iterator[Part]:
+    """In msgpack, the keys may hold records too."""
+    for key, item in data.items():
+        yield key, key, mapping.key_type
+        yield key, item, mapping.value_type
 
 
-def _like_json(value: object) -> object:
-    """Plain values in the forms that JSON has. A dict whose keys may hold records becomes a list of
-    pairs."""
-    if isinstance(value, list | tuple):
-        return [*map(_like_json, cast(list[Any], value))]
-    if not isinstance(value, dict):
-        return value
-    items = cast(dict[Any, Any], value)
-    if any(isinstance(key, dict | tuple) for key in items):
-        return _like_json([*items.items()])
-    return {key: _like_json(item) for key, item in items.items()}
+def _pairs(data: list[Any], mapping: inspect.DictType) -> Iterator[Part]:
+    """JSON has such a dict as an array."""
+    return zip(count(), data, repeat(inspect.TupleType((mapping.key_type, mapping.value_type))))

@@ -7,7 +7,7 @@ and the machine, so none of those depends on the App.
 import sys
 from collections.abc import Callable
 from enum import Enum
-from functools import lru_cache, partial
+from functools import partial
 from types import NoneType, UnionType
 from typing import Any, Union, cast, get_args, get_origin
 from uuid import UUID
@@ -261,7 +261,6 @@ FIXMAP = 0x80
 _decode_names = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
-@lru_cache(256)  # `App.decode_whole` asks for each message.
 def known_fields_only(
     message: type, decode: Decode, on_decoded: Callable[[bytes], None] | None = None
 ) -> Decode:

@@ -7,7 +7,8 @@ depth, may be the currency of a payment.
 import msgspec
 
 from ...actors.app import App
-from ...actors.codec.unknown_fields import unknown_fields_in
+from ...actors.codec.integers import decode_any
+from ...actors.codec.unknown_fields import unknown_field
 from ...actors.errors import UnreadableVersion
 from ...actors.machine_state.pending_effects import PendingEffect
 from ...actors.schema.routes import encode_body
@@ -25,6 +26,6 @@ def read_effect(app: App, pending: PendingEffect) -> object:
     is_upcast = pending.version != app.versions.get(pending.message_id, 0)
     if is_upcast or encode_body(effect) == pending.body:
         return effect
-    if unknown := next(unknown_fields_in(pending.body, cls), None):
+    if unknown := unknown_field(decode_any(pending.body), cls):
         raise UnreadableVersion(f"this worker's {cls.__name__} has no field {unknown.dotted_name}")
     return effect

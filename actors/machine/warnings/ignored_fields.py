@@ -8,16 +8,21 @@ a sample, and searched later, outside of any handler.
 """
 
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
+from inspect import getattr_static
 
 import msgspec
 
 from ...app import App
 from ...app_warnings import warn, would_warn
+from ...codec.integers import decode_any
+from ...codec.unknown_fields import UnknownField, unknown_fields
 from ...schema.routes import Decode, Route
 
 CODE = "W211"
 NAME_CHARS_MAX = 200
+CONTAINERS_MAX = 64
+"""Logic waits for the search, so it covers only the beginning of a large message."""
 
 
 class IgnoredFields:
@@ -25,8 +30,7 @@ class IgnoredFields:
 
     def __init__(self, app: App) -> None:
         self.samples: dict[Route, bytes] = {}
-        self._removed = {name.rpartition(".")[2] for name in app.removed}
-        """The author has declared that these are of no use any more."""
+        self._removed = app.removed
 
     def sampler(self, route: Route) -> Callable[[bytes], None]:
         """A function that keeps the body of a message for this route."""
@@ -45,23 +49,27 @@ class IgnoredFields:
 
     def check_next(self) -> None:
         """Search the sample of the class that has waited longest. There must be one."""
-        from ...codec.unknown_fields import unknown_fields_in  # Most apps never get here.
-
         route = next(iter(self.samples))
         body, method = self.samples.pop(route), route.method
         if not would_warn(CODE, at=method.function):
             return
         try:
-            found = unknown_fields_in(body, route.message)
-            unknown = next((each for each in found if each.name not in self._removed), None)
+            found = unknown_fields(decode_any(body), route.message, CONTAINERS_MAX)
+            unknown = next((each for each in found if self._is_missed(each, route)), None)
         except (msgspec.DecodeError, ValueError, TypeError, RecursionError):
             return  # What a decoder skips need not be readable.
         if unknown:
             warn(
                 CODE,
-                f"A client sent {unknown.dotted_name[:NAME_CHARS_MAX]} to {method.name}, which has "
-                "no such field, and ran without it",
-                "Give the client and the cluster the same code. If you have removed the field, list "
-                "it in `removed=`",
+                f"{method.name} ignores the unknown field {unknown.dotted_name[:NAME_CHARS_MAX]}",
+                "Let the sender use the cluster's code, with no subclass and no further keys. If you "
+                "have removed the field, list it in `removed=`",
                 at=method.function,
             )
+
+    def _is_missed(self, unknown: UnknownField, route: Route) -> bool:
+        """Whether the field is neither declared as removed, nor the value of a cached property."""
+        owners = [unknown.owner.__name__, *(() if unknown.path else [route.method.name])]
+        is_removed = any(f"{owner}.{unknown.name}" in self._removed for owner in owners)
+        attribute = getattr_static(unknown.owner, str(unknown.name), None)
+        return not is_removed and not isinstance(attribute, cached_property)

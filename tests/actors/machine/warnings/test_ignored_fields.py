@@ -9,9 +9,11 @@ from harnesses.gateway_thread import Fold, RunningGateway
 
 from leftfold import BlockingClient
 from leftfold.actors.app_warnings import Listener
+from leftfold.actors.machine.warnings.ignored_fields import CONTAINERS_MAX
 from leftfold.runtime.logic.failure_reports import SEARCH_PAUSE_FACTOR, FailureReports
 
 SOURCE = """
+from functools import cached_property
 from typing import Annotated, NamedTuple, TypedDict
 import attrs
 from leftfold import Actor, App, Was, command, query, state
@@ -26,6 +28,14 @@ class Price(TypedDict):
 @state
 class Voucher:
     code: str
+
+@attrs.define(slots=False)
+class Basket:
+    items: int
+
+    @cached_property
+    def cents(self):
+        return 100 * self.items
 
 class Line(NamedTuple):
     price: Money
@@ -89,7 +99,7 @@ def warnings_of(machine):
     with Listener():
         while machine.ignored_fields.samples:
             FailureReports(said.append).poll(machine)
-    return [each["warning"].partition(", which")[0] for each in said]
+    return [each["warning"].partition(". ")[0] for each in said]
 
 
 @pytest.mark.parametrize(("hint", "value"), PLACES)
@@ -100,8 +110,8 @@ def test_a_nested_field_is_reported_and_changes_no_reply(load, connect, hint, va
 
     assert (till.pay(amount), till.quote(amount)) == ("paid", "quoted")
     assert warnings_of(machine) == [
-        "W211 A client sent amount.currency to Till.pay",
-        "W211 A client sent amount.currency to Till.quote",
+        "W211 Till.pay ignores the unknown field amount.currency",
+        "W211 Till.quote ignores the unknown field amount.currency",
     ]
 
 
@@ -112,7 +122,7 @@ def test_an_argument_of_a_query_is_reported(load, connect, caller):
     till.pay(newer["Money"](5))
 
     assert till.total(2020) == 0
-    assert warnings_of(machine) == ["W211 A client sent since to Till.total"]
+    assert warnings_of(machine) == ["W211 Till.total ignores the unknown field since"]
 
 
 @pytest.mark.parametrize(
@@ -131,6 +141,36 @@ def test_a_field_that_the_author_has_declared_is_not_reported(load, connect, clu
 
     assert machine.ignored_fields.samples
     assert warnings_of(machine) == []
+
+
+@pytest.mark.parametrize(("removed", "warnings"), [("Till.total.since", 0), ("Money.since", 1)])
+def test_a_removal_covers_only_its_own_field(load, connect, removed, warnings):
+    older = load(arguments="since: int")
+    machine, till = connect(load(removed=[removed]), older)
+    till.pay(older["Money"](5))
+    till.total(2020)
+
+    assert len(warnings_of(machine)) == warnings
+
+
+def test_the_value_of_a_cached_property_is_not_reported(load, connect):
+    module = load("Basket")
+    machine, till = connect(module, module)
+    basket = module["Basket"](2)
+    assert basket.cents == 200
+    till.pay(basket)
+
+    assert b"cents" in b"".join(machine.ignored_fields.samples.values())
+    assert warnings_of(machine) == []
+
+
+@pytest.mark.parametrize(("before", "warnings"), [(3, 1), (CONTAINERS_MAX, 0)])
+def test_only_the_beginning_of_a_large_message_is_searched(load, connect, before, warnings):
+    newer = load("list[list[Money]]", WITH_CURRENCY)
+    machine, till = connect(load("list[list[Money]]"), newer)
+    till.pay([*[[]] * before, [newer["Money"](5, "JPY")]])
+
+    assert len(warnings_of(machine)) == warnings
 
 
 def test_a_slow_search_postpones_the_next(load, connect):
