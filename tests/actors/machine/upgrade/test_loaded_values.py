@@ -252,6 +252,20 @@ def test_a_rollback_merges_duplicates_only_with_consent(strict):
     assert fold.actor(old.Account, "a").x == {1}
 
 
+def test_a_timer_has_its_original_value_again_once_a_rollback_is_undone(strict):
+    def build(hint):
+        method = f"    @timer\n    def note(self, id: {hint}) -> None: self.seen = str(id)"
+        return strict(IMPORTS + account("seen: str = ''", method))
+
+    fold, new, newest = started(build("UUID")), build("str"), build("str")
+    fold.upgrade(new.app)
+    act(fold, new, "a", f"self.context.set_timer(Account.note({ID.upper()!r}), after=timedelta(1))")
+    fold.roll_back(drop_values=True)
+    fold.upgrade(newest.app)
+    fold.advance(seconds=86_400)
+    assert fold.actor(newest.Account, "a").seen == ID.upper()
+
+
 # Apps that are not strict
 
 

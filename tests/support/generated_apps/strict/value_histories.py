@@ -163,6 +163,8 @@ class ValueHistory:
         """The release and the module to which a rollback would return, unless values have moved."""
         self.values = {}
         self.timers = []
+        self.written_timers = []
+        """Their values as they were set. A rollback changes how a key is read, but not its bytes."""
         self.fired = []
 
     def run(self):
@@ -192,13 +194,14 @@ class ValueHistory:
 
     def wait(self):
         self.timers.append(value := self.release.type.draw(self.rng))
+        self.written_timers.append(value)
         self.told.append(f"wait with {value}")
         self.scenario.ask(KEYS[0], self.module.Ledger.wait(self.module.make(value)))
 
     def advance(self):
         self.told.append("advance")
         self.fired += self.timers
-        self.timers = []
+        self.timers, self.written_timers = [], []
         self.scenario.advance(seconds=2 * DAY_S)
 
     def deploy(self):
@@ -241,6 +244,10 @@ class ValueHistory:
         return all(actors) and all(survives(each, move_of_timers, *types) for each in self.timers)
 
     def switch(self, release, module):
+        if release.timer != self.release.timer:
+            self.written_timers = [*map(release.type.converted, self.timers)]
+        elif isinstance(release.type, Keyed):
+            self.timers = self.written_timers
         self.release, self.module = release, module
         self.values = {key: release.type.converted(value) for key, value in self.values.items()}
         self.timers = [*map(release.type.converted, self.timers)]
