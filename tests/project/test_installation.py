@@ -11,12 +11,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from built_wheels import built_wheels, shares_wheels
+from built_wheels import WHEELS_TIMEOUT_S, built_wheels, shares_wheels
 from documentation.manual import PAGE, steps_of
 from documentation.new_project import assert_project_works
 from paths import ROOT
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(WHEELS_TIMEOUT_S)]
 
 
 def pip_command(page: str) -> str:

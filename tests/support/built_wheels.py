@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import subprocess
 from pathlib import Path
 
@@ -10,6 +11,8 @@ from paths import ROOT
 
 shares_wheels = pytest.mark.xdist_group("wheels")
 """Has one worker of `make long` run all the tests that need them."""
+WHEELS_TIMEOUT_S = 3600
+"""For a test that may have to build them. Beside other tests, that takes 40 minutes on two cores."""
 
 
 def built_wheels(folders: pytest.TempPathFactory) -> Path:
@@ -18,7 +21,17 @@ def built_wheels(folders: pytest.TempPathFactory) -> Path:
     if not folder.exists():
         clone = folders.mktemp("wheels") / "clone"
         subprocess.run(["git", "clone", "--quiet", ROOT, clone], check=True)
-        subprocess.run(["make", "-C", clone, "wheel"], check=True)
+        _make_wheels(clone)
         # Only now, or the next test would take what a failed build has left for the whole.
         shutil.move(clone / "dist", folder)
     return folder
+
+
+def _make_wheels(clone: Path) -> None:
+    """A timeout ends the compilers too, which would otherwise compete with the next tests."""
+    with subprocess.Popen(["make", "-C", clone, "wheel"], process_group=0) as make:
+        try:
+            assert make.wait() == 0
+        finally:
+            if make.returncode is None:
+                os.killpg(make.pid, signal.SIGKILL)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from attrs import frozen
-from built_wheels import built_wheels, shares_wheels
+from built_wheels import WHEELS_TIMEOUT_S, built_wheels, shares_wheels
 from container_rig.docker import add_compiler, start_docker
 from container_rig.kubernetes import kill_node, start_kubernetes
 from container_rig.load import Load
@@ -23,7 +23,7 @@ from container_rig.namespaces import Rig, eventually, running_rig
 from documentation.manual import PAGE
 from paths import ROOT
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(3600), shares_wheels]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(WHEELS_TIMEOUT_S), shares_wheels]
 
 PROJECT = ROOT / "tests/support/container_rig/project"
 RELEASE, BROKEN_IMAGE = "A release and its rollback", "An image that does not start"

@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from built_wheels import built_wheels, shares_wheels
+from built_wheels import WHEELS_TIMEOUT_S, built_wheels, shares_wheels
 from documentation.deployed_bank import RECEIPTS, bank_with_receipts, manual
 from documentation.manual import PAGE, readme_file, replace_words, steps_of
 from faults.machines import INSTALLATION, Machine, Machines, machines
@@ -87,7 +87,9 @@ def type_in(machine: Machine, lines: list[str]) -> None:
     scope="module",
     params=[
         "installed",
-        pytest.param("wheels", marks=[pytest.mark.long, pytest.mark.timeout(1800), shares_wheels]),
+        pytest.param(
+            "wheels", marks=[pytest.mark.long, pytest.mark.timeout(WHEELS_TIMEOUT_S), shares_wheels]
+        ),
     ],
 )
 def wheels(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path | None:
