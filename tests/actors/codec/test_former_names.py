@@ -6,7 +6,8 @@ from samples.accounts import account, started
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import DefinitionError, Folded
-from leftfold.actors.codec.json_input import decode_json, unknown_field
+from leftfold.actors.codec.json_input import decode_json
+from leftfold.actors.codec.unknown_fields import unknown_field
 from leftfold.actors.machine.machine import Machine
 from leftfold.runtime.web.exposure import Exposure
 from leftfold.runtime.web.json_requests import message_of_parameters

@@ -15,8 +15,9 @@ from leftfold import message
 from leftfold.actors.actor import KEY_CLASSES
 from leftfold.actors.codec import integers, json_values, set_order
 from leftfold.actors.codec.field_types import FIELD_TYPES
-from leftfold.actors.codec.json_input import decode_json, unknown_field
+from leftfold.actors.codec.json_input import decode_json
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json, to_plain
+from leftfold.actors.codec.unknown_fields import unknown_field
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 
 each_sample = pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
