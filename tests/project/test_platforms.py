@@ -40,6 +40,12 @@ NEED_LINUX = {
     "codec/test_former_names.py": "imports the web server",
     "determinism/test_handler_calls.py::test_tracers_signals": "needs POSIX signals",
     "determinism/test_handler_calls.py::test_intercepted_functions_are_still": "needs dir_fd",
+    "determinism/test_breakpoints.py": "tests a replica's reports",
+    "fix/test_fix_first_day.py": "imports an operator's command",
+    "machine/requests/test_operator_commands.py": "imports an operator's command",
+    "machine/requests/test_terminal_queries.py": "imports an operator's command",
+    "machine/upgrade/test_loaded_values.py": "imports an operator's command",
+    "test_table_shrinking.py": "asks Linux what is resident",
     "test_cache.py": "starts Redis",
     "test_cache_dumps.py": "starts Redis",
     "test_private_events.py": "starts replicas",
@@ -159,6 +165,8 @@ def test_the_actor_tests_pass_on_windows(windows: OtherPython) -> None:
     chosen = sorted(random.sample(portable, rounds(len(portable))))
     pytest_ = ("-P", "-m", "pytest", "-q", "-p", "no:cacheprovider")
 
+    # A new file that imports Linux's code should fail at once, and not when it is drawn.
+    windows.run(*pytest_, "--collect-only", *portable, cwd=ROOT)
     print(windows.run(*pytest_, *chosen, *left_out, cwd=ROOT))
 
 
