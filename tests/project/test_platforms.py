@@ -35,6 +35,7 @@ NEED_LINUX = {
     "protocol/test_plain_text.py": "tests a replica's reports",
     "schema/test_newer_syntax.py": "loads builds as a replica does",
     "fields/test_constraints.py": "needs pydantic, whose library Wine 8 cannot load",
+    "fields/test_compiled_constraints.py": "needs pydantic too",
     "test_app_warnings.py::test_the_reference_lists": "walks symbolic links",
     "test_everyday_types.py": "imports the web server",
     "codec/test_former_names.py": "imports the web server",
@@ -166,7 +167,7 @@ def test_the_actor_tests_pass_on_windows(windows: OtherPython) -> None:
     pytest_ = ("-P", "-m", "pytest", "-q", "-p", "no:cacheprovider")
 
     # A new file that imports Linux's code should fail at once, and not when it is drawn.
-    windows.run(*pytest_, "--collect-only", *portable, cwd=ROOT)
+    windows.run(*pytest_, "--collect-only", "-q", *portable, cwd=ROOT)
     print(windows.run(*pytest_, *chosen, *left_out, cwd=ROOT))
 
 

@@ -21,6 +21,8 @@ from leftfold.actors.fx import Credit, Member, Pair, Rfq
 
 app = App(actors=[Member, Pair, Credit, Rfq], build="7")
 """
+WITH_OLDER_FIX = ("2b45309", "b84313b")
+"""Later releases have today's FIX actors. An upgrade from those leaves no build to roll back to."""
 
 
 @pytest.fixture
@@ -101,12 +103,12 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, star
         assert members[1].next(150, 39) == ("I", "2")
 
         rollback = upgrade(tmp_path, "--back", "--drop-values")
-        assert rollback.returncode == 0, rollback.stderr
+        assert rollback.returncode == (0 if release in WITH_OLDER_FIX else 1), rollback.stderr
         assert trade("back") == fills(is_old_venue=True)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", releases_with("harbor"))
+@pytest.mark.parametrize("release", WITH_OLDER_FIX)
 def test_a_session_stays_logged_on_through_a_rollback(release, start, tmp_path):
     def book(id):
         line.send("D", f"11={id}|38=1|")

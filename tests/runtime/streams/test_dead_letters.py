@@ -236,7 +236,7 @@ def test_memory_does_not_grow_with_the_number_of_dead_letters(tmp_path):
         finally:
             tracemalloc.stop()
 
-    class Forgetful:
+    class Forgetful(list):
         """Replaces the histories that the in-process cluster keeps."""
 
         def append(self, _):
