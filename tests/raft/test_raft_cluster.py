@@ -72,6 +72,16 @@ def test_thousands_of_random_histories_are_safe() -> None:
     assert all(counts[name] for name in NEEDED), counts
 
 
+@pytest.mark.long
+@pytest.mark.xfail(
+    raises=AssertionError, reason="an open bug: such a cluster never elects a leader"
+)
+def test_a_new_cluster_outlasts_a_first_leader_that_loses_its_first_entry() -> None:
+    """Only replica 3 has stored the entry. It did not vote, so it takes its disk for a wiped one, and
+    may neither campaign nor let the others start again. Nothing has been committed."""
+    Chaos(30940822).run(600)
+
+
 @pytest.mark.campaign
 def test_the_same_seed_gives_the_same_history() -> None:
     def history() -> list[str]:
