@@ -47,6 +47,8 @@ between calls: one write, one AppendEntries per peer, and one heartbeat round fo
   latter, and votes only for a candidate whose log is also empty. Such a candidate needs pre-votes
   from all initial members, so no cluster is bootstrapped while any of them has, or might have,
   entries. A new cluster therefore starts only once all its initial members are up.
+  Until its vote is durable, such a member takes no entries from a leader that has committed none.
+  If it held their only copy, it could neither campaign nor let the others bootstrap again.
 
 Invariant: applied <= applying <= min(commit, durable) <= last (I6).
 """
@@ -1291,6 +1293,8 @@ class Raft:
             return
         if self._undurable_bytes_full():
             return  # I10: the leader sends again after a heartbeat.
+        if message.entries and not message.commit and self._may_bootstrap:
+            return  # The bootstrap may still fail, and its voters commit without this replica.
         self._accept_entries(message)
         last = message.prev_index + len(message.entries)
         if self.log.last_term < self.term:

@@ -119,6 +119,40 @@ def vote_and_sleep(cluster: SimulatedCluster, voter: int) -> None:
     cluster.sync(voter)
 
 
+def test_a_new_cluster_outlasts_a_first_leader_that_loses_its_first_entry() -> None:
+    """The entry reaches only replica 3, which has not voted, and so could not campaign with it."""
+    cluster = SimulatedCluster(3)
+    while cluster.raft(1).role is not Role.CANDIDATE:
+        cluster.tick(1)
+        cluster.settle(hung=1)
+    cluster.sync(1)
+    while cluster.leader != 1:
+        message = cluster.wire.pop(0)
+        if message.target != 3:
+            cluster.deliver(message)
+            cluster.sync(2)
+    cluster.settle(frozenset({1, 3}), hung=1)
+    assert cluster.raft(3).leader_id == 1
+
+    cluster.crash(1)
+    cluster.restart(1)
+    assert cluster.raft(1).log.last == cluster.raft(2).log.last == 0
+    cluster.run_for(cluster.replicas, 20 * ELECTION_TICKS)
+
+    assert all(replica.applied for replica in cluster.replicas.values())
+
+
+def test_an_initial_member_without_a_durable_vote_waits_for_the_first_commit() -> None:
+    raft = initial_member()
+    raft.step(RequestVote(2, 1, 1, 0, 0, pre_vote=True))
+    raft.step(RequestVote(2, 1, 1, 0, 0))
+    raft.step(append(1, 0, 0, entry(1, 1)))
+    assert (raft.voted_for, raft.log.last) == (2, 0)
+
+    raft.step(append(1, 0, 0, entry(1, 1), commit=1))
+    assert raft.log.last == 1
+
+
 @pytest.mark.parametrize("lag", ["partial log", "empty log"])
 def test_an_entry_that_is_left_on_one_disk_only_is_not_lost(lag: str) -> None:
     """Committed on 1 and 2; 1 is emptied and starts as an initial member, 2 is down, 3 lacks the
@@ -238,7 +272,8 @@ def test_an_initial_member_acknowledges_only_entries_that_its_leader_has_compare
     start_pre_vote(raft)
     raft.step(RequestVote(2, 1, 1, 0, 0, pre_vote=True))
     raft.step(RequestVote(2, 1, 1, 0, 0))
-    raft.step(append(0, 0, 1, entry(1, 1), entry(2, 1)))
+    raft.step(append(1, 0, 0, entry(1, 1), entry(2, 1), commit=1))
+    assert raft.log.last == 2
     persist = raft.ready().persist
     assert persist is not None
     raft.step(Heartbeat(2, 1, 2, 0))

@@ -12,7 +12,7 @@ import pytest
 from campaign_length import fresh_seeds, rounds, seeds
 from paths import SUPPORT
 from simulated_raft.campaign import NEEDED, NEEDED_IN_EPISODES, STEPS, campaign
-from simulated_raft.chaos import Chaos
+from simulated_raft.chaos import Chaos, ChaosAtBootstrap
 from simulated_raft.episodes import EPISODES
 
 LONG = 4_000
@@ -72,14 +72,15 @@ def test_thousands_of_random_histories_are_safe() -> None:
     assert all(counts[name] for name in NEEDED), counts
 
 
-@pytest.mark.long
-@pytest.mark.xfail(
-    raises=AssertionError, reason="an open bug: such a cluster never elects a leader"
-)
-def test_a_new_cluster_outlasts_a_first_leader_that_loses_its_first_entry() -> None:
-    """Only replica 3 has stored the entry. It did not vote, so it takes its disk for a wiped one, and
-    may neither campaign nor let the others start again. Nothing has been committed."""
-    Chaos(30940822).run(600)
+@pytest.mark.campaign
+@pytest.mark.timeout(300)
+def test_a_new_cluster_commits_whatever_crashes_before_its_first_commit() -> None:
+    for seed in range(500, 1_500):
+        try:
+            ChaosAtBootstrap(seed).run(STEPS)
+        except AssertionError as error:
+            error.add_note(f"The seed is {seed}.")
+            raise
 
 
 @pytest.mark.campaign

@@ -258,3 +258,17 @@ class Chaos:
             and len({tuple(replica.applied[:index]) for replica in replicas}) == 1
             and all(replica.disk.damage is None for replica in replicas)
         )
+
+
+class ChaosAtBootstrap(Chaos):
+    """A history that ends at the first commit, and crashes mostly between an election and that
+    commit. Uniform histories pass through this window once, and rarely crash in it."""
+
+    def run(self, steps: int) -> None:
+        self.loss = self.random.choice([0.1, 0.3])
+        for _ in range(steps):
+            if self.cluster.committed:
+                break
+            self.crashes = 0.002 if self.cluster.leader is None else 0.1
+            self.step()
+        self.heal()

@@ -326,6 +326,12 @@ MUTANTS = (
         "self.term + 1",
     ),
     Mutant(
+        "a member that has not voted may hold the only copy of a new cluster's entries",
+        "core.py",
+        "if message.entries and not message.commit and self._may_bootstrap:",
+        "if False:",
+    ),
+    Mutant(
         "a wiped replica confirms reads",
         "core.py",
         "confirmed = 0  #",
