@@ -42,7 +42,7 @@ struct doorbell;
 /* Counts of one handle since it was opened. All but `rings` are about the sleeper. */
 struct doorbell_counts {
     uint64_t waits;           /* calls of doorbell_wait */
-    uint64_t parks;           /* times the sleeper blocked in the kernel */
+    uint64_t parks;           /* sleeps in the kernel: at most waits + spurious */
     uint64_t timeouts;        /* waits that timed out with every ring empty */
     uint64_t timeout_rescues; /* see waiting.h: must stay 0 */
     uint64_t spurious;        /* wakeups, other than timeouts, that found every ring empty */

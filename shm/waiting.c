@@ -46,6 +46,7 @@ static void publish(struct doorbell *bell) {
 }
 
 static void record_sleep(struct doorbell *bell) {
+    bell->waiting.counts.parks++;
     if (!bell->waiting.parked_ns) return;
     bell->waiting.asleep_since_ns = monotonic_ns();
     if (bell->waiting.awake_since_ns)
@@ -114,7 +115,6 @@ static void clear_flag(struct doorbell *bell) {
 static int block_once(struct doorbell *bell, int64_t deadline_ns) {
     struct timespec time = {.tv_sec = deadline_ns / SECOND_NS, .tv_nsec = deadline_ns % SECOND_NS};
     CRASH_POINT("sleeping");
-    bell->waiting.counts.parks++;
     if (bell->event_fd < 0) {
         /* This form takes an absolute CLOCK_MONOTONIC time. EAGAIN: a waker has taken the flag. */
         long failed = syscall(SYS_futex, bell->flag, FUTEX_OP_WAIT_BITSET, 1,
@@ -243,7 +243,6 @@ int doorbell_arm(struct doorbell *bell) {
         serve(bell);
     } else {
         bell->waiting.counts.waits++;
-        bell->waiting.counts.parks++;
         record_sleep(bell);
     }
     leave(bell);

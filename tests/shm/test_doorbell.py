@@ -178,7 +178,9 @@ def test_ringing_without_bytes_does_not_end_a_wait(pair: Pair) -> None:
     thread = in_thread(ring_spuriously)
     assert pair.bell.wait(pair.ends, 0, FOREVER_NS) is Reason.READY
     thread.join()
-    assert pair.bell.counts().spurious >= 2
+    counts = pair.bell.counts()
+    assert counts.spurious >= 2
+    assert counts.waits < counts.parks <= counts.waits + counts.spurious
 
 
 def test_a_spinning_sleeper_need_not_be_rung(pair: Pair) -> None:
@@ -406,6 +408,8 @@ def test_a_timeout_that_finds_unannounced_bytes_is_counted(either: Pair) -> None
         assert either.consumer.peek_bytes() == slot(number)
         either.consumer.release(16)
         number += 1
+    counts = either.bell.counts()
+    assert counts.parks <= counts.waits + counts.spurious, "the grace period is no second park"
 
 
 def test_a_closed_bell_rings_nobody_and_a_closed_end_is_never_ready(pair: Pair) -> None:

@@ -98,10 +98,12 @@ def test_stat_has_every_metric_of_a_replica_under_load(
         assert process["doorbell"].keys() == set(DOORBELL)
     # Related metrics can be compared once the replica has stopped writing them.
     for process in stat_of(tmp_path / "replica", capsys)["processes"].values():
-        assert process["doorbell"]["waits"] >= process["doorbell"]["parks"]
+        doorbell = process["doorbell"]
+        # After a spurious wakeup, the same wait parks again.
+        assert doorbell["parks"] <= doorbell["waits"] + doorbell["spurious"]
         awake, parked = (process["histograms"][f"{name}_ns"] for name in ("awake", "parked"))
         assert abs(awake["count"] - parked["count"]) <= 1
-        assert abs(parked["count"] - process["doorbell"]["parks"]) <= 1
+        assert abs(parked["count"] - doorbell["parks"]) <= 1
     consensus = stats["processes"]["consensus"]
     assert consensus["counters"]["commands"] > 1_000
     for hop in stats["hops"]:
