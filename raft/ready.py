@@ -51,6 +51,8 @@ longer in `membership` once the commit index reaches `membership_index`.
 **Damage.** If the log has unreadable entries in the middle, pass in the part before the first of
 them, along with `Damage`. The journal records the damage durably, and reports it at every start
 until `Ready.repaired`. It does the same for `Persist.damage`, a loss that the core has found.
+It removes the record before it writes that Ready's `persist`, which may hold entries that a replica
+under repair must not have (core.py).
 If it has dropped an unreadable last batch, it reports `doubt` at every start until `Ready.doubt_ended`.
 """
 

@@ -432,6 +432,10 @@ class Consensus:
                 self.member_addresses.publish_roster()
             if ready.send_now:
                 self.peers.send_all(ready.send_now)
+            if ready.repaired:  # Before `persist`: see raft/ready.py.
+                self.journal.write(slots.pack_repaired())
+                if self.had_damage:
+                    self.report({"notice": REPAIRED_NOTICE})
             if ready.persist is not None:
                 if ready.persist.truncate_from is not None:
                     self.feed.replaced_from(ready.persist.truncate_from)
@@ -442,10 +446,6 @@ class Consensus:
             if ready.fetch or ready.fetch_chunks:
                 self.peers.ask_journal(ready.fetch, ready.fetch_chunks)
             self._pass_to_logic(ready)
-            if ready.repaired:
-                self.journal.write(slots.pack_repaired())
-                if self.had_damage:
-                    self.report({"notice": REPAIRED_NOTICE})
             if ready.doubt_ended:
                 self.journal.write(slots.pack_doubt_ended())
             if ready.term_to_start:

@@ -38,7 +38,7 @@ def test_a_follower_with_a_full_disk_does_not_mistake_the_end_of_the_leaders_log
     rings = ConsensusRings(tmp_path / "one", recovered=attrs.evolve(EMPTY, damage=(0, 0)))
     raft, entry = rings.shell.raft, Entry(1, 1, 1, 0, b"")
     rings.shell.peers.disk_low = True
-    assert rings.put("receive", encode(AppendEntries(2, 1, 1, 0, 0, (entry,), 0)))
+    assert rings.put("receive", encode(AppendEntries(2, 1, 1, 0, 0, (entry,), 1)))
     rings.shell.work()
     seen = [(raft.log.last, raft.waits_to_count)]
     assert rings.put("receive", encode(AppendEntries(2, 1, 1, 0, 0, (), 0)))
