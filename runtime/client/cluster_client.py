@@ -122,6 +122,8 @@ class ClusterClient:
     _idleness: Idleness = field(
         factory=lambda: Idleness(time.time(), time.monotonic()), init=False, repr=False
     )
+    _since_draw: Idleness | None = field(default=None, init=False, repr=False)
+    """The clocks when the id for the first OPEN was drawn."""
     _is_id_known: bool = field(default=False, init=False, repr=False)
     """Whether the program has read `session_id`, so that another process may resume the session."""
     _has_moved: bool = field(default=False, init=False, repr=False)
@@ -148,6 +150,7 @@ class ClusterClient:
         session.on_new_ids = codec.drop_routes_without_ids
         session.caller = encoded_caller(self.caller)
         self.session, self._codec = session, codec
+        self._since_draw = None
 
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         return recipe_for(self, self._tls.credentials.authority), ()
@@ -209,7 +212,11 @@ class ClusterClient:
         if self._is_resumable:
             return
         if not session.opened:
-            session.draw_id()
+            # Without a pause, the id stays: an unanswered OPEN may have created its session.
+            clocks = time.time(), time.monotonic()
+            if self._since_draw is None or self._since_draw.shows_pause(*clocks):
+                session.draw_id()
+                self._since_draw = Idleness(*clocks)
         elif session.is_settled and not self.keep:
             self._notice_idleness()
             if session.is_unconfirmed:

@@ -60,8 +60,13 @@ class Idleness:
         check. `progress` changes whenever the session has got an answer."""
         if progress != self._progress:
             self._progress, self._active_s = progress, self.checked_s
-        suspended_s = (now_s - self.checked_s) - (monotonic_s - self._checked_monotonic_s)
-        return abs(now_s - self._active_s) > QUIET_S or abs(suspended_s) > RESOLUTION_S
+        return abs(now_s - self._active_s) > QUIET_S or self.shows_pause(now_s, monotonic_s)
+
+    def shows_pause(self, now_s: float, monotonic_s: float) -> bool:
+        """Whether the last check was long ago, or the machine has been suspended since."""
+        elapsed_s = now_s - self.checked_s
+        suspended_s = elapsed_s - (monotonic_s - self._checked_monotonic_s)
+        return abs(elapsed_s) > QUIET_S or abs(suspended_s) > RESOLUTION_S
 
     def note_check(self, now_s: float, monotonic_s: float) -> None:
         """The client has acted on what `needs_probe` said at this time."""

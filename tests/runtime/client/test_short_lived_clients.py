@@ -197,6 +197,34 @@ def test_a_session_that_can_be_resumed_outlasts_a_pause(served, kind, pause):
     asyncio.run(main())
 
 
+def lose_reply_to_open(monkeypatch, then=lambda: None):
+    """The connection breaks as the first reply arrives, which is that to OPEN."""
+    take = cluster_client.ClusterClient._take
+
+    def take_or_lose(client, *arguments):
+        if not client.session.connected_now:
+            return take(client, *arguments)
+        monkeypatch.setattr(cluster_client.ClusterClient, "_take", take)
+        then()
+        return cluster_client.TryNext("the connection broke")
+
+    monkeypatch.setattr(cluster_client.ClusterClient, "_take", take_or_lose)
+
+
+@each_client
+def test_an_unanswered_open_leaves_no_session_behind(served, kind, monkeypatch):
+    lose_reply_to_open(monkeypatch)
+    visit(served.address, kind, keep=True)
+    assert [session.last for session in served.sessions] == [1]
+
+
+@each_client
+def test_a_copy_does_not_repeat_an_unanswered_open(served, kind, pause, monkeypatch):
+    lose_reply_to_open(monkeypatch, then=pause)
+    visit(served.address, kind, keep=True)
+    assert sorted(session.last for session in served.sessions) == [0, 1]
+
+
 def test_an_old_unknown_keeps_no_copy_in_its_session_and_can_be_resolved(served, pause):
     with BlockingClient.connect(served.address) as client:
         with pytest.raises(Unknown) as raised:
