@@ -109,7 +109,10 @@ def _convert(value: object, hint: Any) -> Any:
 
 def alternatives(info: inspect.Type) -> list[inspect.Type]:
     """The members of a union, or else just the type."""
-    info = expanded(info)
+    if isinstance(info, inspect.CustomType):
+        info = _expanded_class(info.cls)
+    elif not isinstance(info, inspect.Metadata):
+        info = expanded(info)
     if hint := table_hint(info):
         return [type_info(hint)]
     if isinstance(info, inspect.Metadata):
@@ -117,6 +120,12 @@ def alternatives(info: inspect.Type) -> list[inspect.Type]:
     if isinstance(info, inspect.UnionType):
         return [inner for member in info.types for inner in alternatives(member)]
     return [info]
+
+
+@lru_cache(CLASSES_MAX)
+def _expanded_class(cls: type) -> inspect.Type:
+    """Expanding a union inspects all its members, which is too slow for each item of a list."""
+    return expanded(inspect.CustomType(cls))
 
 
 def may_be_pairs(info: inspect.DictType) -> bool:

@@ -21,8 +21,8 @@ from ...schema.routes import Decode, Route
 
 CODE = "W211"
 NAME_CHARS_MAX = 200
-CONTAINERS_MAX = 64
-"""Logic waits for the search, so it covers only the beginning of a large message."""
+SAMPLE_BYTES_MAX = 4096
+"""Logic waits for the search, so larger messages are skipped."""
 
 
 class IgnoredFields:
@@ -51,10 +51,10 @@ class IgnoredFields:
         """Search the sample of the class that has waited longest. There must be one."""
         route = next(iter(self.samples))
         body, method = self.samples.pop(route), route.method
-        if not would_warn(CODE, at=method.function):
+        if len(body) > SAMPLE_BYTES_MAX or not would_warn(CODE, at=method.function):
             return
         try:
-            found = unknown_fields(decode_any(body), route.message, CONTAINERS_MAX)
+            found = unknown_fields(decode_any(body), route.message)
             unknown = next((each for each in found if self._is_missed(each, route)), None)
         except (msgspec.DecodeError, ValueError, TypeError, RecursionError):
             return  # What a decoder skips need not be readable.

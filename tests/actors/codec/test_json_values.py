@@ -5,6 +5,7 @@ import math
 from datetime import date
 from decimal import Decimal
 from typing import Any, Literal
+from unittest.mock import Mock
 
 import attrs
 import msgspec
@@ -15,7 +16,7 @@ from leftfold import message
 from leftfold.actors.actor import KEY_CLASSES
 from leftfold.actors.codec import integers, json_values, set_order
 from leftfold.actors.codec.field_types import FIELD_TYPES
-from leftfold.actors.codec.json_input import decode_json
+from leftfold.actors.codec.json_input import decode_json, from_plain
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json, to_plain
 from leftfold.actors.codec.unknown_fields import unknown_field
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
@@ -195,3 +196,14 @@ def test_a_wrong_value_is_refused(hint, text, error):
 )
 def test_an_unknown_field_is_found_anywhere(hint, data):
     assert unknown_field({"value": data}, message_of(hint)).name == "tip"
+
+
+def test_a_union_is_not_inspected_again_for_each_item(monkeypatch):
+    cls = message_of(list[Cash | Voucher])
+    inspect_members = Mock(wraps=msgspec.inspect.multi_type_info)
+    monkeypatch.setattr(msgspec.inspect, "multi_type_info", inspect_members)
+    data = {"value": [{"$type": "Cash", "cents": 1}] * 100}
+
+    assert unknown_field(data, cls) is None
+    assert len(from_plain(data, cls).value) == 100
+    assert inspect_members.call_count < 10
