@@ -123,7 +123,8 @@ class ClusterClient:
         factory=lambda: Idleness(time.time(), time.monotonic()), init=False, repr=False
     )
     _since_draw: Idleness | None = field(default=None, init=False, repr=False)
-    """The clocks when the id for the first OPEN was drawn."""
+    """The clocks when the id for the first OPEN was drawn. A call that fails resets it, since a
+    memory image may be taken next."""
     _is_id_known: bool = field(default=False, init=False, repr=False)
     """Whether the program has read `session_id`, so that another process may resume the session."""
     _has_moved: bool = field(default=False, init=False, repr=False)
@@ -427,6 +428,7 @@ class ClusterClient:
 
     def _abandon(self, request: Request, error: BaseException) -> None:
         """The call ends with this error. A command that may still be applied is kept for `resolve`."""
+        self._since_draw = None
         if request.recording is not None:
             request.recording.ended(error)
         # Another thread may have settled it just after it was found overdue.

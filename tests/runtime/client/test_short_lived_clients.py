@@ -225,6 +225,20 @@ def test_a_copy_does_not_repeat_an_unanswered_open(served, kind, pause, monkeypa
     assert sorted(session.last for session in served.sessions) == [0, 1]
 
 
+def test_a_client_that_gave_up_on_its_open_counts_as_unused(served, monkeypatch):
+    def give_up():
+        raise KeyboardInterrupt
+
+    lose_reply_to_open(monkeypatch, then=give_up)
+    client = BlockingClient(served.host, served.port)
+    with pytest.raises(KeyboardInterrupt):
+        client.query("a", Visits.total())
+    in_image = client.session.id
+
+    with client:
+        assert client.session.id != in_image
+
+
 def test_an_old_unknown_keeps_no_copy_in_its_session_and_can_be_resolved(served, pause):
     with BlockingClient.connect(served.address) as client:
         with pytest.raises(Unknown) as raised:
