@@ -21,8 +21,9 @@ from ...schema.routes import Decode, Route
 
 CODE = "W211"
 NAME_CHARS_MAX = 200
-SAMPLE_BYTES_MAX = 4096
-"""Logic waits for the search, so larger messages are skipped."""
+SAMPLE_BYTES_MAX = 16 * 1024
+CONTAINERS_MAX = 64
+"""Logic waits for the search, so it decodes no large message, and covers only the first containers."""
 
 
 class IgnoredFields:
@@ -54,7 +55,7 @@ class IgnoredFields:
         if len(body) > SAMPLE_BYTES_MAX or not would_warn(CODE, at=method.function):
             return
         try:
-            found = unknown_fields(decode_any(body), route.message)
+            found = unknown_fields(decode_any(body), route.message, CONTAINERS_MAX)
             unknown = next((each for each in found if self._is_missed(each, route)), None)
         except (msgspec.DecodeError, ValueError, TypeError, RecursionError):
             return  # What a decoder skips need not be readable.

@@ -9,7 +9,7 @@ from harnesses.gateway_thread import Fold, RunningGateway
 
 from leftfold import BlockingClient
 from leftfold.actors.app_warnings import Listener
-from leftfold.actors.machine.warnings.ignored_fields import SAMPLE_BYTES_MAX
+from leftfold.actors.machine.warnings.ignored_fields import CONTAINERS_MAX, SAMPLE_BYTES_MAX
 from leftfold.runtime.logic.failure_reports import SEARCH_PAUSE_FACTOR, FailureReports
 
 SOURCE = """
@@ -164,13 +164,20 @@ def test_the_value_of_a_cached_property_is_not_reported(load, connect):
     assert warnings_of(machine) == []
 
 
-@pytest.mark.parametrize(
-    ("before", "warnings"), [(SAMPLE_BYTES_MAX // 2, 1), (SAMPLE_BYTES_MAX, 0)]
-)
-def test_a_large_message_is_not_searched(load, connect, before, warnings):
+@pytest.mark.parametrize(("before", "warnings"), [(3, 1), (CONTAINERS_MAX, 0)])
+def test_only_the_first_containers_are_searched(load, connect, before, warnings):
     newer = load("list[list[Money]]", WITH_CURRENCY)
     machine, till = connect(load("list[list[Money]]"), newer)
     till.pay([*[[]] * before, [newer["Money"](5, "JPY")]])
+
+    assert len(warnings_of(machine)) == warnings
+
+
+@pytest.mark.parametrize(("size", "warnings"), [(SAMPLE_BYTES_MAX // 2, 1), (SAMPLE_BYTES_MAX, 0)])
+def test_a_large_message_is_not_searched(load, connect, size, warnings):
+    newer = load(money=WITH_CURRENCY)
+    machine, till = connect(load(), newer)
+    till.pay(newer["Money"](5, "x" * size))
 
     assert len(warnings_of(machine)) == warnings
 
