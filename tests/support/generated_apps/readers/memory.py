@@ -116,7 +116,7 @@ def _wait_until_forgotten(replica, values, index):
 def _forget_after(world):
     values = past_values(world)
     for name in parse_json(world.ask_cluster("streams", "--json").stdout)["holds"]:
-        world.ask_cluster("streams", "--release", name)
+        world.ask_cluster("streams", "--release", name, "--drop-posts")
     world.stop_services()
     world.stop_replica(Program.stop)
     world.start_replica("--forget-after", f"{PERIOD_S}s")

@@ -164,7 +164,7 @@ class ValueHistory:
         self.values = {}
         self.timers = []
         self.written_timers = []
-        """Their values as they were set. A rollback changes how a key is read, but not its bytes."""
+        """Their values as they were set. A rollback changes how they are read, but not their bytes."""
         self.fired = []
 
     def run(self):
@@ -246,7 +246,7 @@ class ValueHistory:
     def switch(self, release, module):
         if release.timer != self.release.timer:
             self.written_timers = [*map(release.type.converted, self.timers)]
-        elif isinstance(release.type, Keyed):
+        elif not release.type.is_named:
             self.timers = self.written_timers
         self.release, self.module = release, module
         self.values = {key: release.type.converted(value) for key, value in self.values.items()}
