@@ -119,6 +119,7 @@ class BlockingClient(ClusterClient):
             if self.session.open_failure is not None:
                 raise self.session.open_failure
         except BaseException:
+            self._since_draw = None
             self._drop()
             self._lookout.recall()
             self._stop_recording()
@@ -421,6 +422,7 @@ class BlockingClient(ClusterClient):
             next(events)
             while subscription.number in self.session.subscriptions.starting:
                 if not self._pump(deadline):
+                    self._since_draw = None
                     break  # It begins as soon as there is a connection.
             return events
 

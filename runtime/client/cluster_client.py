@@ -215,7 +215,7 @@ class ClusterClient:
         if not session.opened:
             # Without a pause, the id stays: an unanswered OPEN may have created its session.
             clocks = time.time(), time.monotonic()
-            if self._since_draw is None or self._since_draw.shows_pause(*clocks):
+            if (since_draw := self._since_draw) is None or since_draw.shows_pause(*clocks):
                 session.draw_id()
                 self._since_draw = Idleness(*clocks)
         elif session.is_settled and not self.keep:

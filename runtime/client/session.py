@@ -317,6 +317,8 @@ class Session(SessionCore):
         It also repairs what an interrupt in the middle of any other method may have left.
         """
         self.connected_now = self._is_confirming = False
+        if not self.opened and self.resumption is None:
+            self._open_confirmed = False  # No command has been sent, so OPEN may be repeated.
         if self._carried is not None:
             self._renumber(self._carried)
         self.last_request = max(self.last_request, *self._commands, 0)

@@ -330,6 +330,22 @@ def test_starting_over_notices_a_log_that_has_gone_backwards(session):
         answer(session, 0, index=3)
 
 
+def test_an_interrupt_while_the_session_opens_repeats_the_open(monkeypatch):
+    def interrupt(_):
+        raise KeyboardInterrupt
+
+    session = Session()
+    session.connected(WELCOME)
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(Session, "_open", interrupt)
+        answer(session, 0)
+    reconnect(session)
+
+    assert sent(session) == [(OPEN, 0)]
+    answer(session, 0)
+    assert session.opened
+
+
 def test_only_answers_end_a_quiet_period():
     idleness = Idleness(0.0, 0.0)
 

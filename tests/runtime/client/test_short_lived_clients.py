@@ -225,14 +225,19 @@ def test_a_copy_does_not_repeat_an_unanswered_open(served, kind, pause, monkeypa
     assert sorted(session.last for session in served.sessions) == [0, 1]
 
 
-def test_a_client_that_gave_up_on_its_open_counts_as_unused(served, monkeypatch):
+@pytest.mark.parametrize(
+    "use",
+    [lambda client: client.query("a", Visits.total()), BlockingClient.__enter__],
+    ids=["call", "with"],
+)
+def test_a_client_that_gave_up_on_its_open_counts_as_unused(served, monkeypatch, use):
     def give_up():
         raise KeyboardInterrupt
 
     lose_reply_to_open(monkeypatch, then=give_up)
     client = BlockingClient(served.host, served.port)
     with pytest.raises(KeyboardInterrupt):
-        client.query("a", Visits.total())
+        use(client)
     in_image = client.session.id
 
     with client:
