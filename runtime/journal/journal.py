@@ -48,7 +48,7 @@ from ..errors import OTHER_FAILURE, CorruptJournal, LostJournal
 from ..protocol import slots
 from ..protocol.snapshot_file import SnapshotHeader
 from ..replica.acknowledged import Acknowledged
-from ..replica.durable_files import create_directory
+from ..replica.durable_files import create_directory, has_lost_name
 from . import dropped_batch, vote_copy
 from .direct_io import BlockBuffer
 from .log_index import Inconsistent, LogIndex
@@ -429,10 +429,15 @@ class Journal:
     # Internals
 
     def __attrs_post_init__(self) -> None:
-        self.spare = Spare(self.directory / SPARE_NAME, self.segment_bytes, self.disk)
+        self.spare = Spare(
+            self.directory / SPARE_NAME, self.segment_bytes, self.disk, self._is_displaced
+        )
         self.reader = Reader(self.log_index, self._extent_of)
         placeholder = SegmentHeader(bytes(16), 0, 0, 0, 0, 0, 0, bytes(SALT_BYTES))
         self.current = Segment(self.directory, -1, placeholder, 0, self.disk)
+
+    def _is_displaced(self) -> bool:
+        return self.current.file >= 0 and has_lost_name(self.current.file, self.current.path)
 
     def _index(self, run: Sequence[Buffer], header: SegmentHeader, seed: int, offset: int) -> bytes:
         """Add a batch at `offset` to the index, and return its record header."""

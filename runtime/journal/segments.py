@@ -261,6 +261,8 @@ class Spare:
     path: Path
     size: int
     disk: Disk
+    is_displaced: Callable[[], bool] = lambda: False
+    """Whether the journal's directory has been moved, so that `path` may lead into another copy."""
     file: int = field(default=-1, init=False)
     filled: int = field(default=0, init=False)
     refused: bool = field(default=False, init=False)
@@ -271,6 +273,8 @@ class Spare:
         """Allocate the file or fill its next piece. False if it is ready, or the disk is full."""
         if self.refused or self.filled >= self.size:
             return False
+        if self.file < 0 and self.is_displaced():
+            return False  # The supervisor is about to stop the replica, and to say why.
         try:
             if self.file < 0:
                 self._open()
@@ -294,6 +298,12 @@ class Spare:
         previous segment, and this record may repeat a batch from there. If the name came first, a
         crash between the two would lose that batch.
         """
+        if self.is_displaced():
+            raise JournalFailed(
+                OTHER_FAILURE,
+                f"The journal in {self.path.parent} was removed, moved or replaced while the "
+                "replica ran. Put it back, and start the replica again.",
+            )
         if self.file < 0:
             self._open()
         end = BLOCK_BYTES + sum(len(part) for part in record)

@@ -94,3 +94,11 @@ def file_stamp(path: Path) -> tuple[int, int, int]:
     except OSError:
         return 0, 0, 0
     return info.st_ino, info.st_size, info.st_ctime_ns
+
+
+def has_lost_name(file: int, path: Path) -> bool:
+    """Whether `path` no longer leads to the file that was opened under it."""
+    try:
+        return not os.path.samestat(os.stat(path), os.fstat(file))
+    except OSError as error:  # The journal judges other errors of the disk.
+        return isinstance(error, FileNotFoundError | NotADirectoryError)

@@ -12,7 +12,6 @@ The supervisor locks the directory, and its four children inherit the lock. So n
 start in the directory as long as one of the five processes is alive.
 """
 
-import errno
 import hashlib
 import json
 import os
@@ -27,7 +26,15 @@ from attrs import field, frozen
 
 from ..errors import DirectoryInUse, LostJournal, NewerFormat, NotAReplica, OperatorError
 from .clock import Clock
-from .durable_files import NO_SPACE, NoHardLinks, contents_of, create_directory, replace, write_new
+from .durable_files import (
+    NO_SPACE,
+    NoHardLinks,
+    contents_of,
+    create_directory,
+    has_lost_name,
+    replace,
+    write_new,
+)
 
 FORMAT = 1
 IDENTITY_NAME = "identity.json"
@@ -317,7 +324,4 @@ def lock_directory(directory: Path, wait_s: float = LOCK_WAIT_S) -> int:
 
 def is_displaced(directory: Path, lock: int) -> bool:
     """Whether the directory was removed, moved or replaced since `lock_directory` returned `lock`."""
-    try:
-        return not os.path.samestat(os.stat(directory / LOCK_NAME), os.fstat(lock))
-    except OSError as error:  # The journal judges other errors of the disk.
-        return error.errno in (errno.ENOENT, errno.ENOTDIR)
+    return has_lost_name(lock, directory / LOCK_NAME)

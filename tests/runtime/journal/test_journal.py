@@ -62,6 +62,24 @@ def test_an_empty_journal_recovers_nothing(journal):
         journal = reopen(journal)
 
 
+@pytest.mark.parametrize("has_spare", [False, True])
+def test_no_file_is_added_to_a_copy_that_replaces_the_directory(journal, tmp_path, has_spare):
+    write(journal, slots.pack_hard_state(1, 1, 0))
+    while has_spare and journal.prepare():
+        pass
+    shutil.copytree(journal.directory.rename(tmp_path / "moved"), journal.directory)
+    names = sorted(journal.directory.iterdir())
+
+    while journal.prepare():
+        pass
+    with pytest.raises(JournalFailed, match="removed, moved or replaced"):
+        for index in range(1, SMALL):
+            write(journal, entries(index, index, term=1))
+
+    assert sorted(journal.directory.iterdir()) == names
+    journal.abandon()
+
+
 @pytest.mark.parametrize("clean", [True, False])
 def test_synced_entries_are_recovered(journal, clean):
     write(
