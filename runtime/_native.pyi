@@ -99,6 +99,7 @@ class Lib:
     WIRE_REPLAY_VERDICT: Final[int]
     WIRE_MEMORY: Final[int]
     WIRE_JOBS: Final[int]
+    WIRE_TIMER_PACE: Final[int]
     WIRE_FORGETTING: Final[int]
     WIRE_NEW_SEGMENT: Final[int]
     WIRE_KEEP_STATE: Final[int]

@@ -9,9 +9,15 @@ from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import Status
+from ..protocol.timer_pace import UNLISTED_COUNT, Pace
 from .execution import SKIPPED_TEXT, Executor
 from .requests.effects import Effects
 from .warnings.missed_runs import warn_of_missed_runs
+
+ENTRY_ROOM = 1 << 16
+"""The room in a paced entry, in units so small that every timer takes at least one."""
+GROUP_MAX = 16
+"""Quick timers are taken this many at a time, for speed. Slow ones among them overfill the entry."""
 
 
 @define(eq=False)
@@ -29,6 +35,20 @@ class DueTimers:
         if self.rules.differences_settled:
             return state.timers.due(state.time_ns, count_max, waiting=state.quarantined)
         return state.timers.due(state.time_ns, count_max)
+
+    def take_paced(self, count_max: int, pace: Pace) -> list[Timer]:
+        """Like `take`, but only until the entry is full at this pace."""
+        sizes = {id: ENTRY_ROOM // count for id, count in pace.items()}
+        unlisted_size = ENTRY_ROOM // UNLISTED_COUNT
+        due: list[Timer] = []
+        room = ENTRY_ROOM
+        wanted = 1
+        while wanted > 0 and (group := self.take(wanted)):
+            due += group
+            taken = [sizes.get(timer.message_id, unlisted_size) for timer in group]
+            room -= sum(taken)
+            wanted = min(room // taken[-1], GROUP_MAX, count_max - len(due))
+        return due
 
     def fire(self, due: list[Timer]) -> None:
         """Run the timers that `take` has returned. C runs as many of them as it can."""

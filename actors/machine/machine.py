@@ -37,6 +37,7 @@ from ..protocol.assigned_ids import assign
 from ..protocol.build_record import BuildRecord, is_rollback, python_of
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
+from ..protocol.timer_pace import read_pace
 from ..schema.routes import Route
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
@@ -209,17 +210,7 @@ class Machine:
             visits = Visits(state, executor, self._commands, self._job_steps, self.active_rules)
             self.steps_taken = visits.run(batch)
         elif kind == EntryKind.TIME:
-            may_sweep = len(body) and self.active_rules.old_data_forgotten
-            if may_sweep and (sweep := Sweep.read(bytes(body))):
-                sweeps.apply(state, sweep)
-            elif len(body) and self.active_rules.secure_random:
-                state.random_key = mix_entropy(state.random_key, bytes(body))
-            state.sessions.expire(state.clock_ns)
-            timers = DueTimers(self.app, state, self._executor, self.active_rules)
-            self.fired = timers.take(self.limits.timers_per_entry)
-            timers.fire(self.fired)
-            state.receipts.expire(state.clock_ns)
-            WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
+            self._pass_time(bytes(body))
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._change_build(kind, bytes(body))
         elif kind == EntryKind.BUILD_PART:
@@ -234,6 +225,25 @@ class Machine:
             # One call suffices: the CRC-32 of a run equals the chained CRC-32 of its slots.
             state.digest = crc32(run, state.digest)
         return run
+
+    def _pass_time(self, body: bytes) -> None:
+        """Apply a TIME entry whose body is empty, a pace, a sweep or entropy."""
+        state, rules = self.state, self.active_rules
+        pace = read_pace(body) if rules.timers_paced else None
+        if body and pace is None:
+            if rules.old_data_forgotten and (sweep := Sweep.read(body)):
+                sweeps.apply(state, sweep)
+            elif rules.secure_random:
+                state.random_key = mix_entropy(state.random_key, body)
+        state.sessions.expire(state.clock_ns)
+        timers = DueTimers(self.app, state, self._executor, rules)
+        if body and rules.timers_paced:
+            self.fired = timers.take_paced(self.limits.timers_per_entry, pace or {})
+        else:
+            self.fired = timers.take(self.limits.timers_per_entry)
+        timers.fire(self.fired)
+        state.receipts.expire(state.clock_ns)
+        WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
 
     def _change_build(self, kind: int, body: bytes) -> None:
         self._cursor.leave_commands()

@@ -333,6 +333,9 @@ class Rules:
     histories_identified = Rule(11)
     """An entry that names a build also proposes an id for the log's history, and the state keeps the
     first (build_record.py). Before, only the cluster id told logs apart."""
+    timers_paced = Rule(12)
+    """The body of a TIME entry may say how many timers it fires (timer_pace.py), and one with a sweep
+    or entropy fires only a few. Before, each fired up to `timers_per_entry`, whatever they cost."""
 
 
 def __getattr__(name: str) -> int:

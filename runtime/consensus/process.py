@@ -28,6 +28,7 @@ from ..protocol.forgetting_slots import unpack_forgetting
 from ..protocol.memory_slots import unpack_memory
 from ..protocol.preparation import unpack_progress
 from ..protocol.replay_verdict import ReplayVerdict
+from ..protocol.timer_slots import unpack_timer_pace
 from ..protocol.transfer_slots import unpack_received
 from ..replica.clock import Clock
 from ..replica.config import ReplicaConfig
@@ -305,6 +306,8 @@ class Consensus:
                 self.memory.measured(*unpack_memory(slot))
             elif kind == slots.JOBS:
                 self.time_entries.jobs.take(slot)
+            elif kind == slots.TIMER_PACE:
+                self.time_entries.pace = unpack_timer_pace(slot)
             elif kind == slots.CULPRIT:
                 self.divergence.settlement.take(slot)
             elif kind == slots.SETTLED:

@@ -20,6 +20,7 @@ upgrade_reports.py    what a change of the build has done to the data and to old
 failure_reports.py    tells operators which handlers fail
 backlogs.py           tells operators how many effects, held events and dead letters wait
 jobs.py               chooses the next batch of jobs, and reports their progress
+timer_pacing.py       chooses how many timers the next entry fires
 web_servers.py        counts the pages and live queries that web servers report
 quarantine_reports.py tells operators which actors are quarantined
 invariant_check.py    checks the app's invariants after a snapshot

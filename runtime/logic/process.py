@@ -92,6 +92,7 @@ from .replay_diagnosis import diagnosed
 from .replay_digests import ReplayDigests
 from .reusable_memory import reusable_bytes
 from .snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
+from .timer_pacing import TimerPacer
 from .upgrade_reports import describe_withdrawn_build, report_upgrade
 from .web_servers import WebServers
 
@@ -150,7 +151,7 @@ class Logic:
     changes: Callable[[BuildRecord], str] = lambda _: ""
     """Returns a message that names the libraries that have changed since a build first ran."""
     clock_ns: Callable[[], int] = field(default=monotonic_ns, kw_only=True)
-    """Paces jobs, by way of the log."""
+    """Paces jobs and timers, by way of the log."""
     verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
     """The last verdict on the replay that was sent to consensus."""
     swept: int = field(default=0, init=False)
@@ -168,6 +169,7 @@ class Logic:
     backlog_reports: BacklogReports = field(init=False)
     web_servers: WebServers = field(init=False)
     jobs: JobDriver = field(init=False)
+    timer_pacer: TimerPacer = field(factory=TimerPacer, init=False)
     long_polls: LongPolls = field(init=False)
     watched: Ends = field(init=False)
     watched_restoring: Ends = field(init=False)
@@ -336,8 +338,9 @@ class Logic:
         build = state.build
         words = self.running_command.words
         words[RUNNING] = APPLYING
-        batch = self.machine.batch_in(body) if entry.kind == EntryKind.TIME else []
-        began_ns = self.clock_ns() if batch else 0
+        is_time = entry.kind == EntryKind.TIME
+        batch = self.machine.batch_in(body) if is_time else []
+        began_ns = self.clock_ns() if is_time else 0
         if entry.kind == EntryKind.TERM_START and self.machine.build is None:
             first = self.first_record(Build.read(body))
             body = body if first is None else memoryview(first.encode())
@@ -357,6 +360,8 @@ class Logic:
         if batch:
             may_lead = not tag & slots.SILENT
             self.jobs.applied(self.machine, began_ns, len(egress), may_lead=may_lead)
+        elif is_time and self.machine.fired and not tag & slots.REPLAY:
+            self._progress += self.timer_pacer.applied(self.machine, began_ns, self.clock_ns())
         if is_checked:
             self.replay_digests.after(entry, body, self.machine.digest, self.machine.app)
             if self.replay_digests.verdict is not self.verdict:

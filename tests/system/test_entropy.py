@@ -7,6 +7,7 @@ from dealer import Deal
 from processes.replica import replica
 
 from leftfold import BlockingClient
+from leftfold.actors.determinism.secure_random import KEY_BYTES
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.tools.history.log_reader import open_history
 
@@ -22,7 +23,8 @@ def deal(directory: Path) -> tuple[int, ...]:
 def entropy_in(directory: Path) -> list[bytes]:
     history = open_history(directory)
     entries = history.entries(1, history.last)
-    return [bytes(body) for entry, body in entries if entry.kind == EntryKind.TIME and len(body)]
+    bodies = [bytes(body) for entry, body in entries if entry.kind == EntryKind.TIME]
+    return [body for body in bodies if len(body) == KEY_BYTES]
 
 
 def test_a_restored_copy_deals_different_cards(tmp_path: Path) -> None:

@@ -2,12 +2,15 @@
 an idle log.
 
 Logic reports its next deadline with the entries that it has applied. So no entry is proposed for a
-deadline until logic has applied the previous one.
+deadline until logic has applied the previous one. Logic also says how many timers that entry should
+fire (runtime/logic/timer_pacing.py).
 """
 
 from attrs import define, field
 
+from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
+from ....actors.protocol.timer_pace import encode_pace
 from ..idle_digest import IdleDigest
 from ..job_batches import JobBatches
 from ..log_clock import LogClock
@@ -33,7 +36,9 @@ class TimeEntries:
     due_ns: int = field(default=NEVER_NS, init=False)
     """When a leader's log time reaches `deadline_ns`, by the monotonic clock."""
     newest: int = field(default=0, init=False)
-    """The index of this term's newest entry without a body."""
+    """The entry that logic must apply before the next one for timers: normally the previous one."""
+    pace: bytes = field(default=encode_pace({}), init=False)
+    """The body of the entries for timers."""
 
     # Timers
 
@@ -59,10 +64,16 @@ class TimeEntries:
         return self.newest <= self.feed.applied_index and self.proposer.is_open()
 
     def propose(self, now_ns: int) -> int:
-        """Propose an entry without a body, if that is possible. Returns how many were proposed."""
-        if not (self.is_armed() and self.proposer.has_room_for(0)):
+        """Propose an entry for timers, if that is possible. Returns how many were proposed."""
+        if not (self.is_armed() and self.proposer.has_room_for(len(self.pace))):
             return 0
-        self.newest = self.proposer.propose(EntryKind.TIME, b"", now_ns)
+        upgrades = self.proposer.upgrades
+        if upgrades.proposed > self.feed.applied_index:
+            # The cluster version may be about to fall to one that would take the pace for entropy.
+            self.newest = upgrades.proposed
+            return 0
+        body = self.pace if Rules(upgrades.active.rules).timers_paced else b""
+        self.newest = self.proposer.propose(EntryKind.TIME, body, now_ns)
         return 1
 
     def record_last_digest(self, now_ns: int, covered: int) -> None:
