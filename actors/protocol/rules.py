@@ -333,6 +333,10 @@ class Rules:
     histories_identified = Rule(11)
     """An entry that names a build also proposes an id for the log's history, and the state keeps the
     first (build_record.py). Before, only the cluster id told logs apart."""
+    lookups_by_item = Rule(12)
+    """A lookup takes `__contains` and `__startswith` on a field, and its errors say so. An enum inside
+    a tuple compares as its value. Before, those conditions were refused, and such an enum had only
+    its own equality and order."""
     timers_paced = Rule(12)
     """The body of a TIME entry may say how many timers it fires (timer_pace.py), and one with a sweep
     or entropy fires only a few. Before, each fired up to `timers_per_entry`, whatever they cost."""
