@@ -383,7 +383,7 @@ def put_event(
 
 table_sets = plain_sets
 
-# The clients' part; runtime/client/request.py and session.py document it.
+# The clients' part; runtime/client/request.py and pipeline.py document it.
 
 class Request:
     number: int
@@ -452,6 +452,9 @@ class SessionCore:
     _last_query: int
     def submit(self, request: Request, /) -> None: ...
     def submit_timed(self, request: Request, loop: Any, deadline_s: float, /) -> None: ...
+    def _swap_state(
+        self, expected: object, state: object, opened: bool, is_unconfirmed: bool, /
+    ) -> bool: ...
     def _admit(self) -> Request | None: ...
     def _frame(self, is_query: bool, accepted: set[tuple[int, str]], /) -> bytes: ...
     def _take(

@@ -7,8 +7,11 @@ errors.py               what a call can raise
 outcomes.py             the outcomes that an exception kept a call from returning
 cluster_client.py       what both clients have in common
 service_client.py       the client of workers, exporters and importers
-session.py              requests, their answers, and what to send again; no I/O
+session.py              opens, renews and resumes a session; no I/O
+session_states.py       its states, and the table of their transitions
+pipeline.py             its requests, their answers, and what to send again; no I/O
 request.py              one of these requests
+refusals.py             why a replica refuses a request
 batch.py                the commands of one `ask_many`
 key_checks.py           asks the replica whether a key has the right type
 session_resume.py       how a process resumes an earlier process's session
@@ -71,7 +74,7 @@ from .history import Recording
 from .outcomes import outcomes_of
 from .positions import ClusterPosition
 from .reconnecting.failover import reason_of
-from .session import why
+from .refusals import why
 from .subscriptions import Subscription
 
 if TYPE_CHECKING:

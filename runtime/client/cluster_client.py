@@ -49,9 +49,10 @@ from .reconnecting.liveness import PATIENCE_S, Liveness
 from .reconnecting.lookout import Lookout
 from .reconnecting.outage_log import OutageLog
 from .reconnecting.reconnect import Address, Addresses
+from .refusals import DISK_FULL, why
 from .request import Request
 from .restores import RESTORED, end_session
-from .session import DISK_FULL, Session, why
+from .session import Session
 from .session_renewal import RESOLUTION_S, Idleness, LogReplaced
 from .session_resume import Resumption
 from .transport.blocking_socket import ScoutThreads
@@ -370,8 +371,8 @@ class ClusterClient:
         now_s, session = time.time(), self.session
         if abs(now_s - self._idleness.checked_s) > RESOLUTION_S:
             monotonic_s, progress = time.monotonic(), (session.answered, session.confirmations)
-            if self._idleness.needs_probe(now_s, monotonic_s, progress) and session.opened:
-                session.is_unconfirmed = True
+            if self._idleness.needs_probe(now_s, monotonic_s, progress):
+                session.doubt()
             # Last, so that neither an interrupt nor another thread can miss a suspension.
             self._idleness.note_check(now_s, monotonic_s)
 

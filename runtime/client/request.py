@@ -1,4 +1,4 @@
-"""A request of a session, from the call until its outcome. session.py sends it.
+"""A request of a session, from the call until its outcome. pipeline.py sends it.
 
 `Request` is implemented in request.c. Its fields:
 

@@ -1,6 +1,6 @@
 /* `SessionCore`, the base class of a client's Session: what it does for every request.
  *
- * It numbers requests, frames them, and takes the replies that arrive in order. session.py has the rules and every other
+ * It numbers requests, frames them, and takes the replies that arrive in order. pipeline.py has the rules and every other
  * case, and works on the same fields. Nothing here calls Python while the fields are inconsistent, so the exception of a
  * signal handler cannot leave a step half done.
  */
@@ -17,13 +17,14 @@ struct lane {
 struct core {
     PyObject_HEAD
     struct lane commands, queries;
-    PyObject *id, *caller, *dead;
+    PyObject *id, *caller, *dead, *state;
     PyObject *early, *returned; /* sets of numbers */
     PyObject *woken;
     long long window, frame_bytes_max, key_bytes_max, answered, replies, in_flight;
     unsigned long long answered_index;
     unsigned int answered_ordinal;
-    char opened, is_unconfirmed, connected_now;
+    char opened, is_unconfirmed; /* what `state` allows */
+    char connected_now;
 };
 
 static PyObject *empty_string, *admit_name;
@@ -39,6 +40,7 @@ static PyObject *core_new(PyTypeObject *type, PyObject *Py_UNUSED(arguments), Py
     if (!self)
         return NULL;
     self->window = 1;
+    self->state = Py_NewRef(Py_None);
     int ok = (self->early = PySet_New(NULL)) && (self->returned = PySet_New(NULL)) && (self->woken = PyList_New(0));
     for (int is_query = 0; is_query < 2; is_query++) {
         struct lane *lane = lane_of(self, is_query);
@@ -52,7 +54,8 @@ static PyObject *core_new(PyTypeObject *type, PyObject *Py_UNUSED(arguments), Py
 #define HELD(self)                                                                                                     \
     {(self)->commands.backlog, (self)->commands.pending, (self)->commands.unsent, (self)->queries.backlog,             \
      (self)->queries.pending,  (self)->queries.unsent,   (self)->id,              (self)->caller,                      \
-     (self)->dead,             (self)->early,            (self)->returned,        (self)->woken}
+     (self)->dead,             (self)->early,            (self)->returned,        (self)->woken,                       \
+     (self)->state}
 
 /* There is no tp_clear: every cycle runs through a container or an exception, which the collector clears. */
 static int core_traverse(struct core *self, visitproc visit, void *arg)
@@ -79,6 +82,18 @@ static int has_identity(const struct core *self)
         return id_of(self->id) && PyBytes_Size(self->caller) >= 0;
     PyErr_SetString(PyExc_AttributeError, "the session needs an id and a caller");
     return 0;
+}
+
+static PyObject *core_swap_state(struct core *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    if (!has_arguments(count, 4))
+        return NULL;
+    if (self->state != arguments[0])
+        Py_RETURN_FALSE;
+    self->opened = arguments[2] == Py_True;
+    self->is_unconfirmed = arguments[3] == Py_True;
+    replace(&self->state, arguments[1]);
+    Py_RETURN_TRUE;
 }
 
 /* Numbering */
@@ -374,8 +389,9 @@ static PyMemberDef members[] = {
     MEMBER("dead", dead, T_OBJECT_EX, 0),
     MEMBER("window", window, T_LONGLONG, 0),
     MEMBER("frame_bytes_max", frame_bytes_max, T_LONGLONG, 0),
-    MEMBER("opened", opened, T_BOOL, 0),
-    MEMBER("is_unconfirmed", is_unconfirmed, T_BOOL, 0),
+    MEMBER("state", state, T_OBJECT_EX, READONLY),
+    MEMBER("opened", opened, T_BOOL, READONLY),
+    MEMBER("is_unconfirmed", is_unconfirmed, T_BOOL, READONLY),
     MEMBER("connected_now", connected_now, T_BOOL, 0),
     MEMBER("last_request", commands.last, T_LONGLONG, 0),
     MEMBER("answered", answered, T_LONGLONG, 0),
@@ -400,6 +416,9 @@ static PyMemberDef members[] = {
 static PyMethodDef methods[] = {
     {"submit", (PyCFunction)core_submit, METH_O, "(request): number it, or add it to the backlog."},
     {"submit_timed", FASTCALL(core_submit_timed), "(request, loop, deadline_s): set these two fields, and submit it."},
+    {"_swap_state", FASTCALL(core_swap_state),
+     "(expected, state, opened, is_unconfirmed): set these three fields at once. Returns False, and changes nothing, if the "
+     "state is not the expected one."},
     {"_admit", (PyCFunction)core_admit, METH_NOARGS,
      "Number the backlog as far as there is room. Stops at a request that can never be sent, and returns it."},
     {"_frame", FASTCALL(core_frame),

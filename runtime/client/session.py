@@ -1,98 +1,46 @@
-"""A client's session: its requests, their replies, and what must be resent. No I/O.
+"""A client's session: how it is opened, renewed and resumed. No I/O.
 
 Both clients use it. They pass in requests and frames, and get back the bytes to send (`outgoing()`)
-and the outcome of each request (`settle`). It is the client's half of exactly-once (I9):
+and the outcome of each request (`settle`). They own the sockets, the clock, the backoff and the
+choice of a replica.
 
-- Requests are numbered 1, 2, 3 … without gaps.
-- Unanswered requests are sent again on the next connection, to whichever replica, in order and with
-  their numbers.
-- If the cluster has forgotten the session, a new one takes its place, but a command that may have
-  run is never sent in it (session_renewal.py).
-- No more requests are in flight than the cluster keeps replies for.
+OPEN is repeated on each connection until it is answered, and commands go out only after that. If
+the cluster has forgotten the session, a new one takes its place, but a command that may have run is
+never sent in it (I9).
 
-After `connected(welcome)`, OPEN is sent, once in the life of a session. Requests go out after its
-reply.
-
-If the cluster answers WINDOW_EXCEEDED or OUT_OF_ORDER, or refuses a request, it must be sent again.
-Once every request in flight has an answer, all of these go out again in order: at once, or, if the
-cluster refused them (`refusal`), after `retry()` or on another connection.
-
-A request that was refused each time because of a full disk is in no log. It fails with DiskFull,
-and since numbers have no gaps, its number goes to the next command; or, if higher numbers are in
-use, to a command that no actor takes. Full memory is treated alike, but such a command then also
-stands in for a request that may be in a log: the cluster repeats that one's reply if it has any.
-
-A request waits in the backlog until the window has room. session.c numbers and frames requests, and
-takes the replies that arrive in order; this file handles everything else.
-
-session_resume.py resumes an earlier process's session, and subscriptions.py handles events. The
-clients own the sockets, the clock, the backoff and the choice of a replica.
+session_states.py has the states and their transitions, and pipeline.py the requests in flight.
+session_renewal.py and session_resume.py explain the steps that this file performs.
 """
 
 import secrets
-from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
 from copy import copy
-from typing import Any
 
-from ...actors._native import SessionCore
-from ...actors.limit_warnings import KEY_REMEDY, REQUEST_REMEDY
-from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
+from ...actors.protocol.slot_layout import SlotType, Status
 from ..protocol import client_frames as frames
-from ..protocol.client_frames import KEY_BYTES_MAX, Position
-from .errors import (
-    BadRequest,
-    ClientClosed,
-    DiskFull,
-    MemoryFull,
-    OutOfOrder,
-    SessionExpired,
-    WrongCluster,
-    failure_of,
-)
-from .key_checks import NAMED, KeyChecks, ids_in, unknown_name
-from .positions import position_class
-from .request import Request, Settle
+from .errors import DiskFull, OutOfOrder, SessionExpired, failure_of
+from .pipeline import NO_MESSAGE, Pipeline, own_request
+from .refusals import DISK_FULL, why
+from .request import Request
 from .session_renewal import IN_DOUBT, LogReplaced, split_at_doubt
 from .session_resume import PROBE, Resumption
-from .subscriptions import LOOKUPS, Named, Subscription, Subscriptions
-
-NOT_LEADER, NOT_READY, DISK_FULL, DRAINING, MEMORY_FULL, ANSWERS_UNREAD = 1, 2, 3, 4, 5, 7
-"""Reasons of REFUSED. They repeat runtime/protocol/slots.h, which is compiled only for Linux."""
-
-REFUSAL_REASONS = {
-    NOT_LEADER: "the replica is not the leader",
-    NOT_READY: "the replica is not ready",
-    DISK_FULL: "the replica's disk is full",
-    DRAINING: "the replica is stopping",
-    MEMORY_FULL: "the replica's memory is full",
-    ANSWERS_UNREAD: "earlier large answers have not been read yet",
-}
-NO_LEADER = (
-    "the last replica tried is not the leader, which is busy or absent: see `leftfold status`"
+from .session_states import (
+    AWAITS_OPEN,
+    AWAITS_PROBE,
+    STARTING,
+    TRANSITIONS,
+    UNCONFIRMED,
+    State,
+    Trigger,
 )
-"""Why a command has no answer after NOT_LEADER. A client also leaves a leader that is silent."""
-
 
 FORGOTTEN = "the cluster has forgotten this session"
 
-NO_MESSAGE = 0
-"""No message has this id, so no actor takes such a command. It only uses up its number."""
 
+class Session(Pipeline):
+    """One session, and those that replace it."""
 
-class Session(SessionCore):
-    """The state of one session. These fields are inherited from session.c:
-
-    id, caller       the session, and for whom it is opened (UTF-8; handlers see it)
-    opened           whether commands and queries may be sent
-    is_unconfirmed   the cluster may not know `id`, so commands wait for a probe or for OPEN
-    dead             the error that ended the session, or None
-    last_request     the highest number assigned
-    answered         all requests up to this one are answered
-    replies          the count of answers of any kind, which shows whether the cluster makes progress
-    woken            requests that `take` has completed while an asyncio task awaits them
-    """
+    state: State
+    """session.c stores it, and only `_advance` changes it."""
 
     def __init__(
         self,
@@ -102,241 +50,72 @@ class Session(SessionCore):
         *,
         caller: bytes = b"",
     ) -> None:
-        self.id = secrets.token_bytes(16) if id is None else id
+        super().__init__(secrets.token_bytes(16) if id is None else id, cluster_id, caller)
         self.is_id_given = id is not None
-        self.caller = caller
-        self.dead = None
-        self.cluster_id = cluster_id
-        """Known from the first WELCOME on; other clusters are refused."""
-        self._position_class = position_class(cluster_id)
         self.resumption = resumption
         """Set if an earlier process opened the session."""
-        self.refusal: frames.Refused | None = None
-        """The cluster refused for now: nothing is sent before `retry()` or a reconnect."""
         self.open_refusal: frames.Refused | None = None
         """The last refusal, while the session is not open yet."""
         self.open_failure: Exception | None = None
         """Why the first OPEN has failed, until a later one succeeds. Queries work meanwhile."""
-        self._open_confirmed = False
-        """OPEN was answered: requests may go out."""
-        self._probed = False
-        """The probe of a resumed session was answered."""
-        self.first_id = self.id
-        """The id that subscriptions use. They keep it when an expired session is replaced."""
         self.confirmations = 0
         """How often a probe or a later OPEN has shown that the session exists."""
         self.gaps = 0
         """How often a renewal has failed commands for which somebody still waited."""
-        self._is_confirming = False
-        """The probe, or a later OPEN, is in flight."""
         self._retired_id = self.id
         self._carried: list[Request] | None = None
         """The commands for the new session, while they are being numbered."""
-        self.ids: dict[str, int] = {}
-        """The ids assigned to names. A cluster never changes one."""
-        self.on_new_ids: Callable[[], None] = lambda: None
-        self._is_memory_full = False
-        """Whether memory, rather than the disk, was the last thing to be full."""
-        self._replaced: dict[int, Request] = {}
-        """The commands for which an empty one stands in, by number."""
-        self._postponed = deque[int]()
-        """The queries whose large answers found no room. They are sent again one at a time."""
-        self._resent_query = 0
-        self.long_polls = set[Request]()
-        """The queries that the replica may hold, so that no answer is due yet."""
-        self._keys = KeyChecks()
-        self._out: list[bytes] = []
-        self.subscriptions = Subscriptions(self.id, self._out)
+        self._enter(None, State.OPENING if resumption is None else State.FINDING)
+
+    @property
+    def first_id(self) -> bytes:
+        """The id that subscriptions use. They keep it when an expired session is replaced."""
+        return self.subscriptions.session
 
     def draw_id(self) -> None:
         """Take a new id for all frames, before any has been sent on the connection."""
-        self.id = self.first_id = self._retired_id = secrets.token_bytes(16)
-        self.subscriptions.session = self.id
+        self.id = self.subscriptions.session = self._retired_id = secrets.token_bytes(16)
 
-    # Asking
+    # The state
 
-    @property
-    def room(self) -> int:
-        """How many more commands may be sent before one is answered."""
-        is_open = self.opened and not self.is_unconfirmed
-        return self.window - (self.last_request - self.answered) if is_open else 0
+    def _expects(self, trigger: Trigger) -> bool:
+        return trigger in TRANSITIONS[self.state]
 
-    @property
-    def query_room(self) -> int:
-        """How many more queries may be sent before one is answered."""
-        return self.window - len(self._queries) if self.opened else 0
+    def _advance(self, trigger: Trigger) -> None:
+        """Make the transition, if there is one. It is atomic, since any thread may call `doubt`."""
+        while True:
+            state = self.state
+            following = TRANSITIONS[state].get(trigger)
+            if following is None or self._enter(state, following):
+                return
 
-    @property
-    def unanswered(self) -> int:
-        """Commands and queries without an outcome."""
-        return len(self._commands) + len(self._queries)
-
-    @property
-    def is_waiting(self) -> bool:
-        """Whether an answer from the cluster is due."""
-        queries = len(self._queries)
-        if self.long_polls:
-            queries -= len(self._held_numbers())
-        is_asking = self._commands or queries or self._backlog or self.subscriptions.starting
-        return self.dead is None and (not self.opened or bool(is_asking))
-
-    @property
-    def is_settled(self) -> bool:
-        """Whether the session is open, and every command has an outcome."""
-        return self.opened and self.dead is None and not self._commands
+    def _enter(self, expected: State | None, state: State) -> bool:
+        return self._swap_state(expected, state, state not in STARTING, state in UNCONFIRMED)
 
     @property
     def is_renewing(self) -> bool:
         """Whether a probe or OPEN awaits its answer, or a pause after its refusal."""
-        return self.is_unconfirmed and (self._is_confirming or self.held)
+        return self.state in (State.PROBING, State.RENEWING) or (self.is_unconfirmed and self.held)
 
-    @property
-    def held(self) -> bool:
-        """Whether the cluster refused, so that nothing is sent for now."""
-        return self.refusal is not None
+    def expire(self, error: Exception) -> None:
+        """The session is over: it accepts no further requests."""
+        self.dead = error
+        self._advance(Trigger.ENDED)
+        self._fail_all(error)
 
-    def command(
-        self,
-        message_id: int,
-        key: bytes,
-        body: bytes,
-        settle: Settle,
-        version: int = 0,
-        key_type: str = "",
-    ) -> int:
-        """Number a command and queue it. Requires `room`."""
-        return self._queue(Request(message_id, key, body, settle, version, key_type))
-
-    def query(
-        self,
-        message_id: int,
-        key: bytes,
-        body: bytes,
-        settle: Settle,
-        version: int = 0,
-        key_type: str = "",
-    ) -> int:
-        """Number a query and queue it. Requires `query_room`."""
-        return self._queue(Request(message_id, key, body, settle, version, key_type, is_query=True))
-
-    def _queue(self, request: Request) -> int:
-        if error := self._unsendable(request):
-            raise error
-        self.submit(request)
-        assert request.number, "more in flight than the cluster keeps replies for"
-        return request.number
-
-    def defer(self, request: Request) -> None:
-        """Add a request to the backlog. Unlike `submit`, any thread may call this at any time."""
-        (self._query_backlog if request.is_query else self._backlog).append(request)
-
-    def retract(self, request: Request) -> None:
-        """Take a request out of the backlog, if it is still there. Any thread may call this."""
-        with suppress(ValueError):
-            (self._query_backlog if request.is_query else self._backlog).remove(request)
-
-    def admit(self) -> None:
-        """Number the backlog as far as there is room, and fail requests that can never be sent."""
-        while (request := self._admit()) is not None:
-            request(None, self._unsendable(request))
-
-    def waiting(self) -> list[Request]:
-        """All requests without an outcome."""
-        numbered = [*self._commands.values(), *self._queries.values()]
-        return [*self._replaced.values(), *numbered, *self._backlog, *self._query_backlog]
-
-    def waiting_for(self, number: int, settle: Settle) -> Request | None:
-        """The command of this number, if it is this one and has no outcome yet."""
-        request = self._replaced.get(number) or self._commands.get(number)
-        return request if request is not None and request.settle is settle else None
-
-    def pin(self, number: int, settle: Settle) -> str:
-        """Reserve the number, which the caller knows. Returns the reason for the last refusal."""
-        request = self.waiting_for(number, settle)
-        if request is None:
-            return ""
-        request.pinned = True
-        return request.reason
-
-    def forget_query(self, number: int) -> None:
-        """The caller no longer waits for this query."""
-        self._queries.pop(number, None)
-
-    def repeat_long_polls(self) -> None:
-        """The replica has lost the lead. It refuses these, and so sends the client to the leader."""
-        self._unsent_queries.extend(self._held_numbers().difference(self._unsent_queries))
-
-    def _held_numbers(self) -> set[int]:
-        return {poll.number for poll in self.long_polls if poll.number in self._queries}
-
-    def subscribe(
-        self,
-        actor_type: int,
-        key: bytes,
-        after: Position | None,
-        wake: Callable[[], Any],
-        *,
-        all_private: bool = False,
-        named: Named | None = None,
-    ) -> Subscription:
-        """Start a stream of events."""
-        self._check_alive()
-        return self.subscriptions.subscribe(
-            actor_type, key, after, wake, caller=self.caller, all_private=all_private, named=named
-        )
-
-    # Connecting
+    # The connection
 
     def connected(self, welcome: frames.Welcome) -> None:
-        """The replica has answered HELLO: open or continue the session. Raises
-        WrongCluster."""
-        assert not self.connected_now
-        if self.cluster_id not in (frames.ANY_CLUSTER, welcome.cluster_id):
-            raise WrongCluster("it belongs to another cluster")
-        self.cluster_id = self.subscriptions.cluster_id = welcome.cluster_id
-        self._position_class = position_class(welcome.cluster_id)
-        self.connected_now = True
-        self.window = welcome.window
-        self.frame_bytes_max = welcome.frame_bytes_max
-        self._key_bytes_max = min(KEY_BYTES_MAX, welcome.frame_bytes_max // 4)
-        if self.opened:
-            self.subscriptions.start()
-        elif not self._open_confirmed:
-            self._request_open()
-
-    def _request_open(self) -> None:
-        if self._open_confirmed or (self.resumption is not None and not self._probed):
-            self._out.append(frames.command(NO_MESSAGE, self.id, PROBE, 1, b"", b""))
-        else:
-            # Never resent once it is confirmed: an expired session would be recreated empty.
-            self._out.append(frames.open_session(self.id, self.caller))
+        """The replica has answered HELLO: open or continue the session. Raises WrongCluster."""
+        super().connected(welcome)
+        self._ask()
 
     def disconnected(self) -> None:
-        """The connection is lost: everything unanswered has to be sent again.
-
-        It also repairs what an interrupt in the middle of any other method may have left.
-        """
-        self.connected_now = self._is_confirming = False
-        if not self.opened and self.resumption is None:
-            self._open_confirmed = False  # No command has been sent, so OPEN may be repeated.
+        """The connection is lost, or an interrupt has left any other method half done."""
+        self._advance(Trigger.UNANSWERED)
         if self._carried is not None:
-            self._renumber(self._carried)
-        self.last_request = max(self.last_request, *self._commands, 0)
-        self.refusal = None
-        self._out.clear()
-        self._keys = KeyChecks()
-        self._postponed.clear()
-        self._resent_query = 0
-        self._returned.clear()
-        self._early.intersection_update([n for n in self._early if n > self.answered])
-        self._in_flight = 0
-        for waiting in (self._commands, self._queries):
-            for request in waiting.values():
-                request.exposed = request.exposed or request.in_flight
-                request.in_flight = False
-        self._unsent[:] = sorted(self._commands)
-        self._unsent_queries[:] = sorted(self._queries)
-        self.subscriptions.stop()
+            self._begin_with(self._carried)
+        super().disconnected()
 
     def outgoing(self) -> bytes:
         """The bytes to send now."""
@@ -344,152 +123,50 @@ class Session(SessionCore):
             self.admit()
         if self.refusal is not None or not self.connected_now:
             return b""
-        while self._postponed and self._resent_query not in self._queries:
-            self._resent_query = self._postponed.popleft()
-            self._unsent_queries.append(self._resent_query)
-        out, keys = self._out, self._keys
-        if self.is_unconfirmed and not self._is_confirming and (self._backlog or self._unsent):
-            self._is_confirming = True
-            self._request_open()
-        if (self.opened or self._open_confirmed) and not (
-            self.opened and self.subscriptions.starting
-        ):
-            # While refused requests wait to be sent again, a new one would only be out of order.
-            if self._unsent and not (self._returned or keys.waiting or self.is_unconfirmed):
-                out.append(self._frame(False, keys.accepted))
-                if self._unsent:
-                    self._check_key(self._commands[self._unsent[0]])
-            if self._unsent_queries and not keys.waiting:
-                out.append(self._frame(True, keys.accepted))
-                if self._unsent_queries:
-                    self._check_key(self._queries[self._unsent_queries[0]])
-        data = b"".join(out)
-        out.clear()
+        if self.is_unconfirmed and (self._backlog or self._unsent) and self._expects(Trigger.ASKED):
+            self._advance(Trigger.ASKED)
+            self._ask()
+        if (self.opened and not self.subscriptions.starting) or self.state is State.RESUMING:
+            self._frame_requests()
+        data = b"".join(self._out)
+        self._out.clear()
         return data
-
-    def _check_key(self, request: Request) -> None:
-        self._last_query += 1
-        self._out.append(self._keys.ask(request, self.id, self._last_query))
-
-    def retry(self) -> None:
-        """The backoff is over: send what the cluster had refused."""
-        self.refusal = None
-        self._send_returned()
-
-    # Receiving
-
-    def take(self, data: bytearray, at: int) -> int:
-        """Take events and in-order replies straight from the received bytes (a `frames.Take`)."""
-        events: list[frames.EventFrame] = []
-        at = self._take(data, at, events, frames.EventFrame, self._position_class)
-        if events:
-            self.subscriptions.take_events(events)
-        return at
-
-    def receive(self, frame: frames.Frame) -> None:
-        """Handle one frame from the gateway."""
-        match frame:
-            case frames.Reply():
-                if frame.session == self.id:
-                    self.replies += 1
-                    self._take_reply(frame)
-            case frames.EventFrame():
-                self.subscriptions.take_events([frame])
-            case frames.Answer():
-                self.replies += 1
-                request = self._queries.pop(frame.request, None)
-                if request is not None:
-                    _settle(request, frame)
-                elif request := self._keys.waiting.pop(frame.request, None):
-                    self._take_key_check(request, frame)
-                else:
-                    self.subscriptions.take_ids(frame)
-            case frames.Subscribed():
-                self.replies += 1
-                self.subscriptions.take_subscribed(frame)
-            case frames.Refused():
-                self._take_refused(frame)
-            case frames.Progress():
-                self.subscriptions.take_progress(frame.position)
-            case frames.Lost():
-                self.subscriptions.take_lost(frame)
-            case _:
-                pass
-
-    def _take_key_check(self, request: Request, answer: frames.Answer) -> None:
-        is_named = request.key_type.startswith(NAMED)
-        error = self._take_id(request, answer) if is_named else self._keys.take(request, answer)
-        if error is not None:
-            self._fail_unsent(request, error)
-
-    def _fail_unsent(self, request: Request, error: Exception) -> None:
-        number = request.number
-        if self._queries.get(number) is request:
-            request.settle(None, error)
-            self._queries.pop(number, None)
-        elif self._commands.get(number) is request:
-            request.settle(None, error)
-            self._commands[number] = _filler(number, exposed=request.exposed or request.pinned)
-
-    def _take_id(self, request: Request, answer: frames.Answer) -> Exception | None:
-        marked, name = request.key_type, request.key_type.removeprefix(NAMED)
-        self.ids.update(ids_in(answer).assigned)
-        if name not in self.ids:
-            return unknown_name(name)
-        self.on_new_ids()
-        for pending in (request, *self.waiting()):
-            if pending.key_type == marked:
-                pending.message_id, pending.key_type = self.ids[name], ""
-        return None
 
     def _take_reply(self, reply: frames.Reply) -> None:
         if reply.request == 0:
             self._take_opened(reply)
-            return
-        if reply.request == PROBE:
+        elif reply.request == PROBE:
             self._take_probed(reply)
-            return
-        request = self._commands.get(reply.request)
-        if request is None:
-            return  # it was answered on an earlier connection too
-        if reply.status == Status.SESSION_EXPIRED:
+        elif reply.status == Status.SESSION_EXPIRED and reply.request in self._commands:
             self._take_expired(reply)
-            return
-        if reply.status in (Status.WINDOW_EXCEEDED, Status.OUT_OF_ORDER):
-            if self._is_lost(reply):
-                self.expire(OutOfOrder("the cluster has lost earlier requests of this session"))
-            elif request.in_flight:
-                self._queue_for_resend(request, "")
-            return
-        self._end_flight(request)
-        # In this order, so that an interrupt between two steps leaves a request that is sent again.
-        self._answered(reply)
-        _settle(request, reply)
-        del self._commands[reply.request]
-        self._send_returned()
-        self._continue_resuming()
+        elif self._is_lost(reply) and reply.request in self._commands:
+            self.expire(OutOfOrder("the cluster has lost earlier requests of this session"))
+        else:
+            super()._take_reply(reply)
+            self._continue_resuming()
 
-    def _is_lost(self, reply: frames.Reply) -> bool:
-        """The oldest request cannot be out of order, unless the reply is stale: a replica
-        that is behind may still be answering what was sent to it long ago."""
-        return (
-            reply.status == Status.OUT_OF_ORDER
-            and reply.request == self.answered + 1
-            and (reply.index, reply.ordinal) > (self._answered_index, self._answered_ordinal)
-        )
+    def _take_refused(self, frame: frames.Refused) -> None:
+        kind = frame.refused_type
+        if kind in (SlotType.COMMAND, SlotType.OPEN) and frame.session != self.id:
+            return  # It was for the session before a renewal.
+        if kind == SlotType.OPEN or (kind == SlotType.COMMAND and frame.request == PROBE):
+            self._take_refused_open(frame)
+        else:
+            super()._take_refused(frame)
+        if self.refusal is frame and not self.opened:
+            self.open_refusal = frame
 
-    def _answered(self, reply: frames.Reply) -> None:
-        self._answered_index, self._answered_ordinal = max(
-            (self._answered_index, self._answered_ordinal), (reply.index, reply.ordinal)
-        )
-        if reply.request > self.answered:
-            self._early.add(reply.request)
-        while self.answered + 1 in self._early:
-            self.answered += 1
-            self._early.discard(self.answered)
+    # Opening
+
+    def _ask(self) -> None:
+        """Send the frame whose answer the state awaits, if any."""
+        if self.state in AWAITS_PROBE:
+            self._out.append(frames.command(NO_MESSAGE, self.id, PROBE, 1, b"", b""))
+        elif self.state in AWAITS_OPEN:
+            self._out.append(frames.open_session(self.id, self.caller))
 
     def _take_opened(self, reply: frames.Reply) -> None:
-        if self._open_confirmed:
+        if not self._expects(Trigger.OPENED):
             return
         if reply.status != Status.OK:
             self._take_failed_open(reply)
@@ -498,60 +175,87 @@ class Session(SessionCore):
             raise LogReplaced
         self._answered_index, self._answered_ordinal = reply.index, reply.ordinal
         if self.opened:
-            self._open_confirmed, self.open_failure = True, None
-            self._confirm()
-            return
-        self.last_request = self.answered = reply.last_request
-        self._open_confirmed = True
-        if self.resumption is None:
-            self._open()
-            return
-        self.resumption.opened(reply.last_request)
-        self.answered = max(0, self.last_request - self.window)
-        self._send_own_requests(range(self.answered + 1, self.last_request + 1))
-        self._continue_resuming()
+            self.open_failure = None
+            self.confirmations += 1
+            self._advance(Trigger.OPENED)
+        elif self.resumption is None:
+            self.last_request = self.answered = reply.last_request
+            self._start_serving(Trigger.OPENED)
+        else:
+            self._recall(self.resumption, reply.last_request)
+
+    def _start_serving(self, trigger: Trigger) -> None:
+        self._advance(trigger)
+        self.open_refusal = None
+        self.subscriptions.start()
 
     def _take_failed_open(self, reply: frames.Reply) -> None:
         error = failure_of(reply)
         if self.opened:
             self._fail_unconfirmed(error)
-        elif reply.status == Status.TOO_MANY_SESSIONS and self.resumption is None:
+        elif reply.status == Status.TOO_MANY_SESSIONS and self._expects(Trigger.NO_ROOM):
             # A service that connects on first use must outlast this.
             self.open_failure = error
             self._fail_unconfirmed(error)
         else:
             self.expire(error)
 
-    def _take_probed(self, reply: frames.Reply) -> None:
-        if reply.status == Status.SESSION_EXPIRED:
-            self._take_expired(reply)
-        elif self.opened:
-            self._confirm()
-        elif not self._probed and reply.status == Status.OUT_OF_ORDER:
-            self._probed = True
-            self._request_open()
-        elif not self._probed:
-            self.expire(SessionExpired(FORGOTTEN))
+    def _take_refused_open(self, frame: frames.Refused) -> None:
+        """OPEN or a probe was refused. As a rule, it is sent again after a pause."""
+        if self.state not in (AWAITS_PROBE if frame.request == PROBE else AWAITS_OPEN):
+            return
+        if frame.reason == DISK_FULL and self._expects(Trigger.NO_ROOM):
+            # Repeating it would hold up the queries, which a full disk still serves.
+            self.replies += 1
+            self._fail_unconfirmed(DiskFull(why(frame)))
+            if self._unsent:
+                self.refusal = frame
+        else:
+            self._advance(Trigger.UNANSWERED)
+            self._ask()
+            self.refusal = frame
 
-    def _open(self) -> None:
-        self.opened = True
-        self.open_refusal = None
-        self.subscriptions.start()
+    def _fail_unconfirmed(self, error: Exception) -> None:
+        """The cluster has no room for OPEN or the probe: fail the commands that cannot have run.
+        The next command tries again, and queries and subscriptions need no session."""
+        numbered = [] if self.state is State.PROBING else [*self._commands.values()]
+        for request in [*numbered, *self._backlog]:
+            request.settle(None, copy(error))
+        # A caller may know a command by its number. Otherwise the id stays, since each takes a route
+        # in the gateway, and a full disk refuses the CLOSE that would free it.
+        if numbered:
+            self._replace_session([])
+        if self.opened:
+            self._advance(Trigger.NO_ROOM)
+        else:
+            self._start_serving(Trigger.NO_ROOM)
 
     # Renewing
+
+    def doubt(self) -> None:
+        """Have commands wait until a probe has found the session. Any thread may call this."""
+        self._advance(Trigger.DOUBTED)
 
     def start_over(self, *, close: bool) -> None:
         """Leave the session, and take an id that no copy of this process has. Call it before
         `connected`. The next command opens the new session."""
         assert self.is_settled and not self.connected_now
-        if close and self._open_confirmed:
+        if close and self.state is not State.UNOPENED:
             self._out.append(frames.close_session(self.id))
-        self._renumber([])
+        self._begin_with([])
         self.draw_id()
 
-    def _confirm(self) -> None:
-        self.confirmations += 1
-        self.is_unconfirmed = self._is_confirming = False
+    def _take_probed(self, reply: frames.Reply) -> None:
+        if reply.status == Status.SESSION_EXPIRED:
+            self._take_expired(reply)
+        elif self.opened:
+            self.confirmations += 1
+            self._advance(Trigger.FOUND)
+        elif self.state is State.FINDING and reply.status == Status.OUT_OF_ORDER:
+            self._advance(Trigger.FOUND)
+            self._ask()
+        elif self.state is State.FINDING:
+            self.expire(SessionExpired(FORGOTTEN))
 
     def _take_expired(self, reply: frames.Reply) -> None:
         """Replace the session, unless it is being resumed. Raises LogReplaced."""
@@ -571,53 +275,38 @@ class Session(SessionCore):
             self._commands.pop(request.number, None)
         self._replace_session(carried)
 
-    def _fail_unconfirmed(self, error: Exception) -> None:
-        """The cluster has no room for OPEN or the probe: fail the commands that cannot have run.
-        The next command tries again, and queries and subscriptions need no session."""
-        numbered = [] if self._open_confirmed else [*self._commands.values()]
-        for request in [*numbered, *self._backlog]:
-            request.settle(None, copy(error))
-        # A caller may know a command by its number. Otherwise the id stays, since each takes a route
-        # in the gateway, and a full disk refuses the CLOSE that would free it.
-        if numbered:
-            self._replace_session([])
-        self.is_unconfirmed, self._is_confirming = True, False
-        if not self.opened:
-            self._open()
-
     def _replace_session(self, carried: list[Request]) -> None:
         # The gateway keeps a route for each id until it is closed. That is done one renewal late,
         # since queries may still be waiting for their answers under the latest.
         if self._retired_id != self.first_id:
             self._out.append(frames.close_session(self._retired_id))
         self._retired_id = self.id
-        self._renumber(carried)
+        self._begin_with(carried)
 
-    def _renumber(self, carried: list[Request]) -> None:
+    def _begin_with(self, carried: list[Request]) -> None:
         """Begin a session with these commands. After an interrupt, `disconnected` repeats this."""
         self._carried = carried
         self.id = secrets.token_bytes(16)
-        self.is_unconfirmed = True
-        self._open_confirmed = self._is_confirming = False
-        self._commands.clear()
-        for number, request in enumerate(carried, 1):
-            request.number, request.exposed, request.in_flight = number, False, False
-            self._commands[number] = request
-        self._unsent[:] = sorted(self._commands)
-        self.last_request, self.answered, self._in_flight = len(carried), 0, 0
-        self._early.clear()
-        self._returned.clear()
+        self._advance(Trigger.REPLACED)
+        self._renumber(carried)
         self._carried = None
 
     # Resuming
 
+    def _recall(self, resumption: Resumption, last: int) -> None:
+        self._advance(Trigger.OPENED)
+        resumption.opened(last)
+        self.last_request, self.answered = last, max(0, last - self.window)
+        self._send_own_requests(range(self.answered + 1, last + 1))
+        self._continue_resuming()
+
     def _continue_resuming(self) -> None:
         """After the answers to the recall, send the fence. After those to the fence, open the
         session."""
-        if self.opened or self.resumption is None or self._commands or self.dead is not None:
+        if self.resumption is None or self.state is not State.RESUMING or self._commands:
             return
         if self.resumption.fenced > self.resumption.last:
-            self._open()
+            self._start_serving(Trigger.FENCED)
             return
         self._send_own_requests(range(self.last_request + 1, self.last_request + 1 + self.window))
         self.last_request += self.window
@@ -626,7 +315,7 @@ class Session(SessionCore):
         assert self.resumption is not None
         for number in numbers:
             body, version = self.resumption.content(number, self.window)
-            self._commands[number] = _own(number, self._recalled, body, version)
+            self._commands[number] = own_request(number, self._recalled, body, version)
             self._unsent.append(number)
 
     def _recalled(
@@ -634,203 +323,3 @@ class Session(SessionCore):
     ) -> None:
         if isinstance(reply, frames.Reply) and self.resumption is not None:
             self.resumption.take(reply)
-
-    def expire(self, error: Exception) -> None:
-        """The session is over: it accepts no further requests."""
-        self.dead = error
-        waiting = [*self._commands.values(), *self._queries.values()]
-        self._commands.clear()
-        self._queries.clear()
-        self._unsent.clear()
-        self._unsent_queries.clear()
-        for request in waiting:
-            request.settle(None, _with_number(error, request))
-        self.admit()
-        self.subscriptions.end(error)
-
-    def _check_alive(self) -> None:
-        if self.dead is not None:
-            raise self.dead
-
-    def _unsendable(self, request: Request) -> Exception | None:
-        """Why the request can never be sent. The gateway would hang up on one that is too large,
-        now and each time it is sent again."""
-        if self.dead is not None:
-            return self.dead
-        key_bytes, allowed = len(request.key), self._key_bytes_max
-        if key_bytes > allowed:
-            return BadRequest(
-                f"the key has {key_bytes} bytes, and {allowed} are allowed: {KEY_REMEDY}"
-            )
-        length = COMMAND.size + key_bytes + len(request.body) + len(self.caller)
-        if length > self.frame_bytes_max:
-            problem = f"the request has {length} bytes, and {self.frame_bytes_max} are allowed"
-            return BadRequest(f"{problem}: {REQUEST_REMEDY}")
-        return None
-
-    # Refused requests
-
-    def _end_flight(self, request: Request) -> None:
-        if request.in_flight:
-            request.in_flight = False
-            self._in_flight -= 1
-        self._returned.discard(request.number)
-
-    def _queue_for_resend(self, request: Request, reason: str) -> None:
-        self._end_flight(request)
-        request.reason = reason
-        self._returned.add(request.number)
-        self._send_returned()
-
-    def _send_returned(self) -> None:
-        """Send refused requests again, once nothing is in flight: they must not overtake earlier
-        ones."""
-        if not self._returned or self._in_flight:
-            return
-        self._fail_refused()
-        if not self.held:
-            self._unsent[:] = sorted([*self._unsent, *self._returned])
-            self._returned.clear()
-
-    def _fail_refused(self) -> None:
-        """Fail requests that were refused each time for lack of room. They are in no log, so their
-        numbers are free."""
-        failure = MemoryFull if self._is_memory_full else DiskFull
-        for number in sorted(self._returned):
-            request = self._commands[number]
-            if request.full and not (request.exposed or request.pinned or request.raw):
-                self._commands[number] = _filler(number)
-                request.settle(None, failure(request.full))
-            elif request.full and not request.raw and self._is_memory_full:
-                self._replace(request)
-        while (last := self._commands.get(self.last_request)) is not None:
-            if not last.filler or last.exposed or last.in_flight:
-                break
-            self.last_request -= 1  # First, so that an interrupt leaves no gap.
-            del self._commands[last.number]
-            self._returned.discard(last.number)
-        self._unsent[:] = [number for number in self._unsent if number in self._commands]
-
-    def _replace(self, request: Request) -> None:
-        """Resending the request would hold up the session's later ones, which may free memory."""
-
-        def settle(reply: frames.Reply | frames.Answer | None, error: Exception | None) -> None:
-            if reply is None:
-                request.settle(None, error)
-            elif reply.status == Status.UNKNOWN_MESSAGE:
-                request.settle(None, MemoryFull(request.full))
-            else:
-                _settle(request, reply)
-            self._replaced.pop(request.number, None)
-
-        self._replaced[request.number] = request
-        self._commands[request.number] = _own(request.number, settle)
-
-    def _take_refused(self, frame: frames.Refused) -> None:
-        kind = frame.refused_type
-        if frame.reason == ANSWERS_UNREAD:
-            is_again = frame.request == self._resent_query
-            (self._unsent_queries if is_again else self._postponed).append(frame.request)
-            return
-        if kind in (SlotType.COMMAND, SlotType.OPEN) and frame.session != self.id:
-            return  # It was for the session before a renewal.
-        if kind == SlotType.OPEN or (kind == SlotType.COMMAND and frame.request == PROBE):
-            if not self._is_open_repeated(frame):
-                return
-        elif kind == SlotType.COMMAND:
-            request = self._commands.get(frame.request)
-            if request is None or not request.in_flight:
-                return
-            # A leader that steps down also refuses what it has already put into the log.
-            request.exposed = request.exposed or frame.reason == NOT_LEADER
-            if frame.reason in (DISK_FULL, MEMORY_FULL):
-                request.full, self._is_memory_full = why(frame), frame.reason == MEMORY_FULL
-            if frame.reason == MEMORY_FULL:  # It is final, so there is nothing to pause for.
-                self.replies += 1
-                self._queue_for_resend(request, why(frame))
-                return
-            self.refusal = frame
-            self._queue_for_resend(request, NO_LEADER if frame.reason == NOT_LEADER else why(frame))
-        elif kind == SlotType.QUERY and (request := self._keys.waiting.pop(frame.request, None)):
-            request.reason = why(frame)
-            if frame.reason == DISK_FULL and request.key_type.startswith(NAMED):
-                self._fail_unsent(request, DiskFull(frame.hint or REFUSAL_REASONS[DISK_FULL]))
-                return
-            if frame.reason == DISK_FULL:  # Let the request itself be refused.
-                request.key_type = ""
-                return
-        elif kind == SlotType.QUERY and frame.request > LOOKUPS:
-            if not self.subscriptions.ask_again(frame.request - LOOKUPS):
-                return
-        elif kind == SlotType.QUERY:
-            query = self._queries.get(frame.request)
-            if query is None:
-                return
-            if frame.reason == DISK_FULL:
-                del self._queries[frame.request]
-                query.settle(None, DiskFull(frame.hint or REFUSAL_REASONS[DISK_FULL]))
-                return
-            self._unsent_queries.append(frame.request)
-        elif kind == SlotType.SUBSCRIBE:
-            if not self.subscriptions.ask_again(frame.request):
-                return
-        else:
-            return
-        self.refusal = frame
-        self.open_refusal = None if self.opened else frame
-
-    def _is_open_repeated(self, frame: frames.Refused) -> bool:
-        """OPEN or a probe was refused: whether it is sent again after a pause."""
-        is_probe, is_disk_full = frame.request == PROBE, frame.reason == DISK_FULL
-        if self.opened:
-            if not self._is_confirming or is_probe != self._open_confirmed:
-                return False
-            self._is_confirming = False
-            if not is_disk_full:
-                return True
-        elif not is_disk_full or self.resumption is not None:
-            if is_due := not (self._probed if is_probe else self._open_confirmed):
-                self._request_open()
-            return is_due
-        # Repeating it would hold up the queries, which a full disk still serves.
-        self.replies += 1
-        self._fail_unconfirmed(DiskFull(why(frame)))
-        return bool(self._unsent)
-
-
-def why(refusal: frames.Refused) -> str:
-    """A refusal as a message; the hint of NOT_LEADER is an address."""
-    reason = REFUSAL_REASONS.get(refusal.reason, f"the replica refused (reason {refusal.reason})")
-    return refusal.hint if refusal.hint and refusal.reason != NOT_LEADER else reason
-
-
-def _own(number: int, settle: Settle, body: bytes = b"", version: int = 0) -> Request:
-    """A request of the session itself, which no actor takes."""
-    request = Request(NO_MESSAGE, b"", body, settle, version)
-    request.number, request.raw = number, True
-    return request
-
-
-def _filler(number: int, *, exposed: bool = False) -> Request:
-    request = _own(number, _ignore)
-    request.filler, request.exposed = True, exposed
-    return request
-
-
-def _with_number(error: Exception, request: Request) -> Exception:
-    """The error that ends a pending request."""
-    if isinstance(error, ClientClosed) and not request.is_query:
-        error = copy(error)
-        error.request = request.number
-    return error
-
-
-def _ignore(reply: frames.Reply | frames.Answer | None, error: Exception | None) -> None:
-    pass
-
-
-def _settle(request: Request, reply: frames.Reply | frames.Answer) -> None:
-    if request.raw or reply.status == Status.OK:
-        request.settle(reply, None)
-    else:
-        request.settle(None, failure_of(reply))

@@ -23,7 +23,7 @@ from ...actors.schema.routes import encode_body
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...actors.system_messages.web_requests import FindActor, Outcome, SetWill
 from ..client import tracing
-from ..client.session import ANSWERS_UNREAD, MEMORY_FULL
+from ..client.refusals import ANSWERS_UNREAD, MEMORY_FULL
 from ..protocol import client_frames as frames
 from ..serving.token_bucket import Bucket
 from .actor_quota import Sent

@@ -21,7 +21,7 @@ from ...actors.message import Command, message_version
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from ...actors.schema.routes import encode_body, reply_types
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
-from ..client.session import DISK_FULL, MEMORY_FULL, why
+from ..client.refusals import DISK_FULL, MEMORY_FULL, why
 from ..protocol import client_frames as frames
 
 R = TypeVar("R")

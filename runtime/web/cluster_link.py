@@ -18,7 +18,7 @@ from ..client.reconnecting.liveness import Liveness
 from ..client.reconnecting.lookout import Lookout
 from ..client.reconnecting.outage_log import OutageLog
 from ..client.reconnecting.reconnect import Addresses
-from ..client.session import why
+from ..client.refusals import why
 from ..client.transport.asyncio_connection import set_done
 from ..client.transport.credentials import ClientTls, Credentials
 from ..client.transport.greeting import Greeting

@@ -21,7 +21,7 @@ from typing import TypeAlias
 from attrs import frozen
 
 from ...protocol import client_frames as frames
-from ..session import ANSWERS_UNREAD, DRAINING, MEMORY_FULL, NOT_LEADER, why
+from ..refusals import ANSWERS_UNREAD, DRAINING, MEMORY_FULL, NOT_LEADER, why
 from ..transport.greeting import BAD_TOKEN
 from .reconnect import Addresses
 

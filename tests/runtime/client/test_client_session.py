@@ -24,7 +24,8 @@ from leftfold.runtime.client.errors import (
     SessionExpired,
     WrongCluster,
 )
-from leftfold.runtime.client.session import DISK_FULL, MEMORY_FULL, NOT_LEADER, NOT_READY, Session
+from leftfold.runtime.client.refusals import DISK_FULL, MEMORY_FULL, NOT_LEADER, NOT_READY
+from leftfold.runtime.client.session import Session
 from leftfold.runtime.client.session_resume import PROBE, Resumption
 from leftfold.runtime.client.subscriptions import EVENTS_QUEUED_MAX
 from leftfold.runtime.protocol import client_frames as frames

@@ -14,7 +14,8 @@ from leftfold.actors.message import message_id
 from leftfold.actors.protocol.slot_layout import SlotType, Status
 from leftfold.actors.system_messages.system_requests import CheckKey
 from leftfold.runtime.client.errors import BadRequest
-from leftfold.runtime.client.session import NOT_READY, Session
+from leftfold.runtime.client.refusals import NOT_READY
+from leftfold.runtime.client.session import Session
 from leftfold.runtime.protocol import client_frames as frames
 
 

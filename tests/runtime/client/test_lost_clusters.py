@@ -11,8 +11,8 @@ from leftfold.actors.system_messages.system_requests import ReadIds, ReadOvervie
 from leftfold.runtime.client import service_client
 from leftfold.runtime.client.codec import DEADLINE_S
 from leftfold.runtime.client.reconnecting.liveness import PING_S, SILENCE_S, Liveness
+from leftfold.runtime.client.refusals import DISK_FULL
 from leftfold.runtime.client.service_client import ServiceClient
-from leftfold.runtime.client.session import DISK_FULL
 from leftfold.runtime.errors import OperatorError
 
 

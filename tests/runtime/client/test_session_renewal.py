@@ -11,8 +11,9 @@ from leftfold.actors.ledger import Deposit
 from leftfold.actors.protocol.slot_layout import SlotType, Status
 from leftfold.runtime.client.batch import Batch
 from leftfold.runtime.client.errors import DiskFull, SessionExpired, TooManySessions
+from leftfold.runtime.client.refusals import DISK_FULL, NOT_READY
 from leftfold.runtime.client.request import Request
-from leftfold.runtime.client.session import DISK_FULL, NOT_READY, Session
+from leftfold.runtime.client.session import Session
 from leftfold.runtime.client.session_renewal import QUIET_S, Idleness, LogReplaced
 from leftfold.runtime.client.session_resume import PROBE
 from leftfold.runtime.protocol import client_frames as frames
@@ -151,7 +152,8 @@ def test_a_stream_that_has_lost_a_command_sends_no_more(
 
 
 def test_a_command_waits_for_the_probe_but_a_query_does_not(session):
-    old, session.is_unconfirmed = session.id, True
+    old = session.id
+    session.doubt()
     command = submit(session)
     submit(session, is_query=True)
     assert sent(session) == [(COMMAND, PROBE), (QUERY, 1)] and not command.number
@@ -161,7 +163,7 @@ def test_a_command_waits_for_the_probe_but_a_query_does_not(session):
 
 
 def test_a_dead_connection_puts_no_command_in_doubt_after_a_quiet_period(session):
-    session.is_unconfirmed = True
+    session.doubt()
     command = submit(session)
     sent(session)
     assert session.is_waiting
@@ -180,7 +182,7 @@ def test_last_nights_unknown_command_does_not_fail_the_mornings_first(session):
     evening = submit(session)
     sent(session)
     session.pin(evening.number, evening)
-    session.is_unconfirmed = True
+    session.doubt()
     morning = submit(session)
     sent(session)
     answer(session, PROBE, Status.SESSION_EXPIRED)
@@ -253,7 +255,7 @@ def test_a_new_client_can_read_while_the_disk_is_full():
 
 
 def test_a_refused_probe_is_repeated(session):
-    session.is_unconfirmed = True
+    session.doubt()
     submit(session)
     sent(session)
     session.receive(frames.Refused(NOT_READY, COMMAND, session.id, PROBE, ""))
@@ -264,7 +266,7 @@ def test_a_refused_probe_is_repeated(session):
 
 def test_a_probe_that_finds_the_disk_full_fails_the_commands_unsent(session):
     """In a session that may be gone, a command would be in doubt if the connection broke."""
-    session.is_unconfirmed = True
+    session.doubt()
     command = submit(session)
     sent(session)
     session.receive(frames.Refused(DISK_FULL, COMMAND, session.id, PROBE, ""))
@@ -291,7 +293,7 @@ def test_a_refusal_for_the_old_session_is_ignored(session):
 def test_old_ids_are_closed_so_that_the_gateway_frees_their_routes(session):
     closed = 0
     for _ in range(10):
-        session.is_unconfirmed = True
+        session.doubt()
         answer(session, PROBE, Status.SESSION_EXPIRED)
         closed += sent(session).count((CLOSE, 0))
         answer(session, 0)
@@ -331,13 +333,13 @@ def test_starting_over_notices_a_log_that_has_gone_backwards(session):
 
 
 def test_an_interrupt_while_the_session_opens_repeats_the_open(monkeypatch):
-    def interrupt(_):
+    def interrupt(*_):
         raise KeyboardInterrupt
 
     session = Session()
     session.connected(WELCOME)
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(Session, "_open", interrupt)
+        patch.setattr(Session, "_start_serving", interrupt)
         answer(session, 0)
     reconnect(session)
 

@@ -15,7 +15,7 @@ from harnesses.socketless_connections import (
 
 from leftfold.actors.protocol.slot_layout import SlotType, Status
 from leftfold.runtime._native import lib
-from leftfold.runtime.client.session import ANSWERS_UNREAD
+from leftfold.runtime.client.refusals import ANSWERS_UNREAD
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.answer_parts import FIRST_PART, split

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from leftfold.actors.protocol.slot_layout import HEADER, SlotType, Status, reply_slot
-from leftfold.runtime.client.session import DISK_FULL, MEMORY_FULL
+from leftfold.runtime.client.refusals import DISK_FULL, MEMORY_FULL
 from leftfold.runtime.web.cluster_calls import ClusterCalls, NoRoom
 
 

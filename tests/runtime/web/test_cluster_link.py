@@ -11,7 +11,7 @@ from leftfold.actors import exchange
 from leftfold.actors.ledger import app
 from leftfold.actors.protocol.slot_layout import SlotType
 from leftfold.runtime.client.reconnecting.reconnect import Addresses
-from leftfold.runtime.client.session import NOT_READY
+from leftfold.runtime.client.refusals import NOT_READY
 from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.browser_connection import SESSION_CHANGES_PER_HOUR_MAX

@@ -4,7 +4,7 @@ from leftfold.actors.message import message_version
 from leftfold.actors.protocol.slot_layout import COMMAND, SlotType
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.web_requests import ReadChanges
-from leftfold.runtime.client.session import ANSWERS_UNREAD
+from leftfold.runtime.client.refusals import ANSWERS_UNREAD
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.cluster_calls import system_reply
 from leftfold.runtime.web.live_queries import INTERVAL_S, LiveQueries, Request

@@ -7,7 +7,7 @@ import pytest
 from leftfold.runtime.client.reconnecting import failover
 from leftfold.runtime.client.reconnecting.failover import RETRIES_MAX, Ban, Redirect, Retry, TryNext
 from leftfold.runtime.client.reconnecting.reconnect import Addresses
-from leftfold.runtime.client.session import (
+from leftfold.runtime.client.refusals import (
     DISK_FULL,
     DRAINING,
     NOT_LEADER,

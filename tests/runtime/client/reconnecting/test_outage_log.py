@@ -3,7 +3,7 @@
 from leftfold.runtime.client.cluster_client import ClusterClient, Link
 from leftfold.runtime.client.reconnecting.failover import TryNext
 from leftfold.runtime.client.reconnecting.outage_log import OutageLog
-from leftfold.runtime.client.session import NOT_READY
+from leftfold.runtime.client.refusals import NOT_READY
 from leftfold.runtime.protocol import client_frames as frames
 
 

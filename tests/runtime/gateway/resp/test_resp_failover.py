@@ -9,7 +9,7 @@ from processes.resp_client import encoded
 from leftfold.actors.cache import app as cache
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.protocol.slot_layout import SlotType
-from leftfold.runtime.client.session import NOT_LEADER
+from leftfold.runtime.client.refusals import NOT_LEADER
 from leftfold.runtime.protocol.client_frames import Roster
 
 NOBODY, THIS, OTHER, THIRD = range(4)

@@ -1,0 +1,571 @@
+"""The requests of a session: their numbers, their replies, and what must be resent. No I/O.
+
+It is the client's half of exactly-once (I9):
+
+- Requests are numbered 1, 2, 3 … without gaps.
+- Unanswered requests are sent again on the next connection, to whichever replica, in order and with
+  their numbers.
+- No more requests are in flight than the cluster keeps replies for.
+
+If the cluster answers WINDOW_EXCEEDED or OUT_OF_ORDER, or refuses a request, it must be sent again.
+Once every request in flight has an answer, all of these go out again in order: at once, or, if the
+cluster refused them (`refusal`), after `retry()` or on another connection.
+
+A request that was refused each time because of a full disk is in no log. It fails with DiskFull,
+and since numbers have no gaps, its number goes to the next command; or, if higher numbers are in
+use, to a command that no actor takes. Full memory is treated alike, but such a command then also
+stands in for a request that may be in a log: the cluster repeats that one's reply if it has any.
+
+A request waits in the backlog until the window has room. session.c numbers and frames requests, and
+takes the replies that arrive in order; this file handles everything else.
+
+session.py opens, renews and resumes the session, and so decides when requests may be sent.
+subscriptions.py handles events.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from copy import copy
+from typing import Any
+
+from ...actors._native import SessionCore
+from ...actors.limit_warnings import KEY_REMEDY, REQUEST_REMEDY
+from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
+from ..protocol import client_frames as frames
+from ..protocol.client_frames import KEY_BYTES_MAX, Position
+from .errors import (
+    BadRequest,
+    ClientClosed,
+    DiskFull,
+    MemoryFull,
+    WrongCluster,
+    failure_of,
+)
+from .key_checks import NAMED, KeyChecks, ids_in, unknown_name
+from .positions import position_class
+from .refusals import (
+    ANSWERS_UNREAD,
+    DISK_FULL,
+    MEMORY_FULL,
+    NO_LEADER,
+    NOT_LEADER,
+    REFUSAL_REASONS,
+    why,
+)
+from .request import Request, Settle
+from .subscriptions import LOOKUPS, Named, Subscription, Subscriptions
+
+NO_MESSAGE = 0
+"""No message has this id, so no actor takes such a command. It only uses up its number."""
+
+
+class Pipeline(SessionCore):
+    """The base class of `Session`. These fields are inherited from session.c:
+
+    id, caller       the session, and for whom it is opened (UTF-8; handlers see it)
+    opened           whether the session's state allows queries
+    is_unconfirmed   whether it makes commands wait nonetheless
+    dead             the error that ended the session, or None
+    last_request     the highest number assigned
+    answered         all requests up to this one are answered
+    replies          the count of answers of any kind, which shows whether the cluster makes progress
+    woken            requests that `take` has completed while an asyncio task awaits them
+    """
+
+    def __init__(self, id: bytes, cluster_id: bytes, caller: bytes) -> None:
+        self.id = id
+        self.caller = caller
+        self.dead = None
+        self.cluster_id = cluster_id
+        """Known from the first WELCOME on; other clusters are refused."""
+        self._position_class = position_class(cluster_id)
+        self.refusal: frames.Refused | None = None
+        """The cluster refused for now: nothing is sent before `retry()` or a reconnect."""
+        self.ids: dict[str, int] = {}
+        """The ids assigned to names. A cluster never changes one."""
+        self.on_new_ids: Callable[[], None] = lambda: None
+        self._is_memory_full = False
+        """Whether memory, rather than the disk, was the last thing to be full."""
+        self._replaced: dict[int, Request] = {}
+        """The commands for which an empty one stands in, by number."""
+        self._postponed = deque[int]()
+        """The queries whose large answers found no room. They are sent again one at a time."""
+        self._resent_query = 0
+        self.long_polls = set[Request]()
+        """The queries that the replica may hold, so that no answer is due yet."""
+        self._keys = KeyChecks()
+        self._out: list[bytes] = []
+        self.subscriptions = Subscriptions(self.id, self._out)
+
+    # Asking
+
+    @property
+    def room(self) -> int:
+        """How many more commands may be sent before one is answered."""
+        is_open = self.opened and not self.is_unconfirmed
+        return self.window - (self.last_request - self.answered) if is_open else 0
+
+    @property
+    def query_room(self) -> int:
+        """How many more queries may be sent before one is answered."""
+        return self.window - len(self._queries) if self.opened else 0
+
+    @property
+    def unanswered(self) -> int:
+        """Commands and queries without an outcome."""
+        return len(self._commands) + len(self._queries)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether an answer from the cluster is due."""
+        queries = len(self._queries)
+        if self.long_polls:
+            queries -= len(self._held_numbers())
+        is_asking = self._commands or queries or self._backlog or self.subscriptions.starting
+        return self.dead is None and (not self.opened or bool(is_asking))
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the session is open, and every command has an outcome."""
+        return self.opened and self.dead is None and not self._commands
+
+    @property
+    def held(self) -> bool:
+        """Whether the cluster refused, so that nothing is sent for now."""
+        return self.refusal is not None
+
+    def command(
+        self,
+        message_id: int,
+        key: bytes,
+        body: bytes,
+        settle: Settle,
+        version: int = 0,
+        key_type: str = "",
+    ) -> int:
+        """Number a command and queue it. Requires `room`."""
+        return self._queue(Request(message_id, key, body, settle, version, key_type))
+
+    def query(
+        self,
+        message_id: int,
+        key: bytes,
+        body: bytes,
+        settle: Settle,
+        version: int = 0,
+        key_type: str = "",
+    ) -> int:
+        """Number a query and queue it. Requires `query_room`."""
+        return self._queue(Request(message_id, key, body, settle, version, key_type, is_query=True))
+
+    def _queue(self, request: Request) -> int:
+        if error := self._unsendable(request):
+            raise error
+        self.submit(request)
+        assert request.number, "more in flight than the cluster keeps replies for"
+        return request.number
+
+    def defer(self, request: Request) -> None:
+        """Add a request to the backlog. Unlike `submit`, any thread may call this at any time."""
+        (self._query_backlog if request.is_query else self._backlog).append(request)
+
+    def retract(self, request: Request) -> None:
+        """Take a request out of the backlog, if it is still there. Any thread may call this."""
+        with suppress(ValueError):
+            (self._query_backlog if request.is_query else self._backlog).remove(request)
+
+    def admit(self) -> None:
+        """Number the backlog as far as there is room, and fail requests that can never be sent."""
+        while (request := self._admit()) is not None:
+            request(None, self._unsendable(request))
+
+    def waiting(self) -> list[Request]:
+        """All requests without an outcome."""
+        numbered = [*self._commands.values(), *self._queries.values()]
+        return [*self._replaced.values(), *numbered, *self._backlog, *self._query_backlog]
+
+    def waiting_for(self, number: int, settle: Settle) -> Request | None:
+        """The command of this number, if it is this one and has no outcome yet."""
+        request = self._replaced.get(number) or self._commands.get(number)
+        return request if request is not None and request.settle is settle else None
+
+    def pin(self, number: int, settle: Settle) -> str:
+        """Reserve the number, which the caller knows. Returns the reason for the last refusal."""
+        request = self.waiting_for(number, settle)
+        if request is None:
+            return ""
+        request.pinned = True
+        return request.reason
+
+    def forget_query(self, number: int) -> None:
+        """The caller no longer waits for this query."""
+        self._queries.pop(number, None)
+
+    def repeat_long_polls(self) -> None:
+        """The replica has lost the lead. It refuses these, and so sends the client to the leader."""
+        self._unsent_queries.extend(self._held_numbers().difference(self._unsent_queries))
+
+    def _held_numbers(self) -> set[int]:
+        return {poll.number for poll in self.long_polls if poll.number in self._queries}
+
+    def subscribe(
+        self,
+        actor_type: int,
+        key: bytes,
+        after: Position | None,
+        wake: Callable[[], Any],
+        *,
+        all_private: bool = False,
+        named: Named | None = None,
+    ) -> Subscription:
+        """Start a stream of events."""
+        self._check_alive()
+        return self.subscriptions.subscribe(
+            actor_type, key, after, wake, caller=self.caller, all_private=all_private, named=named
+        )
+
+    # Connecting
+
+    def connected(self, welcome: frames.Welcome) -> None:
+        """The replica has answered HELLO. Raises WrongCluster."""
+        assert not self.connected_now
+        if self.cluster_id not in (frames.ANY_CLUSTER, welcome.cluster_id):
+            raise WrongCluster("it belongs to another cluster")
+        self.cluster_id = self.subscriptions.cluster_id = welcome.cluster_id
+        self._position_class = position_class(welcome.cluster_id)
+        self.connected_now = True
+        self.window = welcome.window
+        self.frame_bytes_max = welcome.frame_bytes_max
+        self._key_bytes_max = min(KEY_BYTES_MAX, welcome.frame_bytes_max // 4)
+        if self.opened:
+            self.subscriptions.start()
+
+    def disconnected(self) -> None:
+        """The connection is lost: everything unanswered has to be sent again.
+
+        It also repairs what an interrupt in the middle of any other method may have left.
+        """
+        self.connected_now = False
+        self.last_request = max(self.last_request, *self._commands, 0)
+        self.refusal = None
+        self._out.clear()
+        self._keys = KeyChecks()
+        self._postponed.clear()
+        self._resent_query = 0
+        self._returned.clear()
+        self._early.intersection_update([n for n in self._early if n > self.answered])
+        self._in_flight = 0
+        for waiting in (self._commands, self._queries):
+            for request in waiting.values():
+                request.exposed = request.exposed or request.in_flight
+                request.in_flight = False
+        self._unsent[:] = sorted(self._commands)
+        self._unsent_queries[:] = sorted(self._queries)
+        self.subscriptions.stop()
+
+    def _frame_requests(self) -> None:
+        """Add the requests that may be sent now to the output."""
+        while self._postponed and self._resent_query not in self._queries:
+            self._resent_query = self._postponed.popleft()
+            self._unsent_queries.append(self._resent_query)
+        out, keys = self._out, self._keys
+        # While refused requests wait to be sent again, a new one would only be out of order.
+        if self._unsent and not (self._returned or keys.waiting or self.is_unconfirmed):
+            out.append(self._frame(False, keys.accepted))
+            if self._unsent:
+                self._check_key(self._commands[self._unsent[0]])
+        if self._unsent_queries and not keys.waiting:
+            out.append(self._frame(True, keys.accepted))
+            if self._unsent_queries:
+                self._check_key(self._queries[self._unsent_queries[0]])
+
+    def _check_key(self, request: Request) -> None:
+        self._last_query += 1
+        self._out.append(self._keys.ask(request, self.id, self._last_query))
+
+    def retry(self) -> None:
+        """The backoff is over: send what the cluster had refused."""
+        self.refusal = None
+        self._send_returned()
+
+    # Receiving
+
+    def take(self, data: bytearray, at: int) -> int:
+        """Take events and in-order replies straight from the received bytes (a `frames.Take`)."""
+        events: list[frames.EventFrame] = []
+        at = self._take(data, at, events, frames.EventFrame, self._position_class)
+        if events:
+            self.subscriptions.take_events(events)
+        return at
+
+    def receive(self, frame: frames.Frame) -> None:
+        """Handle one frame from the gateway."""
+        match frame:
+            case frames.Reply():
+                if frame.session == self.id:
+                    self.replies += 1
+                    self._take_reply(frame)
+            case frames.EventFrame():
+                self.subscriptions.take_events([frame])
+            case frames.Answer():
+                self.replies += 1
+                request = self._queries.pop(frame.request, None)
+                if request is not None:
+                    _settle(request, frame)
+                elif request := self._keys.waiting.pop(frame.request, None):
+                    self._take_key_check(request, frame)
+                else:
+                    self.subscriptions.take_ids(frame)
+            case frames.Subscribed():
+                self.replies += 1
+                self.subscriptions.take_subscribed(frame)
+            case frames.Refused():
+                self._take_refused(frame)
+            case frames.Progress():
+                self.subscriptions.take_progress(frame.position)
+            case frames.Lost():
+                self.subscriptions.take_lost(frame)
+            case _:
+                pass
+
+    def _take_key_check(self, request: Request, answer: frames.Answer) -> None:
+        is_named = request.key_type.startswith(NAMED)
+        error = self._take_id(request, answer) if is_named else self._keys.take(request, answer)
+        if error is not None:
+            self._fail_unsent(request, error)
+
+    def _fail_unsent(self, request: Request, error: Exception) -> None:
+        number = request.number
+        if self._queries.get(number) is request:
+            request.settle(None, error)
+            self._queries.pop(number, None)
+        elif self._commands.get(number) is request:
+            request.settle(None, error)
+            self._commands[number] = _filler(number, exposed=request.exposed or request.pinned)
+
+    def _take_id(self, request: Request, answer: frames.Answer) -> Exception | None:
+        marked, name = request.key_type, request.key_type.removeprefix(NAMED)
+        self.ids.update(ids_in(answer).assigned)
+        if name not in self.ids:
+            return unknown_name(name)
+        self.on_new_ids()
+        for pending in (request, *self.waiting()):
+            if pending.key_type == marked:
+                pending.message_id, pending.key_type = self.ids[name], ""
+        return None
+
+    def _take_reply(self, reply: frames.Reply) -> None:
+        request = self._commands.get(reply.request)
+        if request is None:
+            return  # it was answered on an earlier connection too
+        if reply.status in (Status.WINDOW_EXCEEDED, Status.OUT_OF_ORDER):
+            if request.in_flight:
+                self._queue_for_resend(request, "")
+            return
+        self._end_flight(request)
+        # In this order, so that an interrupt between two steps leaves a request that is sent again.
+        self._answered(reply)
+        _settle(request, reply)
+        del self._commands[reply.request]
+        self._send_returned()
+
+    def _is_lost(self, reply: frames.Reply) -> bool:
+        """The oldest request cannot be out of order, unless the reply is stale: a replica
+        that is behind may still be answering what was sent to it long ago."""
+        return (
+            reply.status == Status.OUT_OF_ORDER
+            and reply.request == self.answered + 1
+            and (reply.index, reply.ordinal) > (self._answered_index, self._answered_ordinal)
+        )
+
+    def _answered(self, reply: frames.Reply) -> None:
+        self._answered_index, self._answered_ordinal = max(
+            (self._answered_index, self._answered_ordinal), (reply.index, reply.ordinal)
+        )
+        if reply.request > self.answered:
+            self._early.add(reply.request)
+        while self.answered + 1 in self._early:
+            self.answered += 1
+            self._early.discard(self.answered)
+
+    # Starting anew, and ending
+
+    def _renumber(self, commands: list[Request]) -> None:
+        """Make these the only commands, numbered from 1 and never sent."""
+        self._commands.clear()
+        for number, request in enumerate(commands, 1):
+            request.number, request.exposed, request.in_flight = number, False, False
+            self._commands[number] = request
+        self._unsent[:] = sorted(self._commands)
+        self.last_request, self.answered, self._in_flight = len(commands), 0, 0
+        self._early.clear()
+        self._returned.clear()
+
+    def _fail_all(self, error: Exception) -> None:
+        waiting = [*self._commands.values(), *self._queries.values()]
+        self._commands.clear()
+        self._queries.clear()
+        self._unsent.clear()
+        self._unsent_queries.clear()
+        for request in waiting:
+            request.settle(None, _with_number(error, request))
+        self.admit()
+        self.subscriptions.end(error)
+
+    def _check_alive(self) -> None:
+        if self.dead is not None:
+            raise self.dead
+
+    def _unsendable(self, request: Request) -> Exception | None:
+        """Why the request can never be sent. The gateway would hang up on one that is too large,
+        now and each time it is sent again."""
+        if self.dead is not None:
+            return self.dead
+        key_bytes, allowed = len(request.key), self._key_bytes_max
+        if key_bytes > allowed:
+            return BadRequest(
+                f"the key has {key_bytes} bytes, and {allowed} are allowed: {KEY_REMEDY}"
+            )
+        length = COMMAND.size + key_bytes + len(request.body) + len(self.caller)
+        if length > self.frame_bytes_max:
+            problem = f"the request has {length} bytes, and {self.frame_bytes_max} are allowed"
+            return BadRequest(f"{problem}: {REQUEST_REMEDY}")
+        return None
+
+    # Refused requests
+
+    def _end_flight(self, request: Request) -> None:
+        if request.in_flight:
+            request.in_flight = False
+            self._in_flight -= 1
+        self._returned.discard(request.number)
+
+    def _queue_for_resend(self, request: Request, reason: str) -> None:
+        self._end_flight(request)
+        request.reason = reason
+        self._returned.add(request.number)
+        self._send_returned()
+
+    def _send_returned(self) -> None:
+        """Send refused requests again, once nothing is in flight: they must not overtake earlier
+        ones."""
+        if not self._returned or self._in_flight:
+            return
+        self._fail_refused()
+        if not self.held:
+            self._unsent[:] = sorted([*self._unsent, *self._returned])
+            self._returned.clear()
+
+    def _fail_refused(self) -> None:
+        """Fail requests that were refused each time for lack of room. They are in no log, so their
+        numbers are free."""
+        failure = MemoryFull if self._is_memory_full else DiskFull
+        for number in sorted(self._returned):
+            request = self._commands[number]
+            if request.full and not (request.exposed or request.pinned or request.raw):
+                self._commands[number] = _filler(number)
+                request.settle(None, failure(request.full))
+            elif request.full and not request.raw and self._is_memory_full:
+                self._replace(request)
+        while (last := self._commands.get(self.last_request)) is not None:
+            if not last.filler or last.exposed or last.in_flight:
+                break
+            self.last_request -= 1  # First, so that an interrupt leaves no gap.
+            del self._commands[last.number]
+            self._returned.discard(last.number)
+        self._unsent[:] = [number for number in self._unsent if number in self._commands]
+
+    def _replace(self, request: Request) -> None:
+        """Resending the request would hold up the session's later ones, which may free memory."""
+
+        def settle(reply: frames.Reply | frames.Answer | None, error: Exception | None) -> None:
+            if reply is None:
+                request.settle(None, error)
+            elif reply.status == Status.UNKNOWN_MESSAGE:
+                request.settle(None, MemoryFull(request.full))
+            else:
+                _settle(request, reply)
+            self._replaced.pop(request.number, None)
+
+        self._replaced[request.number] = request
+        self._commands[request.number] = own_request(request.number, settle)
+
+    def _take_refused(self, frame: frames.Refused) -> None:
+        kind = frame.refused_type
+        if frame.reason == ANSWERS_UNREAD:
+            is_again = frame.request == self._resent_query
+            (self._unsent_queries if is_again else self._postponed).append(frame.request)
+            return
+        if kind == SlotType.COMMAND:
+            request = self._commands.get(frame.request)
+            if request is None or not request.in_flight:
+                return
+            # A leader that steps down also refuses what it has already put into the log.
+            request.exposed = request.exposed or frame.reason == NOT_LEADER
+            if frame.reason in (DISK_FULL, MEMORY_FULL):
+                request.full, self._is_memory_full = why(frame), frame.reason == MEMORY_FULL
+            if frame.reason == MEMORY_FULL:  # It is final, so there is nothing to pause for.
+                self.replies += 1
+                self._queue_for_resend(request, why(frame))
+                return
+            self.refusal = frame
+            self._queue_for_resend(request, NO_LEADER if frame.reason == NOT_LEADER else why(frame))
+        elif kind == SlotType.QUERY and (request := self._keys.waiting.pop(frame.request, None)):
+            request.reason = why(frame)
+            if frame.reason == DISK_FULL and request.key_type.startswith(NAMED):
+                self._fail_unsent(request, DiskFull(frame.hint or REFUSAL_REASONS[DISK_FULL]))
+                return
+            if frame.reason == DISK_FULL:  # Let the request itself be refused.
+                request.key_type = ""
+                return
+        elif kind == SlotType.QUERY and frame.request > LOOKUPS:
+            if not self.subscriptions.ask_again(frame.request - LOOKUPS):
+                return
+        elif kind == SlotType.QUERY:
+            query = self._queries.get(frame.request)
+            if query is None:
+                return
+            if frame.reason == DISK_FULL:
+                del self._queries[frame.request]
+                query.settle(None, DiskFull(frame.hint or REFUSAL_REASONS[DISK_FULL]))
+                return
+            self._unsent_queries.append(frame.request)
+        elif kind == SlotType.SUBSCRIBE:
+            if not self.subscriptions.ask_again(frame.request):
+                return
+        else:
+            return
+        self.refusal = frame
+
+
+def own_request(number: int, settle: Settle, body: bytes = b"", version: int = 0) -> Request:
+    """A request of the session itself, which no actor takes."""
+    request = Request(NO_MESSAGE, b"", body, settle, version)
+    request.number, request.raw = number, True
+    return request
+
+
+def _filler(number: int, *, exposed: bool = False) -> Request:
+    request = own_request(number, _ignore)
+    request.filler, request.exposed = True, exposed
+    return request
+
+
+def _with_number(error: Exception, request: Request) -> Exception:
+    """The error that ends a pending request."""
+    if isinstance(error, ClientClosed) and not request.is_query:
+        error = copy(error)
+        error.request = request.number
+    return error
+
+
+def _ignore(reply: frames.Reply | frames.Answer | None, error: Exception | None) -> None:
+    pass
+
+
+def _settle(request: Request, reply: frames.Reply | frames.Answer) -> None:
+    if request.raw or reply.status == Status.OK:
+        request.settle(reply, None)
+    else:
+        request.settle(None, failure_of(reply))

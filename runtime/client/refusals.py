@@ -1,0 +1,25 @@
+"""Why a replica refuses a request, as codes and as text."""
+
+from ..protocol import client_frames as frames
+
+NOT_LEADER, NOT_READY, DISK_FULL, DRAINING, MEMORY_FULL, ANSWERS_UNREAD = 1, 2, 3, 4, 5, 7
+"""Reasons of REFUSED. They repeat runtime/protocol/slots.h, which is compiled only for Linux."""
+
+REFUSAL_REASONS = {
+    NOT_LEADER: "the replica is not the leader",
+    NOT_READY: "the replica is not ready",
+    DISK_FULL: "the replica's disk is full",
+    DRAINING: "the replica is stopping",
+    MEMORY_FULL: "the replica's memory is full",
+    ANSWERS_UNREAD: "earlier large answers have not been read yet",
+}
+NO_LEADER = (
+    "the last replica tried is not the leader, which is busy or absent: see `leftfold status`"
+)
+"""Why a command has no answer after NOT_LEADER. A client also leaves a leader that is silent."""
+
+
+def why(refusal: frames.Refused) -> str:
+    """A refusal as a message; the hint of NOT_LEADER is an address."""
+    reason = REFUSAL_REASONS.get(refusal.reason, f"the replica refused (reason {refusal.reason})")
+    return refusal.hint if refusal.hint and refusal.reason != NOT_LEADER else reason
