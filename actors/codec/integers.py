@@ -81,6 +81,11 @@ def encode(value: object) -> bytes:
         return _encode(value)
 
 
+def encode_sorted(value: object) -> bytes:
+    """As `encode`, with sets in the order that a replica gives them."""
+    return _native.with_sorted_sets(encode, value)
+
+
 def _with_oldest_names(value: object) -> object:
     """Replace a message that has renamed fields with its plain values (former_names.py)."""
     cls = type(value)

@@ -76,8 +76,12 @@ def from_plain(data: object, cls: type[T], *, strict: bool = True, is_typed: boo
     """The message in parsed JSON. Unless `strict`, a scalar that fits none of its types is coerced,
     so numbers and the like may be strings. What `is_typed` by an operator is in the format STATE,
     and may name the members of enums. Raises msgspec's errors."""
-    data = with_current_names(data, cls)
-    return _convert(_translated(data, type_info(cls), _Reading(strict, is_typed)), cls)
+    return _convert(translated(data, cls, strict=strict, is_typed=is_typed), cls)
+
+
+def translated(data: object, cls: type, *, strict: bool, is_typed: bool) -> object:
+    """The first step of `from_plain`: plain values in the forms that msgspec converts."""
+    return _translated(with_current_names(data, cls), type_info(cls), _Reading(strict, is_typed))
 
 
 def with_current_names(data: object, cls: type) -> object:
@@ -276,12 +280,12 @@ def _from_object(
     record = record_type(fields, members)
     if record is None:
         return fields
-    translated = fields | {
+    known = fields | {
         field.name: _translated(fields[field.name], field.type, how)
         for field in record.fields
         if field.name in fields
     }
-    return _convert(translated, record.cls) if is_key else translated
+    return _convert(known, record.cls) if is_key else known
 
 
 def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:

@@ -175,7 +175,9 @@ class Executor(ABC):
         self._all_queries = targets.of(app.queries)
         self.ignored_fields = ignored = targets.ignored_fields
         self._queries = {
-            id: target._replace(decode=ignored.sampling(target.route, target.decode))
+            id: target._replace(
+                decode=ignored.sampling(target.route, from_clients(target.route, target.decode))
+            )
             for id, target in self._all_queries.items()
             if not target.route.method.internal
         }
@@ -473,7 +475,8 @@ class Executor(ABC):
         try:
             codec = self._query_codecs.get((id, version))
             if codec is None or (message := codec.decode(body)) is None:
-                message = self._with_stack(target.route.decoder(version), body)
+                decode = from_clients(target.route, target.route.decoder(version))
+                message = self._with_stack(decode, body)
                 if version == target.route.versions.current:
                     self.ignored_fields.samples[target.route] = body
         except MemoryError:

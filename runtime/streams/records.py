@@ -25,9 +25,10 @@ from ...actors.app import App
 from ...actors.codec.client_json import encode_for_clients
 from ...actors.codec.former_names import all_names, renamer_for
 from ...actors.codec.integers import decode_untyped
-from ...actors.codec.json_input import NESTING, decode_json
+from ...actors.codec.json_input import NESTING
 from ...actors.codec.json_values import encode_json
 from ...actors.codec.unknown_fields import unknown_field
+from ...actors.fields.arguments import built_from_json
 from ...actors.fields.text_keys import Key
 from ...actors.limits import OUTSIDE_BYTES_MAX, POST_BYTES_MAX
 from ...actors.machine_state.retained_events import Position
@@ -319,7 +320,7 @@ class MessageReader:
             key = msgspec.json.decode(incoming.key, type=key_type)
         except msgspec.ValidationError as error:
             raise ValueError(f'"key": {error}') from None
-        return self._command(key, decode_json(text, cls))
+        return self._command(key, built_from_json(text, cls))
 
     def _command(self, key: Key | None, command: object) -> Content:
         route = self.app.route_for(type(command))

@@ -8,6 +8,7 @@ browser_connection.py  one WebSocket: what the browser may send, and how fast
 browser_protocol.py    what browser and web server send each other
 websocket.py           writes to a WebSocket without waiting, and notices its silence
 short_pauses.py        collects garbage in small steps
+page_arguments.py      the arguments of its requests, as a Python caller would build them
 page_events.py         its subscriptions to events
 page_spans.py          OpenTelemetry spans for its commands and queries
 http_api.py            commands, queries and events as JSON; json_requests.py validates them
@@ -30,6 +31,6 @@ live_answers.py        their answers for one page, whole or as patches (patches.
 presence.py            tells the cluster who is connected
 script/                the client in the browser
 
-Start with process.py. A browser's command has the same bytes in the WebSocket message as on the
-connection to the cluster: the web server validates it, and changes only its session.
+Start with process.py. A browser's command has the same format in the WebSocket message as on the
+connection to the cluster, so most commands only get another session here.
 """

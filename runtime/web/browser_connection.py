@@ -64,6 +64,7 @@ from .exposure import LOGIN_NEEDED
 from .live_answers import LiveAnswers
 from .live_queries import Request
 from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
+from .page_arguments import TOO_LARGE, checked_frame
 from .page_events import PageEvents
 from .page_spans import PageSpans
 from .presence import owner_of, page_owners
@@ -81,7 +82,6 @@ FAILURES_MAX = 4_096
 TOO_MANY_PAGES = "This user has opened too many pages within an hour."
 SESSION_CHANGES_PER_HOUR_MAX = 10
 """For one connection, since a stranger may have no other quota. A page needs two or three."""
-TOO_LARGE = "the request is too large"
 
 
 class BrowserConnection:
@@ -112,8 +112,8 @@ class BrowserConnection:
         self._login: LoginWatch | None = None
         self._out: list[bytes] = []
         self._answers = LiveAnswers(server.patches)
-        self._failures: dict[int, tuple[int, str]] = {}
-        """Status and reason of the commands that were not passed on, by number."""
+        self._failures: dict[int, tuple[int, str, bytes]] = {}
+        """Status, reason and details of the commands that were not passed on, by number."""
         self._sync: tuple[int, int] | None = None
         """The lowest and the highest index that the page waits for."""
         self._spans = PageSpans() if tracing.is_on() else None
@@ -222,9 +222,8 @@ class BrowserConnection:
             if isinstance(message, str):
                 await self._spend(self._take_text(message))
                 continue
-            calls = self.server.calls
-            bytes_max = calls.frame_bytes_max - len(self.caller)
-            requests = frames_of(message, self.session, bytes_max, calls.key_bytes_max)
+            key_bytes_max = self.server.calls.key_bytes_max
+            requests = frames_of(message, self.session, self._frame_bytes_max, key_bytes_max)
             for at in range(0, len(requests), FRAMES_PER_STEP):
                 await self._take_frames(requests[at : at + FRAMES_PER_STEP])
             if not requests:
@@ -317,7 +316,7 @@ class BrowserConnection:
 
     def _pass_on(self, frame: Frame, denied: set[Sent]) -> bytes:
         """The frame to forward to the cluster. The caller is set here, whatever the browser claims."""
-        kind, id, number, _, version, key, body = frame
+        kind, id, body = frame.kind, frame.message_id, frame.body
         if kind == SlotType.PING:
             self.send_frame(HEADER.pack(HEADER.size + len(body), SlotType.PONG, id) + body)
         elif kind == SlotType.OPEN:
@@ -326,19 +325,34 @@ class BrowserConnection:
             return frames.close_session(self.address)
         elif kind not in (SlotType.QUERY, LIVE, PATCHED):
             return self._command(frame, denied)
-        elif id not in self.server.exposure.queries:
-            self._fail_query(frame, Status.UNKNOWN_MESSAGE, self._unlisted("query", id))
-        elif not self.caller and self.server.exposure.needs_login(self.server.exposure.queries[id]):
-            self._fail_query(frame, Status.FORBIDDEN, self.server.exposure.login_reason(id))
-        elif reason := self.server.exposure.refusal(
-            self.server.exposure.queries[id], version, body
-        ):
-            self._fail_query(frame, Status.BAD_REQUEST, reason)
-        elif kind != SlotType.QUERY:
-            self._watch(frame)
         else:
+            return self._query(frame)
+        return b""
+
+    def _query(self, frame: Frame) -> bytes:
+        exposure, id = self.server.exposure, frame.message_id
+        route = exposure.queries.get(id)
+        if route is None:
+            self._fail_query(frame, Status.UNKNOWN_MESSAGE, self._unlisted("query", id))
+        elif not self.caller and exposure.needs_login(route):
+            self._fail_query(frame, Status.FORBIDDEN, exposure.login_reason(id))
+        elif isinstance(checked := checked_frame(route, frame, self._frame_bytes_max), Outcome):
+            self._fail_query(frame, *self._failure(checked))
+        elif frame.kind != SlotType.QUERY:
+            self._watch(checked)
+        else:
+            _, _, number, _, version, key, body = checked
             return frames.query(id, self.address, number, key, body, version, self.caller)
         return b""
+
+    @property
+    def _frame_bytes_max(self) -> int:
+        return self.server.calls.frame_bytes_max - len(self.caller)
+
+    def _failure(self, outcome: Outcome) -> tuple[int, str, bytes]:
+        status, body = outcome.status, outcome.body
+        details = self.server.exposure.rejection_frame(status, body)
+        return status, self.server.reason(status, body).decode(), details
 
     def _command(self, frame: Frame, denied: set[Sent]) -> bytes:
         kind, id, number, unanswered, version, key, body = frame
@@ -351,8 +365,10 @@ class BrowserConnection:
             return self._fail_command(
                 frame, Status.FORBIDDEN, self.server.exposure.login_reason(id)
             )
-        if reason := self.server.exposure.refusal(route, version, body):
-            return self._fail_command(frame, Status.BAD_REQUEST, reason)
+        if kind != CANCEL_WILL:
+            if isinstance(checked := checked_frame(route, frame, self._frame_bytes_max), Outcome):
+                return self._fail_command(frame, *self._failure(checked))
+            version, body = checked.version, checked.body
         is_overdrawn = kind != CANCEL_WILL and self.server.actor_quota.is_overdrawn(
             self._quota, route
         )
@@ -380,12 +396,12 @@ class BrowserConnection:
             return SetWill(present, grace_ns, command, former_owner=absent, is_presence=True)
         return SetWill(absent, 0, command, former_owner=present, is_presence=True)
 
-    def _fail_command(self, frame: Frame, status: int, reason: str) -> bytes:
+    def _fail_command(self, frame: Frame, status: int, reason: str, details: bytes = b"") -> bytes:
         """A session's numbers have no gaps, so an empty command takes this one's place. If another
         web server has passed the real one on before, the cluster repeats its reply."""
         if len(self._failures) >= FAILURES_MAX:
             del self._failures[next(iter(self._failures))]
-        self._failures[frame.number] = status, reason
+        self._failures[frame.number] = status, reason, details
         return frames.command(SYSTEM, self.address, frame.number, frame.unanswered, NO_KEY, b"")
 
     def take_refusal(self, refused: bytes) -> None:
@@ -400,9 +416,10 @@ class BrowserConnection:
         frame = Frame(SlotType.COMMAND, SYSTEM, number, unanswered, 0, NO_KEY, b"")
         self.server.link.send(self._fail_command(frame, HTTPStatus.INSUFFICIENT_STORAGE, NO_ROOM))
 
-    def _fail_query(self, frame: Frame, status: int, reason: str) -> None:
+    def _fail_query(self, frame: Frame, status: int, reason: str, details: bytes = b"") -> None:
         kind = SlotType.ANSWER if frame.kind == SlotType.QUERY else LIVE
-        self.send_frame(reply_frame(kind, frame.number, (0, 0), status, 0, 0, reason.encode()))
+        answer = reply_frame(kind, frame.number, (0, 0), status, 0, 0, reason.encode())
+        self.send_frame(answer + details)
 
     def _unlisted(self, what: str, id: int) -> str:
         name = self.server.exposure.name_of(id)
@@ -497,10 +514,11 @@ class BrowserConnection:
         if self._failures:
             _, _, _, _, number, index, ordinal, status, _ = REPLY.unpack_from(frame)
             if status == Status.UNKNOWN_MESSAGE and number in self._failures:
-                status, reason = self._failures[number]
+                status, reason, details = self._failures[number]
                 frame = reply_frame(
                     SlotType.REPLY, number, (index, ordinal), status, 0, 0, reason.encode()
                 )
+                frame += details
         self.send_frame(frame)
 
     def send_query_answer(self, frame: bytes) -> None:

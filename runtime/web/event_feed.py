@@ -120,15 +120,15 @@ class EventFeed:
         stream = self.streams.get(event.actor_type)
         if not self._retained_left:
             if stream is not None and stream.live:
-                self._keep(stream, event, may_be_old=False)
+                self._keep(stream, event)
             return
         self._retained_left -= 1
         if stream is not None and stream is self._retained:
-            self._keep(stream, event, may_be_old=True)
+            self._keep(stream, event)
         if not self._retained_left:
             self._end_retained()
 
-    def _keep(self, stream: EventStream, event: frames.EventFrame, *, may_be_old: bool) -> None:
+    def _keep(self, stream: EventStream, event: frames.EventFrame) -> None:
         frame = b""
         try:
             if event.message_id in stream.listed:
@@ -136,7 +136,7 @@ class EventFeed:
                     stream.lost(event.position)
                     return
                 event.audience = audience
-                frame = self.exposure.event_frame(event, may_be_old=may_be_old)
+                frame = self.exposure.event_frame(event)
         except Unreadable as error:
             if not self.may_skip(event.position[0], error):
                 self.pause()

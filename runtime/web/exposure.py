@@ -1,10 +1,11 @@
 """The messages of one build that browsers may send and receive.
 
-Guarantees: a reply or an event reaches a page in the version of this build, without the text of an
-internal exception and without the audience of a private event.
+Guarantees: a reply or an event reaches a page as this build declares it, whatever else the handler's
+value held. It has neither the text of an internal exception nor the audience of a private event.
 """
 
 import re
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -14,13 +15,16 @@ from ...actors.access import ANYONE, OWNER, USERS, class_guard
 from ...actors.access.private_events import encode_audience
 from ...actors.app import App
 from ...actors.codec.client_json import encode_for_clients
+from ...actors.codec.integers import encode_sorted
+from ...actors.codec.message_codec import codec_for
 from ...actors.message import is_boxed
 from ...actors.protocol.rejection import details_in, without_details
-from ...actors.protocol.slot_layout import EVENT, SlotType, Status
+from ...actors.protocol.slot_layout import EVENT, HEADER, SlotType, Status
 from ...actors.rejections import boxes_of, read_fields
-from ...actors.schema.routes import Route, encode_body
+from ...actors.schema.routes import Route
+from ...actors.system_messages.web_requests import Outcome
 from ..protocol.client_frames import EventFrame
-from .extreme_numbers import extreme_number, may_be_extreme
+from .browser_protocol import REJECTION
 from .web_schema import web_schema
 
 LOGIN_NEEDED = "These events are for users who are logged in."
@@ -34,6 +38,12 @@ VALIDATION_ERRORS = (b"ValidationError", b"DecodeError", b"ValueError")
 
 class Unreadable(Exception):
     """This build cannot decode a reply or an event. Probably a newer one wrote it."""
+
+
+class DeclaredOutcome(Outcome):
+    """A successful outcome that a page may see as it is."""
+
+    __slots__ = ()
 
 
 @define(eq=False)
@@ -127,16 +137,6 @@ class Exposure:
             return encode_audience([str(self.app.decode_key(event.actor_type, event.key))])
         return None if guard.is_function else b""
 
-    def refusal(self, route: Route, version: int, body: bytes) -> str | None:
-        """Why a page may not send this body, although the cluster would accept it."""
-        if not may_be_extreme(route.message):
-            return None
-        try:
-            message = route.decoder(version)(body)
-        except Exception:  # noqa: BLE001 (the cluster refuses it, with the reason)
-            return None
-        return extreme_number(message)
-
     def name_of(self, id: int) -> str:
         """The name of a message, for an error."""
         cls = self.app.messages.get(id)
@@ -161,17 +161,30 @@ class Exposure:
             for field, value in fields.items()
         }
 
-    def is_current(self, id: int, version: int) -> bool:
-        """Whether this build writes the message in this version. Id 0 is the reply None."""
-        return id == 0 or (version == self.app.versions.get(id, 0) and id in self.app.messages)
-
-    def current(self, id: int, version: int, body: bytes, *, may_be_old: bool = False) -> bytes:
-        """A body as this build writes it. One that `may_be_old` gets the defaults of the fields
-        that were added since. Raises Unreadable."""
-        if id == 0 or (self.is_current(id, version) and not may_be_old):
+    def current(self, id: int, version: int, body: bytes) -> bytes:
+        """A body as this build declares it: with the defaults of the fields that it lacked, and
+        without those of a subclass, an actor or a dict. Id 0 is None. Raises Unreadable."""
+        if id == 0:
             return body
+        if id in self.app.messages and version == self.app.versions.get(id, 0):
+            codec = codec_for(self.app.messages[id])
+            message = codec and codec.decode(body)
+            if codec and message is not None and (declared := codec.encode(message)):
+                return declared
         value, cls = self.decode(id, version, body), self.app.messages[id]
-        return encode_body(cls(value) if is_boxed(cls) else value)
+        try:
+            return encode_sorted(cls(value) if is_boxed(cls) else value)
+        except Exception as error:  # A hook or a default may have left any value in a field.
+            raise Unreadable(self.name_of(id)) from error
+
+    def declared(self, outcome: Outcome) -> Outcome:
+        """The DeclaredOutcome; or the outcome itself, if it is a failure or cannot be decoded."""
+        id = outcome.message_id
+        if not outcome.status:
+            with suppress(Unreadable):
+                body = self.current(id, outcome.version, outcome.body)
+                return DeclaredOutcome(outcome.status, id, self.app.versions.get(id, 0), body)
+        return outcome
 
     def rejection(self, status: int, body: bytes) -> tuple[str, dict[str, Any]] | None:
         """The name and the declared fields of a subclass of `Rejected`."""
@@ -185,10 +198,17 @@ class Exposure:
         values = read_fields(cls, details)
         return name, {field: values[field] for field in boxes_of(cls) if field in values}
 
-    def event_frame(self, event: EventFrame, *, may_be_old: bool) -> bytes:
+    def rejection_frame(self, status: int, body: bytes) -> bytes:
+        """What follows a page's reply if its error is a subclass of `Rejected`; else nothing."""
+        if (rejection := self.rejection(status, body)) is None:
+            return b""
+        details = b"".join(map(encode_sorted, rejection))
+        return HEADER.pack(HEADER.size + len(details), REJECTION, 0) + details
+
+    def event_frame(self, event: EventFrame) -> bytes:
         """An event as pages get it. Raises Unreadable."""
         id, key = event.message_id, event.key
-        body = self.current(id, event.version, event.body, may_be_old=may_be_old)
+        body = self.current(id, event.version, event.body)
         head = EVENT.size + len(key) + len(body), SlotType.EVENT, id, *event.position
         version = self.app.versions.get(id, 0)
         return EVENT.pack(*head, event.actor_type, len(key), version, event.time_ns) + key + body

@@ -22,6 +22,7 @@ from aiohttp import web
 from attrs import define, field
 
 from ...actors.codec.json_values import encode_json
+from ...actors.errors import Rejected
 from ...actors.limit_warnings import REQUEST_REMEDY
 from ...actors.post import EncodedCommand
 from ...actors.protocol.failure import describe_error
@@ -40,6 +41,7 @@ from .idempotency_keys import IdempotencyKeys
 from .json_requests import (
     Problem,
     bad_request,
+    fields_of_body,
     key_of,
     message_of_body,
     message_of_parameters,
@@ -47,6 +49,7 @@ from .json_requests import (
 )
 from .logins import READ_ONLY, Login, LoginFailed, LoginRequest, LoginWatch
 from .openapi import openapi
+from .page_arguments import rejected
 from .page_events import RUN_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -176,6 +179,8 @@ class HttpApi:
                     if outcome.status not in (Status.OK, Status.REJECTED, KEY_REUSED):
                         tracing.note_failure(Status(outcome.status).name)
                 return await self._respond(index, outcome)
+        except Rejected as error:
+            return await self._respond(0, rejected(error))
         except TooLarge as error:
             raise _too_large(str(error)) from None
         except NoRoom as error:
@@ -232,42 +237,65 @@ class HttpApi:
     async def _ask(
         self, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
     ) -> tuple[int, Outcome]:
-        server, name = self._server, client.login.caller
-        message, fields = message_of_body(route.message, body)
-        command, caller = self._encoded(route, key, message), name.encode()
-        guest = client.login.guest
-        account = b"" if guest is None else _digest(client.account.encode(errors="surrogatepass"))
-        # A guest's address may change between two attempts, so only a group has its own key space.
-        space = account if guest is not None and guest.group else caller
-        digest = _digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + space)
+        server, caller = self._server, client.login.caller.encode()
+        try:
+            message, fields = message_of_body(route.message, body)
+            command = self._encoded(route, key, message)
+        except (Problem, Rejected):
+            # An earlier attempt may have been valid, at another time or under another build.
+            if idempotency_key:
+                empty = EncodedCommand(cast(Any, route.actor.key.__name__), key, 0, 0, b"")
+                once = self._once(client, route, empty, fields_of_body(body), idempotency_key)
+                reply = await self._keys.recall(once, caller)
+                if reply and (outcome := system_reply(RunOnce, reply)):
+                    return reply.index, outcome
+            raise
+        once = (
+            self._once(client, route, command, fields, idempotency_key) if idempotency_key else None
+        )
         # A retry gets its stored reply, even if the first attempt has used up the quota.
         if (
             client.account
             and await self._has_too_many_actors(client, route, key)
-            and not (idempotency_key and await self._keys.may_be_used(digest))
+            and not (once and await self._keys.may_be_used(once.key))
         ):
             raise too_many("This caller has created too many actors.", 60)
         plain = command.message_id, command.version, key, command.body, caller
-        if not idempotency_key:
+        if once is None:
             return _outcome(await server.calls.command(*plain, may_fail=True))
-        # Those who share a key space differ in the fingerprint, so that none gets another's reply.
-        sender = client.token if server.config.has_tokens and not name else ""
-        if account and not space:
-            sender = _digest(account + client.token.encode(errors="surrogatepass")).hex()
-        request = route.actor.id, key, command.message_id, fields, sender
-        fingerprint = _digest(msgspec.json.encode(request, order="sorted"))
-        limits = server.limits
-        keys_max = limits.caller_keys_max if client.account else limits.anonymous_keys_max
-        once = RunOnce(digest, fingerprint, keys_max, command, with_details=True, guest=account)
         reply = await self._keys.run_once(once, caller)
         if reply is None:
             raise too_many("This caller has used too many idempotency keys within an hour.", 60)
         if reply.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
             # Before cluster version 6, a key is a session with one request.
-            return _outcome(await server.calls.command(*plain, session=digest))
+            return _outcome(await server.calls.command(*plain, session=once.key))
         outcome = system_reply(RunOnce, reply)
         tracing.note_reply(reply)
         return _outcome(reply) if outcome is None else (reply.index, outcome)
+
+    def _once(
+        self,
+        client: Client,
+        route: Route,
+        command: EncodedCommand,
+        fields: object,
+        idempotency_key: str,
+    ) -> RunOnce:
+        """The fingerprint is of the fields as they were sent, since a default may be random."""
+        server, name, guest = self._server, client.login.caller, client.login.guest
+        account = b"" if guest is None else _digest(client.account.encode(errors="surrogatepass"))
+        # A guest's address may change between two attempts, so only a group has its own key space.
+        space = account if guest is not None and guest.group else name.encode()
+        digest = _digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + space)
+        # Those who share a key space differ in the fingerprint, so that none gets another's reply.
+        sender = client.token if server.config.has_tokens and not name else ""
+        if account and not space:
+            sender = _digest(account + client.token.encode(errors="surrogatepass")).hex()
+        request = route.actor.id, command.key, route.message_id, fields, sender
+        fingerprint = _digest(msgspec.json.encode(request, order="sorted"))
+        limits = server.limits
+        keys_max = limits.caller_keys_max if client.account else limits.anonymous_keys_max
+        return RunOnce(digest, fingerprint, keys_max, command, with_details=True, guest=account)
 
     async def _has_too_many_actors(self, client: Client, route: Route, key: bytes) -> bool:
         actors, quota = self._server.actor_quota, self._server.quotas.of(client.account)
@@ -292,10 +320,11 @@ class HttpApi:
         reply = outcome.message_id, outcome.version, outcome.body
         try:
             try:
-                server.exposure.current(*reply)
+                text = server.exposure.json_of(*reply)
             except Unreadable:
                 await server.check_build(index)
-            return web.json_response(body=server.exposure.json_of(*reply))
+                text = server.exposure.json_of(*reply)
+            return web.json_response(body=text)
         except Unreadable as error:
             server.may_skip(index, error)
             detail = "The request was executed, but the web server cannot decode the reply."

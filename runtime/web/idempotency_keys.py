@@ -58,15 +58,20 @@ class IdempotencyKeys:
         try:
             return await self.calls.system_command(request, caller, may_fail=True)
         except NoRoom:
-            if not await self.may_be_used(request.key):
+            if (reply := await self.recall(request, caller)) is None:
                 raise
-            # No actor takes an empty command, so full memory does not refuse it.
-            empty = evolve(request.command, message_id=0, body=b"")
-            reply = await self.calls.system_command(evolve(request, command=empty), caller)
-            outcome = system_reply(RunOnce, reply)
-            if outcome is not None and outcome.status == Status.UNKNOWN_MESSAGE:
-                raise  # The key has just expired.
             return reply
+
+    async def recall(self, request: RunOnce, caller: bytes) -> Response | None:
+        """The reply that is stored for the request's key, if there is one. It runs no command."""
+        if not await self.may_be_used(request.key):
+            return None
+        # No actor takes an empty command, so full memory does not refuse it.
+        empty = evolve(request.command, message_id=0, body=b"")
+        reply = await self.calls.system_command(evolve(request, command=empty), caller)
+        outcome = system_reply(RunOnce, reply)
+        has_expired = outcome is not None and outcome.status == Status.UNKNOWN_MESSAGE
+        return None if has_expired else reply
 
     def _postpone_probe(self, caller: bytes) -> None:
         self._probe_at_s[caller] = asyncio.get_running_loop().time() + PROBE_S

@@ -1,6 +1,7 @@
 """Turns the parts of an HTTP request into a key and a message, or into a Problem with a 4xx status.
 
 A request is held to the same rules as a WebSocket frame: a field that its class lacks is an error.
+A constructor's `Rejected` passes through.
 """
 
 from collections.abc import Callable, Iterable
@@ -18,11 +19,11 @@ from ...actors.codec.former_names import former_names_of
 from ...actors.codec.json_input import (
     alternatives,
     decode_exactly,
-    decode_json,
     from_bare_text,
-    from_plain,
 )
 from ...actors.codec.unknown_fields import unknown_field
+from ...actors.errors import Rejected
+from ...actors.fields.arguments import built_from_json, built_from_plain
 from ...actors.schema.routes import encode_key
 from ..protocol.client_frames import KEY_BYTES_MAX
 
@@ -84,10 +85,15 @@ def key_of(kind: type, segment: str) -> bytes:
     return key
 
 
+def fields_of_body(body: bytes) -> Any:
+    """The plain values in a JSON body, as they were sent. Raises Problem."""
+    return _validated(lambda: msgspec.json.decode(body))
+
+
 def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
     """The message in a JSON body, and its plain values. Raises Problem."""
-    plain = _validated(lambda: msgspec.json.decode(body))
-    message = _validated(lambda: decode_json(body, cls))
+    plain = fields_of_body(body)
+    message = _validated(lambda: built_from_json(body, cls))
     _check_fields(plain, cls)
     return message, plain
 
@@ -111,7 +117,7 @@ def message_of_parameters(cls: type[object], parameters: Iterable[tuple[str, str
     for name, form in forms.items():
         if form.is_implied:
             plain.setdefault(name, None if _is_optional(form.type) else [])
-    message = _validated(lambda: from_plain(plain, cls, strict=False))
+    message = _validated(lambda: built_from_plain(plain, cls, strict=False))
     _check_fields(plain, cls)
     return message
 
@@ -136,6 +142,8 @@ def _takes_text(members: list[inspect.Type]) -> bool:
 def _validated(decode: Callable[[], Any]) -> Any:
     try:
         return decode()
+    except Rejected:
+        raise
     except (msgspec.MsgspecError, UnicodeError) as error:
         raise bad_request(str(error)) from None
     except RecursionError:

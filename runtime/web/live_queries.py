@@ -189,6 +189,8 @@ class LiveQueries:
     count_max: int
     charge: Callable[[Any, int], float] = lambda connection, size: 0.0
     """Counts a large answer against a caller's rate, and returns the seconds until it is paid for."""
+    convert: Callable[[Outcome], Outcome] = lambda outcome: outcome
+    """Makes a run's outcome into what pages may see, once for all of them."""
     frame_bytes_max: int = 1024
     """The smallest possible limit, until the cluster has reported its own."""
     results: Results = field(factory=Results, init=False)
@@ -419,8 +421,10 @@ class LiveQueries:
 
     def _take_answer(self, run: Run, answer: frames.Answer, now_s: float) -> None:
         tracked = system_reply(TrackQuery, answer) if run.is_tracked else None
-        outcomes = _outcomes(run, answer, tracked)
-        size_bytes = len(answer.body if tracked is None else tracked.outcome.body)
+        whole = Outcome(answer.status, answer.message_id, answer.version, answer.body)
+        shared = self.convert(whole if tracked is None else tracked.outcome)
+        outcomes = _outcomes(run, shared, tracked)
+        size_bytes = len(shared.body)
         result = Result(answer.index, Reads.of(tracked), size_bytes)
         if not run.is_tracked or (tracked is not None and tracked.reads_time):
             result.expires_s = now_s
@@ -457,13 +461,12 @@ class LiveQueries:
         return (math.floor(paid_s / interval_s) + 1) * interval_s
 
 
-def _outcomes(run: Run, answer: frames.Answer, tracked: Tracked | None) -> dict[LiveQuery, Outcome]:
+def _outcomes(run: Run, shared: Outcome, tracked: Tracked | None) -> dict[LiveQuery, Outcome]:
     """Return the outcome for each caller of a run whom the answer is for."""
     if tracked is None:
         if len(run.watches) > 1:
             return {}  # The run has failed as a whole, perhaps because of one caller.
-        outcome = Outcome(answer.status, answer.message_id, answer.version, answer.body)
-        return dict.fromkeys(run.watches, outcome)
+        return dict.fromkeys(run.watches, shared)
     refusals = dict(tracked.refusals)
     outcomes: dict[LiveQuery, Outcome] = {}
     admitted: list[LiveQuery] = []
@@ -473,4 +476,4 @@ def _outcomes(run: Run, answer: frames.Answer, tracked: Tracked | None) -> dict[
         else:
             admitted.append(query)
     answered = admitted if tracked.is_shared else admitted[:1]
-    return outcomes | dict.fromkeys(answered, tracked.outcome)
+    return outcomes | dict.fromkeys(answered, shared)

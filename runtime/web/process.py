@@ -22,8 +22,7 @@ from aiohttp import web
 from ...actors.app import App
 from ...actors.protocol.failure import describe_error
 from ...actors.protocol.rejection import without_details
-from ...actors.protocol.slot_layout import HEADER, REPLY, SlotType, Status
-from ...actors.schema.routes import encode_body
+from ...actors.protocol.slot_layout import REPLY, SlotType, Status
 from ...actors.system_messages.web_requests import Outcome, ReadChanges, WebLoad
 from ..client.reconnecting.reconnect import Addresses, parse
 from ..client.transport.credentials import accepts_older_members
@@ -35,12 +34,12 @@ from ..serving.token_bucket import Bucket
 from .active_build import ActiveBuild
 from .actor_quota import ActorQuota
 from .browser_connection import SESSION, BrowserConnection
-from .browser_protocol import LIVE, REJECTION, Build, Lost, Welcome, reply_frame
+from .browser_protocol import LIVE, Build, Lost, Welcome, reply_frame
 from .cluster_calls import ClusterCalls
 from .cluster_link import ClusterLink
 from .config import WebConfig
 from .event_feed import EventFeed
-from .exposure import INTERNAL_ERROR, Exposure, Unreadable, is_internal
+from .exposure import INTERNAL_ERROR, DeclaredOutcome, Exposure, Unreadable, is_internal
 from .live_answers import RecentPatches
 from .live_queries import INTERVAL_S, LiveQueries
 from .logins import Logins
@@ -83,6 +82,7 @@ class WebServer:
             self._send_live,
             self.limits.live_queries_max,
             charge=BrowserConnection.charge_answer,
+            convert=lambda outcome: self.exposure.declared(outcome),
         )
         self.silence = SilenceWatch(self.limits)
         self.patches = RecentPatches()
@@ -232,10 +232,7 @@ class WebServer:
             status, id, body = Status.ANSWER_FORGOTTEN, 0, UNREADABLE
         version = self.exposure.app.versions.get(id, 0)
         frame = reply_frame(kind, number, position, status, id, version, body)
-        if rejection := self.exposure.rejection(status, outcome.body):
-            details = encode_body(rejection[0]) + encode_body(rejection[1])
-            frame += HEADER.pack(HEADER.size + len(details), REJECTION, 0) + details
-        return frame
+        return frame + self.exposure.rejection_frame(status, outcome.body) if status else frame
 
     def _send_live(
         self, connection: BrowserConnection, outcomes: dict[int, Outcome], index: int
@@ -246,7 +243,7 @@ class WebServer:
             return False
         answers: dict[int, tuple[int, Outcome] | bytes] = {}
         for number, outcome in outcomes.items():
-            if not outcome.status and self.exposure.is_current(outcome.message_id, outcome.version):
+            if isinstance(outcome, DeclaredOutcome):
                 answers[number] = index, outcome
             elif frame := self._visible(LIVE, number, (index, 0), outcome):
                 answers[number] = frame
@@ -350,7 +347,7 @@ class WebServer:
     def _send_reply(self, connection: BrowserConnection, kind: int, frame: bytes) -> None:
         _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)
         visible = frame
-        if status or not self.exposure.is_current(id, version):
+        if status or id:
             outcome = Outcome(status, id, version, frame[REPLY.size :])
             visible = self._visible(kind, number, (index, ordinal), outcome)
         if visible and kind == SlotType.REPLY:

@@ -8,7 +8,7 @@ import difflib
 import json
 import re
 import zlib
-from collections.abc import Collection, Iterator, Sized
+from collections.abc import Callable, Collection, Iterator, Sized
 from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
@@ -19,7 +19,7 @@ from attrs import define
 from msgspec import inspect
 
 from ...app import App
-from ...codec.integers import encode
+from ...codec.integers import encode, encode_sorted
 from ...codec.json_input import (
     NESTING,
     alternatives,
@@ -31,6 +31,8 @@ from ...codec.records import is_record
 from ...codec.state_json import to_state
 from ...codec.unknown_fields import unknown_field
 from ...errors import Rejected
+from ...fields.arguments import built_from_plain
+from ...fields.constructors import constructor_of, needs_constructors
 from ...limits import ANSWER_BYTES_MAX
 from ...machine_state.state import State
 from ...message import is_boxed
@@ -229,13 +231,18 @@ def _value_of(text: str, info: inspect.Type, name: str) -> Any:
     return first_fitting(_readings(text, info), info, name)
 
 
-def first_fitting(readings: Iterator[tuple[object, bool]], info: inspect.Type, name: str) -> Any:
+def first_fitting(
+    readings: Iterator[tuple[object, bool]],
+    info: inspect.Type,
+    name: str,
+    read: Callable[..., Any] = from_plain,
+) -> Any:
     """The first reading that has this type. Raises Rejected, with the error of the first of all."""
     hint, errors = places.list_hint_of(info), list[str]()
     try:
         for plain, is_strict in readings:
             try:
-                (value,) = from_plain([plain], hint, strict=is_strict, is_typed=True)
+                (value,) = read([plain], hint, strict=is_strict, is_typed=True)
             except Exception as error:  # noqa: BLE001 (a validator may raise anything)
                 errors.append(str(error).replace(" - at `$[0]`", "").replace("`$[0]", f"`{name}"))
                 continue
@@ -278,14 +285,26 @@ def _prepared(route: Route, key: bytes, arguments: list[str]) -> requests.Prepar
             raise Rejected(f"{method.name} has no parameter {name}{_hint(name, fields)}")
         if name in values:
             raise Rejected(f"{name} is given twice")
-        values[name] = _value_of(text, fields[name].type, name)
+        info = fields[name].type
+        values[name] = first_fitting(_readings(text, info), info, name, built_from_plain)
     if missing := [name for name, field in fields.items() if field.required and name not in values]:
         raise Rejected(f"{_usage(route)} needs {', '.join(missing)}")
-    # The map of the given fields is how the message is encoded, and the others keep their defaults.
     key_type: Any = route.actor.key.__name__
-    body = encode(values)
+    body = _body_of(route, values)
     command = EncodedCommand(key_type, key, route.message_id, route.versions.current, body)
     return requests.PreparedCall(command, method.name, method.kind == "query", method.internal)
+
+
+def _body_of(route: Route, values: dict[str, Any]) -> bytes:
+    constructor = constructor_of(route.message)
+    if constructor is None or not needs_constructors(route.message):
+        return encode(values)  # A message is a map of its fields, and those left out have defaults.
+    try:
+        return encode_sorted(constructor(values))
+    except Rejected:
+        raise
+    except Exception as error:  # noqa: BLE001 (a validator may raise anything)
+        raise Rejected(f"{_usage(route)}: {describe_error(error)}") from None
 
 
 def _parameters(route: Route) -> str:

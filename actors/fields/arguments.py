@@ -1,0 +1,164 @@
+"""Builds a request's arguments as a Python caller would, for pages, HTTP, imports and `leftfold call`.
+
+Guarantees: each object comes from one call of its class, inner objects first, with values of the
+declared types. What was sent for a field that the constructor does not take is ignored, since a page
+may send back a record that it has received. A class that cannot be called with its fields is only
+decoded, and its author gets W306.
+
+This happens before a request is logged. A replica's decoder calls no constructor, so a constructor
+need not be deterministic, and may change between builds.
+
+A wrong value raises `msgspec.ValidationError`, as does a constructor's ValueError or TypeError. Any
+other exception of a constructor, such as `Rejected`, passes through. Callers look for unknown fields.
+"""
+
+from collections.abc import Callable
+from typing import Any, TypeVar, cast
+
+import msgspec
+from attrs import frozen
+from msgspec import inspect
+
+from ..codec.containers import NamedTupleType, TypedDictType, is_collection
+from ..codec.json_input import (
+    alternatives,
+    decode_exactly,
+    decode_json,
+    from_plain,
+    item_types,
+    record_type,
+    translated,
+    type_info,
+    with_current_names,
+)
+from ..codec.records import field_names, is_record
+from ..codec.unions import decode_member
+from ..errors import Rejected
+from .constructors import class_of, constructor_of, field_hints, needs_constructors
+
+T = TypeVar("T")
+ROOT = "$"
+AT = " - at `"
+"""In msgspec's errors, the path of the value follows this."""
+
+
+def built_from_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
+    """The message in a JSON document."""
+    if needs_constructors(cls):
+        return built_from_plain(decode_exactly(text), cls)
+    return decode_json(text, cls)
+
+
+def built_from_plain(
+    data: object, cls: type[T], *, strict: bool = True, is_typed: bool = False
+) -> T:
+    """The value in parsed JSON. The options are those of `from_plain`."""
+    if not needs_constructors(cls):
+        return from_plain(data, cls, strict=strict, is_typed=is_typed)
+    data = translated(data, cls, strict=strict, is_typed=is_typed)
+    return _Builder(native_types=()).value(data, type_info(cls), cls, ROOT)
+
+
+def built_from_msgpack(data: object, cls: type[T]) -> T:
+    """The message in msgpack that was decoded without types."""
+    data = with_current_names(data, cls)
+    return _Builder(native_types=(bytes,)).value(data, type_info(cls), cls, ROOT)
+
+
+@frozen
+class _Builder:
+    """Replaces the data of each class with an instance, which msgspec then takes as it is."""
+
+    native_types: tuple[type, ...]
+    """Those that the format has, so that no string stands for them."""
+
+    def value(self, data: object, info: inspect.Type, hint: Any, path: str) -> Any:
+        return _located(path, self._convert, self._with_instances(data, info, path), hint)
+
+    def _with_instances(self, data: Any, info: inspect.Type, path: str) -> Any:
+        """Data that does not fit is left for msgspec to refuse."""
+        cls = data.__class__
+        if issubclass(cls, list | tuple):
+            return self._array(data, alternatives(info), path)
+        if issubclass(cls, dict):
+            return self._object(data, alternatives(info), path)
+        if is_record(cls) and needs_constructors(cls):  # JSON's pairs have their keys decoded.
+            fields = {name: getattr(data, name) for name in field_names(cls)}
+            return self._object(fields, alternatives(info), path)
+        return data
+
+    def _array(self, items: Any, members: list[inspect.Type], path: str) -> Any:
+        named = next((each for each in members if isinstance(each, NamedTupleType)), None)
+        if named and needs_constructors(named.cls) and len(items) <= len(named.fields):
+            names = (field.name for field in named.fields)
+            return self._instance(dict(zip(names, items, strict=False)), named, path)
+        if (types := item_types(members)) is None:
+            return items
+        typed = enumerate(zip(items, types, strict=False))
+        return tuple(self._with_instances(*item, f"{path}[{at}]") for at, item in typed)
+
+    def _object(self, data: Any, members: list[inspect.Type], path: str) -> Any:
+        if mapping := next((each for each in members if isinstance(each, inspect.DictType)), None):
+            path += "[...]"
+            keys = (self._with_instances(key, mapping.key_type, path) for key in data)
+            items = (self._with_instances(item, mapping.value_type, path) for item in data.values())
+            return dict(zip(keys, items, strict=True))
+        record = record_type(data, members)
+        if record is None or not needs_constructors(record.cls):
+            return data
+        if isinstance(record, TypedDictType):
+            return self._fields(data, record.fields, path)
+        return self._instance(data, record, path)
+
+    def _fields(self, data: Any, fields: tuple[inspect.Field, ...], path: str) -> dict[str, Any]:
+        return {
+            field.name: self._with_instances(data[field.name], field.type, f"{path}.{field.name}")
+            for field in fields
+            if field.name in data
+        }
+
+    def _instance(self, data: Any, info: inspect.DataclassType | NamedTupleType, path: str) -> Any:
+        constructor = constructor_of(class_of(info))
+        if constructor is None:
+            fields = self._fields(data, info.fields, path)
+            plain = [*fields.values()] if isinstance(info, NamedTupleType) else fields
+            return _located(path, self._convert, plain, info.cls)
+        hints, values = field_hints(info.cls), dict[str, Any]()
+        for field in info.fields:
+            name = field.name
+            if name not in constructor.parameters:
+                continue
+            if name in data:
+                values[name] = self.value(data[name], field.type, hints[name], f"{path}.{name}")
+            elif field.required and constructor.parameters[name] not in constructor.optional:
+                raise _invalid(f"Object missing required field `{name}`", path)
+        return _located(path, constructor, values)
+
+    def _convert(self, data: object, hint: Any) -> Any:
+        return msgspec.convert(data, hint, builtin_types=self.native_types, dec_hook=self._custom)
+
+    def _custom(self, hint: Any, data: object) -> object:
+        if is_collection(hint):
+            return hint.build(self._convert(data, hint.plain))
+        is_built = type(data) in hint.classes.values()
+        return data if is_built else decode_member(hint, data, self._convert)
+
+
+def _located(path: str, function: Callable[..., T], *arguments: object) -> T:
+    """Call a function, and add the path to its complaint about a value."""
+    try:
+        return function(*arguments)
+    except Rejected:
+        raise
+    except msgspec.ValidationError as error:
+        problem, _, inner = str(error).partition(AT + ROOT)
+        raise _invalid(problem, path + inner.removesuffix("`")) from None
+    except (ValueError, TypeError) as error:
+        if type(error).__module__.startswith("pydantic") and hasattr(error, "errors"):
+            first = cast(Any, error).errors()[0]  # Its own text has several lines, and a link.
+            raise _invalid(first["msg"], ".".join(map(str, (path, *first["loc"])))) from None
+        raise _invalid(str(error), path) from None
+
+
+def _invalid(problem: str, path: str) -> msgspec.ValidationError:
+    return msgspec.ValidationError(problem if path == ROOT else f"{problem}{AT}{path}`")

@@ -1,0 +1,164 @@
+"""How to call a class with the values of its fields, and whether that does more than store them.
+
+arguments.py calls these constructors. Nothing here decides a replicated outcome.
+"""
+
+import dataclasses
+from collections import Counter, deque
+from functools import lru_cache
+from inspect import Parameter, isfunction
+from itertools import takewhile
+from types import GenericAlias
+from typing import Any, get_args, get_origin, get_type_hints
+
+import attrs
+from msgspec import inspect
+
+from ..class_scope import signature_of
+from ..codec.containers import NamedTupleType, TypedDictType, is_named_tuple
+from ..codec.field_types import has_only_scalars
+from ..codec.json_input import type_info
+from ..codec.message_codec import CLASSES_MAX
+from ..codec.records import HOOKS, field_names
+from .constraints import all_members
+from .default_values import DefaultValue
+
+EMPTY_FACTORIES: tuple[object, ...] = (None, list, dict, set, frozenset, tuple, deque, Counter)
+VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+
+
+@attrs.frozen
+class Constructor:
+    """That of a record or a NamedTuple."""
+
+    cls: type
+    parameters: dict[str, str]
+    """By field, the parameter that takes it. The class sets its other fields itself."""
+    optional: frozenset[str] = frozenset()
+    """The parameters that have a default, even if their fields have none."""
+    positional: tuple[str, ...] = ()
+    """The parameters that cannot be passed by name."""
+
+    def __call__(self, fields: dict[str, Any]) -> Any:
+        named = {self.parameters[name]: value for name, value in fields.items()}
+        leading = [named.pop(name) for name in takewhile(named.__contains__, self.positional)]
+        return self.cls(*leading, **named)
+
+
+def class_of(info: inspect.Type) -> Any:
+    """The record or the NamedTuple that a type describes; None for any other type."""
+    if isinstance(info, TypedDictType):
+        return None
+    if isinstance(info, inspect.DataclassType | NamedTupleType):
+        return get_origin(info.cls) or info.cls
+    return None
+
+
+def is_pydantic(cls: object) -> bool:
+    """Whether this is a pydantic dataclass."""
+    return hasattr(cls, "__pydantic_validator__")
+
+
+@lru_cache(CLASSES_MAX)
+def field_hints(hint: Any) -> dict[str, Any]:
+    """The annotations of a class, with the type arguments of a generic one filled in."""
+    cls = get_origin(hint) or hint
+    hints = get_type_hints(cls, include_extras=True)
+    if cls is hint:
+        return hints
+    together: Any = GenericAlias(tuple, (GenericAlias(tuple, cls.__parameters__), *hints.values()))
+    return dict(zip(hints, get_args(together[get_args(hint)])[1:], strict=True))
+
+
+@lru_cache(CLASSES_MAX)
+def constructor_of(cls: Any) -> Constructor | None:
+    """None if the class cannot be called with its fields."""
+    if is_pydantic(cls):
+        return _pydantic_constructor(cls)
+    if is_named_tuple(cls):
+        return _matched(cls, cls.__new__, {name: name for name in cls._fields})
+    if attrs.has(cls):
+        parameters = {field.name: field.alias for field in attrs.fields(cls)}
+    else:
+        parameters = {field.name: field.name for field in dataclasses.fields(cls) if field.init}
+    if "__message_id__" in vars(cls):
+        return Constructor(cls, parameters)
+    return _matched(cls, cls.__init__, parameters) if isfunction(cls.__init__) else None
+
+
+def _matched(cls: type, function: Any, wanted: dict[str, str]) -> Constructor | None:
+    """Match fields to parameters by name. A parameter with another name may stand for a field that
+    is left over, and nothing says how."""
+    _, *declared = signature_of(function).parameters.values()
+    named = {each.name: each for each in declared if each.kind not in VARIADIC}
+    takes_any = any(each.kind is Parameter.VAR_KEYWORD for each in declared)
+    fields = wanted if is_named_tuple(cls) else field_names(cls)
+    parameters = {field: name for field, name in wanted.items() if takes_any or name in named}
+    parameters |= {field: field for field in fields if field in named}
+    optional = frozenset(name for name, each in named.items() if each.default is not each.empty)
+    others = {each.name for each in declared} - {*parameters.values()}
+    if (others & named.keys()) - optional or (others and wanted.keys() - parameters.keys()):
+        return None
+    positional = (each.name for each in declared if each.kind is Parameter.POSITIONAL_ONLY)
+    return Constructor(cls, parameters, optional, (*positional,))
+
+
+def _pydantic_constructor(cls: Any) -> Constructor | None:
+    takes_aliases = getattr(cls, "__pydantic_config__", {}).get("validate_by_alias", True)
+    parameters: dict[str, str] = {}
+    for field in dataclasses.fields(cls):
+        described = cls.__pydantic_fields__.get(field.name)
+        if not field.init or getattr(described, "init", None) is False:
+            continue
+        alias = (takes_aliases and getattr(described, "validation_alias", None)) or field.name
+        names = [name for name in getattr(alias, "choices", [alias]) if isinstance(name, str)]
+        if not names:
+            return None
+        parameters[field.name] = names[0]
+    return Constructor(cls, parameters)
+
+
+@lru_cache(CLASSES_MAX)
+def needs_constructors(hint: Any) -> bool:
+    """Whether decoding a value of this type may have another outcome than constructing it."""
+    if isinstance(hint, type) and has_only_scalars(hint):
+        return _has_own_code(hint)
+    classes = (class_of(member.info) for member in all_members(type_info(hint)))
+    return any(_has_own_code(cls) for cls in classes if cls is not None)
+
+
+def _has_own_code(cls: Any) -> bool:
+    if is_named_tuple(cls):
+        return any("__new__" in vars(base) for base in takewhile(_lacks_fields, cls.__mro__))
+    if is_pydantic(cls) or any(hasattr(cls, name) for name in (*HOOKS, "__attrs_pre_init__")):
+        return True
+    if any(map(_is_handwritten, (cls.__init__, cls.__new__, cls.__setattr__, type(cls).__call__))):
+        return True
+    if attrs.has(cls):
+        return any(
+            field.validator is not None or _may_vary(getattr(field.default, "factory", None))
+            for field in attrs.fields(cls)
+        )
+    return any(
+        not field.init or _may_vary(field.default_factory) for field in dataclasses.fields(cls)
+    )
+
+
+def _lacks_fields(base: type) -> bool:
+    return "_fields" not in vars(base)
+
+
+def _is_handwritten(method: object) -> bool:
+    """Mistaking a generated method for the app's own costs only time."""
+    if not isfunction(method):
+        return False
+    code = method.__code__
+    is_from_attrs = code.co_filename.startswith("<attrs ") or method.__module__ == "attr._make"
+    return not is_from_attrs and not code.co_qualname.startswith("__create_fn__")
+
+
+def _may_vary(factory: object) -> bool:
+    """A default such as a random UUID must be drawn once, and not by each replica."""
+    if factory is dataclasses.MISSING or isinstance(factory, DefaultValue):
+        return False
+    return (get_origin(factory) or factory) not in EMPTY_FACTORIES
