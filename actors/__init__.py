@@ -21,10 +21,11 @@ Returned, @on_returned  commands for other clusters (post.py)
 testing.py (`Folded`) runs an App in a test, without a replica. The example apps are in examples/.
 ledger.py, tickets.py, cache/, cards/, exchange/, fx/ and game/ only lead type checkers there.
 
-The modules at this level are public, and the sources that logs store may import them: limits.py,
-errors.py and float_functions.py, besides those above. lazy_imports.py carries out an app's lazy
-imports, class_scope.py reads its annotations, app_warnings.py and limit_warnings.py warn its author,
-and rejections.py carries its errors to clients. The rest of the implementation is in the folders:
+runtime/public/names.py says which names are public. The modules at this level never move, since the
+sources that logs store may import them: limits.py, errors.py, base_error.py and float_functions.py,
+besides those above. lazy_imports.py carries out an app's lazy imports, class_scope.py reads its
+annotations, app_warnings.py and limit_warnings.py warn its author, and rejections.py carries its errors
+to clients. The rest of the implementation is in the folders:
 
 fix/            FIX messages as classes, and the session as an actor
 access/         who may call a method (`allow=`), and who may receive an event
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
     from .access.web_options import Guest, Unbounded
     from .actor import actor, handler, on_result, on_returned, on_timer, returned, state
     from .app import App
+    from .base_error import LeftfoldError
     from .codec.former_names import Was
     from .context import Context
     from .determinism.handler_code import unchecked
@@ -103,6 +105,7 @@ __all__ = [
     "Guest",
     "Index",
     "Job",
+    "LeftfoldError",
     "PermanentError",
     "Rejected",
     "Retry",
@@ -143,6 +146,7 @@ _NAMES = {
     "access.web_options": "Guest Unbounded",
     "actor": "actor handler on_result on_returned on_timer returned state",
     "app": "App",
+    "base_error": "LeftfoldError",
     "context": "Context",
     "determinism.handler_code": "unchecked",
     "effect": "Cancelled Effect GaveUp PermanentError Retry RetryAfter effect effect_cancelled runs",

@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Any, ClassVar, get_origin
 
 from . import _native
+from .base_error import LeftfoldError
 
 REMEMBERED_MAX = 4_096
 """Of the classes of rejections, and of the names of their attributes."""
@@ -133,7 +134,7 @@ class EffectPending(Rejected):
     """
 
 
-class ActorsError(Exception):
+class ActorsError(LeftfoldError):
     """The base class of errors in defining or running actors.
 
     ```python

@@ -78,8 +78,8 @@ def migration(
     migrations whose unfinished backfills it need not wait for. `after_rollback`: whether to "run" it
     again or to "skip" it, if it returns after a rollback.
 
-    `repeatable`: in a strict app, the same as `after_rollback="run"`. In any other, it may run once
-    more if a rollback has dropped what it wrote.
+    `repeatable` is superseded by `after_rollback="run"`, and means the same in a strict app. In any
+    other app, it lets the migration run once more if a rollback has dropped what it wrote.
     """
     overtaken = listed_names(overtakes, "@migration(overtakes=...)")
     if after_rollback not in ("run", "skip", None):

@@ -24,8 +24,11 @@ from math import inf
 from typing import Any, TypeVar, overload
 
 import msgspec
-from attrs import define, frozen
+from attrs import define, field, frozen
 
+from ..runtime.client.codec import Event as ClientEvent
+from ..runtime.client.errors import FAILURES
+from ..runtime.client.positions import position_in
 from .access import check_caller
 from .access.private_events import decode_audience
 from .app import App
@@ -84,6 +87,7 @@ K = TypeVar("K")
 R = TypeVar("R")
 
 SESSION = b"the tests' own \x01"
+CLUSTER = b"the tests' own \x02"
 AFTER_ALL = (1 << 32) - 1
 """The ordinal of a query, which follows all commands of its entry."""
 START_NS = 1_700_000_000 * SECOND_NS
@@ -107,6 +111,9 @@ class CommandFailed(ActorsError):
     def __str__(self) -> str:
         return self.args[0]  # Not the wording of the client's class.
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _failure, (self.status, self.text), vars(self)
+
 
 class UpgradeRefused(ActorsError, AssertionError):
     """The new App would misread or drop what the old one left, or one of its migrations failed.
@@ -126,10 +133,14 @@ class UpgradeRefused(ActorsError, AssertionError):
 
 @cache
 def _error_class(status: int) -> type[CommandFailed]:
-    from ..runtime.client.errors import FAILURES  # Applications do without the client.
+    """It has the name of the client's class, so whoever imports that name can catch it."""
+    if (of_client := FAILURES.get(status)) is None:
+        return CommandFailed
+    return type(of_client.__name__, (CommandFailed, of_client), {"__module__": "leftfold"})
 
-    bases = (CommandFailed, *filter(None, [FAILURES.get(status)]))
-    return type(bases[-1].__name__, bases, {})
+
+def _failure(status: Status, text: str) -> CommandFailed:
+    return _error_class(status)(status, text)
 
 
 _shown: dict[Any, Any] = {}
@@ -162,16 +173,20 @@ def _issue(listener: Listener) -> None:
 
 
 @frozen
-class Event:
-    """An event as a subscriber sees it."""
+class Event(ClientEvent[Any]):
+    """An event as a subscriber sees it, and also its actor's class and its audience."""
 
-    position: tuple[int, int, int]
+    position: Any
     time_ns: int
     actor: type
     key: Key
     message: Any
     to: tuple[str, ...] | None = None
     """The callers who may receive it; None if it is public."""
+    actor_type: int = field(default=0, kw_only=True, eq=False, repr=False)
+    message_id: int = field(default=0, kw_only=True, eq=False, repr=False)
+    body: bytes = field(default=b"", kw_only=True, eq=False, repr=False)
+    version: int = field(default=0, kw_only=True, eq=False, repr=False)
 
 
 @define
@@ -247,22 +262,23 @@ class Folded:
         """Log time in UTC, as handlers see it in `context.now`. Only `advance` moves it."""
         return datetime_of(self.time_ns)
 
-    def at(self, actor: ActorType[K, A], key: K, *, caller: str = "") -> A:
+    def at(self, actor: ActorType[K, A], key: K, *, caller: str | None = "") -> A:
         """A plain actor as a client sees it: `fold.at(Account, "alice").deposit(100)`."""
         ask: Any = partial(self.ask, caller=caller)
         return proxy(actor, key, ask, ask)
 
     @overload
-    def ask(self, key: Key, command: Command[R], *, caller: str = "") -> R: ...
+    def ask(self, key: Key, command: Command[R], *, caller: str | None = "") -> R: ...
     @overload
-    def ask(self, key: Command[R], *, caller: str = "") -> R: ...
-    def ask(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
+    def ask(self, key: Command[R], *, caller: str | None = "") -> R: ...
+    def ask(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
         """Run a command or a query and return its reply. Handlers see `caller` as `context.caller`.
 
         Raises Rejected if the handler does, and CommandFailed on any other failure.
         """
         __tracebackhide__ = True
         key, command = key_and_message(key, command)
+        caller = "" if caller is None else caller
         self._ensure_session(caller)
         return self._send(self.slot(key, command, caller), caller)
 
@@ -276,10 +292,10 @@ class Folded:
         return self._reply(reply, HEADER.unpack_from(slot)[2])
 
     @overload
-    def query(self, key: Key, query: Command[R], *, caller: str = "") -> R: ...
+    def query(self, key: Key, query: Command[R], *, caller: str | None = "") -> R: ...
     @overload
-    def query(self, key: Command[R], *, caller: str = "") -> R: ...
-    def query(self, key: Any, query: Any = None, *, caller: str = "") -> Any:
+    def query(self, key: Command[R], *, caller: str | None = "") -> R: ...
+    def query(self, key: Any, query: Any = None, *, caller: str | None = "") -> Any:
         """The answer to a query, as a client's `query` gives it."""
         key, query = key_and_message(key, query)
         if not self.app.is_query(query.__class__):
@@ -644,7 +660,7 @@ class Folded:
         raise self._error(Status(status), text, index, ordinal if is_command else AFTER_ALL)
 
     def _error(self, status: Status, text: str, index: int, ordinal: int) -> CommandFailed:
-        error: Any = _error_class(status)(status, text + self.machine.refused_line(index, ordinal))
+        error: Any = _failure(status, text + self.machine.refused_line(index, ordinal))
         error.index, error.ordinal = index, ordinal
         if status == Status.FAILED:
             error.__cause__ = self.machine.last_error
@@ -653,9 +669,18 @@ class Folded:
 
     def _event(self, slot: bytes) -> Event:
         position, time_ns, actor_type, key, tag, version, body, audience = parse_event(slot)
-        message = self.app.decode(tag, body, version)
-        cls, to = self.app.actor_types[actor_type].cls, decode_audience(audience)
-        return Event(position, time_ns, cls, self.app.decode_key(actor_type, key), message, to)
+        return Event(
+            position=position_in(CLUSTER, position),
+            time_ns=time_ns,
+            actor=self.app.actor_types[actor_type].cls,
+            key=self.app.decode_key(actor_type, key),
+            message=self.app.decode(tag, body, version),
+            to=decode_audience(audience),
+            actor_type=actor_type,
+            message_id=tag,
+            body=bytes(body),
+            version=version,
+        )
 
 
 def carry(clusters: dict[str, Folded]) -> None:

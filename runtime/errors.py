@@ -21,16 +21,14 @@ errors.
 
 from pathlib import Path
 
+from ..actors.base_error import LeftfoldError as LeftfoldError  # noqa: PLC0414 (released here)
+
 FSYNC_FAILED, DISK_FULL, OTHER_FAILURE = 1, 2, 3
 """Why a journal failed: the tag of the FAILED slot."""
 
 EXIT_OUT_OF_MEMORY = 71
 EXIT_JOURNAL_FAILED = 74
 """The exit code of the journal process after a disk error (EX_IOERR). It is not restarted."""
-
-
-class LeftfoldError(Exception):
-    """Anything that leftfold itself raises."""
 
 
 class OperatorError(LeftfoldError):

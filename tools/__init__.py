@@ -3,6 +3,7 @@
 cli.py             the list of commands, and their exit codes
 __main__.py        starts cli.py so that Ctrl-C never shows a traceback
 forked_command.py  imports a command once, and forks it for each save under `leftfold dev`
+reference.py       generates the manual's reference pages; api_reference.py makes the one of the API
 commands/          one file per command, named after it
 history/           reads logs and snapshots, and replays them to any position
 sql/               runs SQL over the state and the log, in a worker process with DuckDB

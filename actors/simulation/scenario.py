@@ -116,8 +116,9 @@ class Scenario(Folded):
     def _warn_of_unanswered(self, next_ns: int) -> None:
         """A simulation leaves effects unanswered on purpose."""
 
-    def ask(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
+    def ask(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
         """As in `Folded`; after an upgrade, also for the commands of an older version."""
+        caller = "" if caller is None else caller
         if len(self.apps) == 1:
             return super().ask(key, command, caller=caller)
         key, command = key_and_message(key, command)
@@ -133,7 +134,7 @@ class Scenario(Folded):
             self.app = self.machine.app
         return self._send(slot, caller)
 
-    def ask_trusted(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
+    def ask_trusted(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
         """As `ask`, but `allow=` is not checked, just as for a post or an imported command. The log
         does not record that, so `check_replay` cannot follow. An internal command of
         `App(imports=[...])` is really imported: it has no reply, and `check_replay` follows."""
@@ -170,7 +171,7 @@ class Scenario(Folded):
         if source.set_aside > before.set_aside:
             raise Rejected(source.dead_letters[-1].reason)
 
-    def attempt(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
+    def attempt(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
         """As `ask`, but a rejection or a refusal is returned as None, with its reason in
         `refusal`. Only a bug raises. It imports an internal command of `App(imports=[...])`."""
         self.refusal = None

@@ -29,6 +29,8 @@ subclass of it arrives as that class (actors/rejections.py).
 
 from typing import Any
 
+from leftfold.names import names_of
+
 from ...actors.errors import Rejected
 from ...actors.limit_warnings import SESSIONS_REMEDY
 from ...actors.protocol.slot_layout import Status
@@ -54,6 +56,11 @@ class ClientError(LeftfoldError):
     """Whether the command changed anything; None if that is unknown."""
     may_retry: bool = False
     """Whether a retry makes sense: it changed nothing, and may succeed later."""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        if cls.__module__ == __name__ and cls.__name__ in names_of("leftfold"):
+            cls.__module__ = "leftfold"  # A traceback then shows the name to import.
 
     def __reduce__(self) -> tuple[Any, ...]:
         # By default a copy calls the class with `args`, which holds only the message here.

@@ -1,192 +1,20 @@
-"""What applications and clients import: `from leftfold import App, Client, Command, actor, message`.
+"""What applications and clients import: `from leftfold import Actor, App, Client, command`.
 
-This is the package `leftfold` itself, and only re-exports names from leftfold.actors and
-leftfold.runtime.client. A name is imported on first use, so that `import leftfold` costs nothing:
-every process of a replica does it.
+This is the package `leftfold` itself, and only re-exports the names that names.py lists. A name is
+imported on first use, so that `import leftfold` costs nothing: every process of a replica does it.
+Type checkers read __init__.pyi instead.
+
+testing.py, fix.py, webhook.py and sql.py are the other public modules, and former_paths.py finds the
+modules that have moved.
 """
 
 import sys
 from importlib import import_module
 
 from .former_paths import FormerPaths
+from .names import SOURCE_MODULES, names_of
 
-TYPE_CHECKING = False  # Importing `typing` would take longer than all the rest.
-if TYPE_CHECKING:
-    from leftfold.actors import (
-        Actor,
-        ActorsError,
-        App,
-        Cancelled,
-        Command,
-        Context,
-        DefinitionError,
-        Effect,
-        EffectPending,
-        Fields,
-        FormerTimer,
-        GaveUp,
-        Guest,
-        Index,
-        Job,
-        PermanentError,
-        Rejected,
-        Retry,
-        RetryAfter,
-        Returned,
-        Table,
-        TargetQuarantined,
-        Unbounded,
-        Was,
-        actor,
-        audience,
-        command,
-        effect,
-        effect_cancelled,
-        event,
-        former,
-        handler,
-        index,
-        invariant,
-        message,
-        migration,
-        on_result,
-        on_returned,
-        on_timer,
-        query,
-        returned,
-        runs,
-        setting,
-        state,
-        take_timers,
-        timer,
-        unchecked,
-        upcast,
-    )
-    from leftfold.actors.testing import Folded
-    from leftfold.runtime.client import (
-        BEFORE_ALL,
-        OLDEST_RETAINED,
-        ActorFailed,
-        AnswerForgotten,
-        BadRequest,
-        BlockingClient,
-        Client,
-        ClientClosed,
-        ClientError,
-        ClusterPosition,
-        Disconnected,
-        DiskFull,
-        Event,
-        EventsLost,
-        Forbidden,
-        MemoryFull,
-        NoSuchActor,
-        NotApplied,
-        OutOfOrder,
-        Position,
-        Quarantined,
-        ReplyTooLarge,
-        RequestFailed,
-        RequestRefused,
-        SessionExpired,
-        Skipped,
-        TimedOut,
-        TooManyActors,
-        TooManySessions,
-        Unknown,
-        UnknownMessage,
-        Unreadable,
-        WindowExceeded,
-        WrongCluster,
-        outcomes_of,
-    )
-
-__all__ = [
-    "BEFORE_ALL",
-    "OLDEST_RETAINED",
-    "Actor",
-    "ActorFailed",
-    "ActorsError",
-    "AnswerForgotten",
-    "App",
-    "BadRequest",
-    "BlockingClient",
-    "Cancelled",
-    "Client",
-    "ClientClosed",
-    "ClientError",
-    "ClusterPosition",
-    "Command",
-    "Context",
-    "DefinitionError",
-    "Disconnected",
-    "DiskFull",
-    "Effect",
-    "EffectPending",
-    "Event",
-    "EventsLost",
-    "Fields",
-    "Folded",
-    "Forbidden",
-    "FormerTimer",
-    "GaveUp",
-    "Guest",
-    "Index",
-    "Job",
-    "MemoryFull",
-    "NoSuchActor",
-    "NotApplied",
-    "OutOfOrder",
-    "PermanentError",
-    "Position",
-    "Quarantined",
-    "Rejected",
-    "ReplyTooLarge",
-    "RequestFailed",
-    "RequestRefused",
-    "Retry",
-    "RetryAfter",
-    "Returned",
-    "SessionExpired",
-    "Skipped",
-    "Table",
-    "TargetQuarantined",
-    "TimedOut",
-    "TooManyActors",
-    "TooManySessions",
-    "Unbounded",
-    "Unknown",
-    "UnknownMessage",
-    "Unreadable",
-    "Was",
-    "WindowExceeded",
-    "WrongCluster",
-    "actor",
-    "audience",
-    "command",
-    "effect",
-    "effect_cancelled",
-    "event",
-    "former",
-    "handler",
-    "index",
-    "invariant",
-    "message",
-    "migration",
-    "on_result",
-    "on_returned",
-    "on_timer",
-    "outcomes_of",
-    "query",
-    "returned",
-    "runs",
-    "setting",
-    "state",
-    "take_timers",
-    "timer",
-    "unchecked",
-    "upcast",
-]
+__all__ = [*names_of("leftfold")]  # noqa: PLE0604  # pyright: ignore[reportUnsupportedDunderAll]
 
 sys.meta_path.append(FormerPaths())
 
@@ -206,13 +34,12 @@ def _import_own_modules_eagerly() -> None:
 
 _import_own_modules_eagerly()
 
-_SOURCE_MODULES = ("leftfold.actors", "leftfold.runtime.client", "leftfold.actors.testing")
-"""The modules that define the names, in search order. An application needs only the first."""
-
 
 def __getattr__(name: str) -> object:
+    if name == "__version__":
+        return import_module("leftfold.runtime.protocol.release").VERSION
     if name in __all__:
-        for module in map(import_module, _SOURCE_MODULES):
+        for module in map(import_module, SOURCE_MODULES):
             if hasattr(module, name):
                 globals()[name] = value = getattr(module, name)
                 return value
@@ -220,4 +47,4 @@ def __getattr__(name: str) -> object:
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
+    return sorted({*globals(), *__all__, "__version__"})

@@ -24,7 +24,8 @@ import leftfold.testing
 from leftfold import BlockingClient, Client
 
 PAGE = (ROOT / "docs/reference/api.md").read_text()
-SECTIONS = dict(re.findall(r"^### ([\w.]+)\n(.*?)(?=^##|\Z)", PAGE, re.MULTILINE | re.DOTALL))
+SECTIONS = dict(re.findall(r"(?ms)^### ((?:fix\.)?\w+)\n(.*?)(?=^##|\Z)", PAGE))
+"""The names of the small modules, such as `leftfold.sql`, need no example here."""
 EXAMPLE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SHARED_APP, *_ = EXAMPLE.findall(PAGE)
 EXAMPLES = [(name, text) for name, section in SECTIONS.items() for text in EXAMPLE.findall(section)]

@@ -7,12 +7,14 @@ from paths import ROOT
 from leftfold.actors import limits
 from leftfold.raft.membership import MEMBERS_MAX
 from leftfold.runtime.replica.config import TransportLimits
+from leftfold.tools.api_reference import stub
 from leftfold.tools.reference import pages
 
 
 def test_the_reference_is_not_stale():
     for name, text in pages().items():
         assert (ROOT / "docs" / name).read_text() == text, "run `make docs`"
+    assert (ROOT / "runtime/public/__init__.pyi").read_text() == stub(), "run `make docs`"
 
 
 def constant_in_c(header, name):

@@ -14,22 +14,10 @@ from enum import Enum
 from functools import cache
 from typing import Any
 
+from leftfold.names import SECTIONS, names_of
+from leftfold.tools.api_reference import public_members
 from leftfold.tools.cli import call
 
-MODULES = (
-    *("actors", "actors.testing", "actors.exchange", "actors.ledger", "actors.tickets"),
-    *("", "actors.game", "actors.webhook", "actors.float_functions"),
-    *("fix", "actors.fx", "actors.fx.messages"),
-    *(
-        "testing",
-        "actors.cards",
-        "actors.cache",
-        "runtime.client",
-        "runtime.blocking_client",
-        "runtime.errors",
-    ),
-)
-"""Every module that a user may import, relative to `leftfold`; "" is the package itself."""
 POSITIONAL = ("POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD")
 OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]+")
 COMMAND = re.compile(r"^│ ([a-z][a-z-]*) +", re.MULTILINE)
@@ -37,31 +25,34 @@ COMMAND = re.compile(r"^│ ([a-z][a-z-]*) +", re.MULTILINE)
 Parameters = list[list[Any]] | None
 
 
-@cache
 def surface() -> dict[str, Any]:
-    """The public interface of this leftfold."""
-    return {"modules": {name: dict(_names(name)) for name in MODULES}, "commands": _commands()}
+    """What a new release records: the public names, and the members that the API page lists. Modules
+    are relative to `leftfold`, and "" is the package itself."""
+    return _surface({name.partition(".")[2]: names_of(name) for name in SECTIONS}, public_members)
 
 
-def _names(module: str) -> Iterator[tuple[str, dict[str, Any]]]:
-    loaded = importlib.import_module(f"leftfold.{module}".rstrip("."))
-    listed = getattr(loaded, "__all__", None)
-    for name in listed or [name for name in vars(loaded) if not name.startswith("_")]:
-        value = getattr(loaded, name)
-        own = getattr(value, "__module__", "").partition(".")[0] == "leftfold"
-        if inspect.ismodule(value) or not (listed or own):
-            continue
-        entry: dict[str, Any] = {"parameters": _parameters(value)}
-        if inspect.isclass(value) and issubclass(value, Enum):
-            entry["is_enum"] = True
-        if inspect.isclass(value):
-            members = [member for member in dir(value) if not member.startswith("_")]
-            # Once an app has run, `dir` also lists dataclass fields that have no default.
-            entry["members"] = {
-                member_name: _parameters(getattr(value, member_name, None))
-                for member_name in members
-            }
-        yield name, entry
+def counterpart_of(recorded: dict[str, Any]) -> dict[str, Any]:
+    """What this leftfold has of a recorded surface. Up to 0.6.0, those include internal names."""
+    return _surface(recorded["modules"], lambda cls: {*dir(cls), *public_members(cls)})
+
+
+def _surface(names_by_module, members_of) -> dict[str, Any]:
+    modules = {}
+    for module, names in names_by_module.items():
+        loaded = importlib.import_module(f"leftfold.{module}".rstrip("."))
+        values = {name: getattr(loaded, name) for name in names if hasattr(loaded, name)}
+        modules[module] = {name: _entry(value, members_of) for name, value in values.items()}
+    return {"modules": modules, "commands": _commands()}
+
+
+def _entry(value, members_of) -> dict[str, Any]:
+    entry: dict[str, Any] = {"parameters": _parameters(value)}
+    if inspect.isclass(value) and issubclass(value, Enum):
+        entry["is_enum"] = True
+    if inspect.isclass(value):
+        names = [name for name in members_of(value) if not name.startswith("_")]
+        entry["members"] = {name: _parameters(getattr(value, name, None)) for name in names}
+    return entry
 
 
 def _parameters(value: object) -> Parameters:
@@ -78,6 +69,7 @@ def _parameters(value: object) -> Parameters:
     ]
 
 
+@cache
 def _commands() -> dict[str, list[str]]:
     commands: dict[str, list[str]] = {}
     pending = [[name] for name in COMMAND.findall(_help())]

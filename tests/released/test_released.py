@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from processes.replica import wait_until
 from stores import ENDS, HERE, RELEASES, STORED, expected_answers, releases_with, serving, unpack
-from surface import missing, surface
+from surface import counterpart_of, missing, surface
 
 from leftfold.tools.cli import COMMANDS
 
@@ -36,7 +36,20 @@ STORES = [
 def test_everything_that_a_release_offered_is_still_there(release: str) -> None:
     before = json.loads((HERE / release / "surface.json").read_text())
 
-    assert [*missing(before, surface())] == []
+    assert [*missing(before, counterpart_of(before))] == []
+
+
+def test_the_surface_of_a_new_release_has_only_what_is_public() -> None:
+    recorded = surface()
+    root = recorded["modules"][""]
+    assert [*root["App"]["members"]] == ["schema", "schema_json"]
+    assert "runtime.client" not in recorded["modules"]
+
+    root["Acount"] = root["App"]["members"]["run"] = None
+    assert [*missing(recorded, counterpart_of(recorded))] == [
+        "leftfold.App.run is gone",
+        "leftfold.Acount is gone",
+    ]
 
 
 def test_the_surface_has_every_command() -> None:

@@ -52,7 +52,7 @@ import leftfold, shop, sys
 with leftfold.BlockingClient.connect(sys.argv[1]) as client:
     client.at(shop.Counter, "a").fail()
 """
-FOR_THE_SUPERVISOR = ("_native", "errors", "limits", "protocol", "settings")
+FOR_THE_SUPERVISOR = ("_native", "base_error", "errors", "limits", "protocol", "settings")
 
 
 def python(source, *arguments):

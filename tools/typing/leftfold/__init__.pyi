@@ -1,1 +1,1 @@
-../../../runtime/public/__init__.py
+../../../runtime/public/__init__.pyi

@@ -1,0 +1,14 @@
+"""The base of the errors in errors.py and in runtime/errors.py. It imports nothing, since every process
+and every command needs it."""
+
+
+class LeftfoldError(Exception):
+    """The base class of leftfold's errors. `Rejected` is not one of them: it is the app's own answer.
+
+    ```python
+    try:
+        client.at(Account, "nobody").balance()
+    except LeftfoldError as error:
+        print(error)
+    ```
+    """

@@ -1,0 +1,82 @@
+"""The list of public names. Whatever is not here is internal (docs/reference/compatibility.md).
+
+The exports of `leftfold`, their stub for type checkers, the API page and the recorded surface of each
+release all come from this list. Run `make docs` after you change it.
+"""
+
+SECTIONS = {
+    "leftfold": {
+        "Essentials": "Actor command query Rejected App Context event timer Folded",
+        "Clients": (
+            "BlockingClient Client Event Position ClusterPosition BEFORE_ALL OLDEST_RETAINED "
+            "outcomes_of"
+        ),
+        "State and lookups": "state Table index Index invariant Job setting unchecked",
+        "Effects": (
+            "effect Effect runs on_result Retry GaveUp Cancelled effect_cancelled PermanentError "
+            "RetryAfter EffectPending"
+        ),
+        "Pages and logins": "audience Guest Unbounded",
+        "Releases": "Was upcast Fields migration former take_timers FormerTimer",
+        "Shards": "returned Returned",
+        "Exceptions": "LeftfoldError ActorsError DefinitionError TargetQuarantined",
+        "Exceptions of clients": (
+            "ClientError ActorFailed AnswerForgotten BadRequest ClientClosed Disconnected DiskFull "
+            "EventsLost Forbidden MemoryFull NoSuchActor NotApplied OutOfOrder Quarantined "
+            "ReplyTooLarge RequestFailed RequestRefused SessionExpired Skipped TimedOut "
+            "TooManyActors TooManySessions Unknown UnknownMessage Unreadable WindowExceeded "
+            "WrongCluster"
+        ),
+        "Message classes": "message Command actor handler on_timer on_returned",
+    },
+    "leftfold.testing": {
+        "Testing": (
+            "Folded Scenario simulate Simulation check_determinism carry FixMember "
+            "CommandFailed UpgradeRefused StrictViolation BrokenInvariant SimulationFailed "
+            "Nondeterminism AppWarning ReleaseWarning"
+        ),
+    },
+    "leftfold.fix": {"FIX": "Session on message group tag Hours BusinessReject"},
+    "leftfold.webhook": {"Webhooks": "Webhook Response"},
+    "leftfold.sql": {"SQL": "run_sql export_sql SqlLimits Result Column OperatorError"},
+    "leftfold.actors.float_functions": {"Portable floats": "power exp log"},
+}
+"""By module, and then by section of the API page, in the order of that page."""
+
+SOURCE_MODULES = ("leftfold.actors", "leftfold.runtime.client", "leftfold.actors.testing")
+"""Where `leftfold` finds its names, in search order. An application needs only the first."""
+
+SUPERSEDED = {
+    "actor": "Actor",
+    "handler": "command",
+    "on_timer": "timer",
+    "on_returned": "returned",
+}
+"""What new code uses instead of these names of `leftfold`. They keep working, without a warning."""
+
+INTERNAL_MEMBERS = {
+    "App": (
+        "claims written numbered shared_schema id_of shapes has_sets has_deques sorts_sets "
+        "needs_entropy message_for encode decode decode_whole encode_result decode_effect lift "
+        "route_for actor_type is_query encode_key decode_key stray_migrations has_upcasters "
+        "is_strict_under migrations_after rejections namespace"
+    ),
+    "Folded": "app apps app_of ask_system slot apply",
+    "Retry": "pause_ns",
+    "Session": (
+        "fix_logon fix_open fix_heartbeat fix_sequence_reset fix_logout fix_reject fix_refuse "
+        "fix_resend fix_prompt fix_disconnect fix_abandon fix_flush fix_resume fix_refuse_logon "
+        "fix_alive fix_confirm fix_deliver fix_probe fix_close fix_give_up"
+    ),
+    "Scenario": "apply",
+}
+"""A member of a public class is public if it has a docstring and no leading underscore, unless it is
+listed here."""
+
+RECORDS = "Event GaveUp Cancelled Returned FormerTimer Job Response Result Column"
+"""All fields of these classes are public, with or without a docstring."""
+
+
+def names_of(module: str) -> list[str]:
+    """The public names of a module."""
+    return " ".join(SECTIONS[module].values()).split()

@@ -1,0 +1,311 @@
+"""Turns the list of public names (runtime/public/names.py) into the API page, and into the stub that
+type checkers read for `leftfold`. reference.py writes both.
+
+Signatures come from the source, where annotations read as they were written on any Python.
+"""
+
+import ast
+import copy
+import inspect
+import itertools
+import re
+import textwrap
+from collections.abc import Iterator
+from functools import cache
+from importlib import import_module
+from typing import Any
+
+import attrs
+
+from leftfold.names import INTERNAL_MEMBERS, RECORDS, SECTIONS, SOURCE_MODULES, SUPERSEDED, names_of
+
+from ..runtime.client import BlockingClient, Client, ClientError
+from ..runtime.client import errors as client_errors
+
+VARIABLE_MODULES = ("leftfold.actors.versions", "leftfold.runtime.protocol.client_frames")
+"""The modules that define the public type aliases and constants."""
+API_INTRODUCTION = """\
+This page lists every [public name](compatibility.md#what-is-public). Most apps begin with the
+[essentials](#essentials) and a [client](#clients).
+
+The examples leave out their imports. `client` is an open `BlockingClient`, and they share this app:
+
+    @event
+    class Deposited:
+        cents: int
+
+    @effect
+    class SendMail(Effect[str]):
+        to: str
+
+    class Account(Actor[str]):
+        cents: int = 0
+
+        @command
+        def deposit(self, cents: int) -> int:
+            self.cents += cents
+            self.context.emit(Deposited(cents))
+            return self.cents
+
+        @query
+        def balance(self) -> int:
+            return self.cents
+
+    app = App(actors=[Account])"""
+EXAMPLE = re.compile(r"```python\n[^`]*```\n|(?<=\n\n)(    .*\n(?:\n*    .*\n)*)")
+"""An example in a docstring, either fenced or indented."""
+CLIENT_NAMES = {"BlockingClient", "Client"}
+CLIENT_INTRODUCTION = """\
+## Options and methods of clients
+
+Both clients have these, unless a name is marked. Pass the options to `connect`. The examples are
+for asyncio: with a `BlockingClient`, leave out `await`, and `ask_many` returns a list."""
+ERROR_INTRODUCTION = """\
+### ClientError
+
+{}
+
+These are the subclasses of `ClientError`. Decide what to do by `applied` and `may_retry`, and not
+by the class: `except` also catches subclasses, whose values may differ."""
+SHOWN_WITH_ARGUMENTS = {"Guest", "Hours", "Index", "Retry", "SqlLimits", "Webhook"}
+"""The classes that users construct, but whose `__init__` attrs writes."""
+SECTION_NOTES = {
+    "Exceptions of clients": "A client also raises a handler's [`Rejected`](#rejected).",
+    "Message classes": "They are for apps with [message classes](../guides/message-classes.md).",
+}
+Function = ast.FunctionDef | ast.AsyncFunctionDef
+
+
+def api_page() -> str:
+    """Every public name, with the methods of the classes."""
+    blocks = ["# Python API", API_INTRODUCTION]
+    for module, sections in SECTIONS.items():
+        for heading, names in sections.items():
+            note = f"Import these from `{module}`. {SECTION_NOTES.get(heading, '')}"
+            blocks += [f"## {heading}", note.strip(), *_section_blocks(module, names.split())]
+    return EXAMPLE.sub(_fenced, "\n\n".join(filter(None, blocks)) + "\n")
+
+
+def stub() -> str:
+    """Unlike the package, it has no `__getattr__`, which would let any misspelled name pass."""
+    lines = ["# Generated from names.py by `make docs`.", ""]
+    names = sorted(names_of("leftfold"))
+    for name in names:
+        source = next(each for each in SOURCE_MODULES if hasattr(import_module(each), name))
+        lines.append(f"from {source} import {name} as {name}")
+    return "\n".join([*lines, "", "__version__: str", ""])
+
+
+def public_members(cls: type) -> list[str]:
+    """The members that the page lists for this class."""
+    return [name for name in _member_blocks(cls) if name != "__init__"]
+
+
+def _section_blocks(module: str, names: list[str]) -> Iterator[str]:
+    values = {name: getattr(import_module(module), name) for name in names}
+    if "ClientError" in values:
+        yield from _client_error_blocks(values)
+        return
+    is_root = module == "leftfold"
+    prefix = "" if is_root or module == "leftfold.testing" else f"{module.rpartition('.')[2]}."
+    for name, value in values.items():
+        if is_root or value not in _root_values():
+            yield f"### {prefix}{name}"
+            if is_root and (successor := SUPERSEDED.get(name)):
+                yield f"**Superseded** by [`{successor}`](#{successor.lower()})."
+            yield from _name_blocks(name, value)
+    if "Client" in values:
+        yield from _client_member_blocks()
+
+
+def _root_values() -> list[Any]:
+    return [getattr(import_module("leftfold"), name) for name in names_of("leftfold")]
+
+
+def _fenced(example: re.Match[str]) -> str:
+    return f"```python\n{textwrap.dedent(example[1])}```\n" if example[1] else example[0]
+
+
+def _name_blocks(name: str, value: Any) -> list[str]:
+    if inspect.isclass(value) and value.__module__.startswith("leftfold"):
+        return [*_class_blocks(value)]
+    if inspect.isfunction(value):
+        definitions = _definitions(value)
+        return [f"`{_signature(definitions)}`", _docstring(definitions[-1])]
+    return _variable_blocks(name)
+
+
+def _variable_blocks(name: str) -> list[str]:
+    """The definition of a type alias or a constant, and the docstring below it."""
+    for module in VARIABLE_MODULES:
+        body = _statements(module)
+        for node, following in itertools.pairwise(body):
+            if isinstance(node, ast.AnnAssign) and ast.unparse(node.target) == name:
+                docstring = ast.get_docstring(ast.Module([following], []))
+                assert docstring, f"{name} has no docstring"
+                return [f"`{ast.unparse(node)}`", docstring]
+    raise AssertionError(f"add the module of {name} to VARIABLE_MODULES")
+
+
+def _class_blocks(cls: type) -> Iterator[str]:
+    members = {} if cls.__name__ in CLIENT_NAMES else _member_blocks(cls)
+    if cls.__name__ in SHOWN_WITH_ARGUMENTS:
+        yield _constructor(cls)
+    yield _class_docstring(cls)
+    if issubclass(cls, BaseException):
+        yield f"A subclass of {_bases(cls)}."
+    yield from members.values()
+
+
+def _class_docstring(cls: type) -> str:
+    return inspect.cleandoc(vars(cls).get("__doc__") or "")
+
+
+def _bases(cls: type) -> str:
+    return " and ".join(f"`{base.__name__}`" for base in cls.__bases__)
+
+
+def _constructor(cls: type) -> str:
+    signature = inspect.signature(cls)
+    fields = _members(_definitions(cls)[-1])
+    parameters = list[str]()
+    for each in signature.parameters.values():
+        if each.kind is each.KEYWORD_ONLY and not any(text[0] == "*" for text in parameters):
+            parameters.append("*")
+        text = fields[each.name][0] if each.name in fields else each.name
+        if each.kind is each.VAR_POSITIONAL:
+            text = str(each)
+        elif each.default is not each.empty:
+            text += " = ..." if each.default is attrs.NOTHING else f" = {each.default!r}"
+        parameters.append(text)
+    return f"`{cls.__name__}({', '.join(parameters)})`"
+
+
+def _client_member_blocks() -> Iterator[str]:
+    """One listing for both clients."""
+    yield CLIENT_INTRODUCTION
+    for_asyncio, blocking = _member_blocks(Client), _member_blocks(BlockingClient)
+    for name, block in (blocking | for_asyncio).items():
+        if name not in blocking:
+            yield block.replace("\n", " (asyncio only)\n", 1)
+        elif name not in for_asyncio:
+            yield block.replace("\n", " (blocking only)\n", 1)
+        else:
+            yield block
+
+
+def _client_error_blocks(errors: dict[str, Any]) -> Iterator[str]:
+    """`ClientError`, a table of its subclasses, and their attributes."""
+    yield ERROR_INTRODUCTION.format("\n\n".join(_class_blocks(ClientError)))
+    subclasses = {name: cls for name, cls in sorted(errors.items()) if cls is not ClientError}
+    rows = ["| Exception | Base | Meaning | `applied` | `may_retry` |", "|---|---|---|---|---|"]
+    for name, cls in subclasses.items():
+        meaning = " ".join(_class_docstring(cls).split())
+        rows.append(
+            f"| `{name}` | {_bases(cls)} | {meaning} | `{cls.applied}` | `{cls.may_retry}` |"
+        )
+    yield "\n".join(rows)
+    for name, cls in subclasses.items():
+        for block in _member_blocks(cls).values():
+            yield block.replace("**`", f"**`{name}.", 1)
+
+
+def _member_blocks(cls: type) -> dict[str, str]:
+    """The description of each public member, by name."""
+    members: dict[str, tuple[str, str]] = {}
+    for base in reversed(cls.__mro__):
+        is_listed_elsewhere = base is not cls and base in _root_values()
+        is_in_c = "._" in base.__module__
+        if base.__module__.startswith("leftfold") and not is_in_c and not is_listed_elsewhere:
+            for definition in _definitions(base):
+                members |= _members(definition)
+    if cls.__name__ in CLIENT_NAMES:
+        for option in attrs.fields(cls):
+            if option.kw_only and option.name in members:
+                signature, docstring = members[option.name]
+                members[option.name] = f"{signature} = {option.default!r}", docstring
+    hidden = INTERNAL_MEMBERS.get(cls.__name__, "").split()
+    is_record = cls.__name__ in RECORDS.split()
+    return {
+        name: f"**`{signature.replace('__init__', cls.__name__)}`**\n\n{docstring}".strip()
+        for name, (signature, docstring) in members.items()
+        if (docstring or is_record)
+        and (name == "__init__" or name[0] != "_")
+        and name not in hidden
+    }
+
+
+def _members(node: ast.AST) -> dict[str, tuple[str, str]]:
+    """The signature and the docstring of each attribute and method of a class, by name."""
+    members: dict[str, tuple[str, str]] = {}
+    for field, following in itertools.pairwise([*getattr(node, "body", ()), ast.Pass()]):
+        if isinstance(field, ast.AnnAssign):
+            name, annotation = ast.unparse(field.target), ast.unparse(field.annotation).strip("'")
+            docstring = ast.get_docstring(ast.Module([following], [])) or ""
+            members[name] = f"{name}: {annotation}", docstring
+    methods = [*_methods(node)]
+    for method in methods:
+        definitions = [each for each in methods if each.name == method.name]
+        members[method.name] = _signature(definitions, is_method=True), _docstring(method)
+        if method.name == "__init__":
+            members |= _instance_attributes(method)
+    return members
+
+
+def _instance_attributes(init: Function) -> dict[str, tuple[str, str]]:
+    """Those that `__init__` annotates and documents."""
+    return {
+        name.removeprefix("self."): (signature.removeprefix("self."), docstring)
+        for name, (signature, docstring) in _members(init).items()
+    }
+
+
+def _methods(node: ast.AST) -> Iterator[Function]:
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, Function):
+            yield child
+        elif isinstance(child, ast.If):  # Methods in C are declared under TYPE_CHECKING.
+            yield from _methods(child)
+
+
+@cache
+def _statements(module: str) -> list[ast.stmt]:
+    return ast.parse(inspect.getsource(import_module(module))).body
+
+
+def _definitions(value: Any) -> list[Any]:
+    """The overloads of a function and then its implementation, or the statement of a class."""
+    module = client_errors.__name__ if value.__module__ == "leftfold" else value.__module__
+    return [node for node in _statements(module) if getattr(node, "name", None) == value.__name__]
+
+
+def _signature(definitions: list[Function], *, is_method: bool = False) -> str:
+    """That of the implementation. Where it says only `Any`, the first overload gives the type."""
+    first, function = definitions[0], definitions[-1]
+    decorators = {*map(ast.unparse, function.decorator_list)}
+    returns = _type_text(function.returns, first.returns)
+    if "property" in decorators:
+        return f"{function.name}: {returns}"
+    overloaded = {each.arg: each.annotation for each in _arguments(first.args)}
+    arguments = copy.deepcopy(function.args)
+    if is_method and "staticmethod" not in decorators:
+        del (arguments.posonlyargs or arguments.args)[0]
+    for each in _arguments(arguments):
+        each.annotation = ast.Name(_type_text(each.annotation, overloaded.get(each.arg)))
+    prefix = "await " if isinstance(function, ast.AsyncFunctionDef) else ""
+    suffix = "" if returns in ("None", "Any") else f" -> {returns}"
+    return f"{prefix}{function.name}({ast.unparse(arguments).replace('=', ' = ')}){suffix}"
+
+
+def _arguments(arguments: ast.arguments) -> list[ast.arg]:
+    return [node for node in ast.walk(arguments) if isinstance(node, ast.arg)]
+
+
+def _type_text(*annotations: ast.expr | None) -> str:
+    """The first that says more than `Any`."""
+    texts = (ast.unparse(each).strip("'") for each in annotations if each is not None)
+    return next((text for text in texts if text != "Any"), "Any")
+
+
+def _docstring(function: Function) -> str:
+    return ast.get_docstring(function) or ""
