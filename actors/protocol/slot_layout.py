@@ -69,6 +69,16 @@ class SlotType(IntEnum):
     LINK = 55
 
 
+class SessionKind(IntEnum):
+    """The tag of OPEN: how the session fares when the table is full (machine_state/sessions.py)."""
+
+    ORDINARY = 0
+    EVICTABLE = 1
+    """A page's. OPEN's request number is a log index from before the id was first used."""
+    SERVICE = 2
+    """A worker's or an operator's, which may use the reserve."""
+
+
 class EntryKind(IntEnum):
     """What an entry of the log holds."""
 

@@ -16,6 +16,7 @@ batch.py                the commands of one `ask_many`
 key_checks.py           asks the replica whether a key has the right type
 session_resume.py       how a process resumes an earlier process's session
 session_renewal.py      how a client goes on after its session has expired
+ownership.py            keeps a forked child out of its parent's session
 restores.py             what becomes of calls and subscriptions when the cluster is restored
 positions.py            positions that know their cluster
 subscriptions.py        the events of a session's subscriptions

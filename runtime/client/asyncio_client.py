@@ -132,6 +132,7 @@ class Client(ClusterClient):
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
         """The client's event loop. The first use chooses it, and begins to connect."""
+        self._check_process()
         loop = asyncio.get_running_loop()
         if self._loop is None:
             self._begin_recording()
@@ -285,7 +286,7 @@ class Client(ClusterClient):
         caller: str | None = None,
     ) -> Request:
         loop = asyncio.get_running_loop()
-        if loop is not self._loop:
+        if loop is not self._loop or not self._flushing:  # It looks for a fork once per write.
             self._running_loop()
         if not is_query:
             self._notice_idleness()
@@ -433,7 +434,15 @@ class Client(ClusterClient):
             subscriptions.unsubscribe(subscription)
             self._flush_soon()
 
-    # Recovery from interrupts
+    # Recovery from interrupts and forks
+
+    def _leave_parent(self) -> None:
+        # Dropping the connection now would take it out of the parent's selector too. So that is
+        # left to the next step, which comes only if this process runs the inherited loop.
+        self._in_step = self._link is not None
+        super()._leave_parent()
+        if self._closing:
+            self.session.expire(ClientClosed("the client was closed"))
 
     def _begin_step(self) -> None:
         """Begin to change the session or the connection.
@@ -441,6 +450,7 @@ class Client(ClusterClient):
         If the previous step never ended, a signal handler's exception interrupted it. Then everything
         unanswered is sent again on another connection, and applied once.
         """
+        self._check_process()
         if self._in_step:
             self._drop()
         self._in_step = True

@@ -13,7 +13,6 @@ The client uses its connection only inside calls. After a long silence the gatew
 it, and the next call reconnects.
 """
 
-import os
 import socket
 import ssl
 import time
@@ -41,7 +40,6 @@ from .positions import ClusterPosition
 from .reconnecting import failover
 from .reconnecting.liveness import SILENCE_S
 from .request import Request
-from .session import Session
 from .subscriptions import Subscription, Subscriptions
 from .transport.blocking_socket import ScoutThreads, Wait, open_socket, waiter
 from .transport.turns import HOLD_S, Turns
@@ -95,10 +93,6 @@ class BlockingClient(ClusterClient):
     _turns: Turns = field(factory=Turns, init=False)
     _closing: bool = field(default=False, init=False)
     _in_step: bool = field(default=False, init=False)
-    _process: int = field(factory=os.getpid, init=False)
-    """The process to which the session belongs."""
-    _child_turns: dict[int, Turns] = field(factory=dict[int, Turns], init=False)
-    """The lock of a forked child, by its process id."""
     _pumped_s: float = field(default=0.0, init=False)
     _waiting: set[Request] = field(factory=set[Request], init=False)
     """Requests of threads that wait for the lock. The active thread sends them too."""
@@ -137,7 +131,7 @@ class BlockingClient(ClusterClient):
     def __del__(self) -> None:
         # No call is under way, so this needs no turn, and cannot deadlock in a collection.
         try:
-            if self._process == os.getpid() and self._may_close_session_unasked:
+            if self._may_close_session_unasked:
                 self._close_session()
             if self._socket is not None:
                 self._drop()
@@ -481,30 +475,13 @@ class BlockingClient(ClusterClient):
         self._check_process()
         return self._turns
 
-    def _check_process(self) -> None:
-        """In a forked child, start a new session and connection: the inherited ones belong to the
-        parent."""
-        process = os.getpid()
-        if self._process == process:
-            return
-        # A thread of the parent may hold its lock. All threads of the child get the same new one.
-        self._turns = self._child_turns.setdefault(process, Turns())
-        self._turns.run(self._leave_parent)
-
     def _leave_parent(self) -> None:
-        if self._process == os.getpid():
-            return  # Another thread was first.
-        inherited = self.session
+        self._turns = Turns()  # A thread of the parent may hold the inherited lock.
         self._drop()
         self._lookout.recall()
-        inherited.expire(ClientClosed("the request was made by the parent process"))
-        self._unresolved.clear()
         self._waiting.clear()
-        self._adopt_session(Session(cluster_id=inherited.cluster_id))
         self._closing = False
-        if self._recorder is not None:
-            self._begin_recording()
-        self._process = os.getpid()  # Last, so that an interrupted change is repeated.
+        super()._leave_parent()
 
     def _begin_step(self) -> None:
         """Begin to change the session or the connection.

@@ -23,6 +23,7 @@ from .batch import Batch
 from .callers import encoded_caller, request_for
 from .codec import CONNECT_S, DEADLINE_S, Codec, call
 from .errors import (
+    ClientClosed,
     ClientError,
     Disconnected,
     DiskFull,
@@ -33,6 +34,7 @@ from .errors import (
 )
 from .history import Recorder
 from .outcomes import attach
+from .ownership import Ownership
 from .pickling import recipe_for
 from .reconnecting import reconnect as addresses
 from .reconnecting.failover import (
@@ -126,8 +128,7 @@ class ClusterClient:
     _since_draw: Idleness | None = field(default=None, init=False, repr=False)
     """The clocks when the id for the first OPEN was drawn. A call that fails resets it, since a
     memory image may be taken next."""
-    _is_id_known: bool = field(default=False, init=False, repr=False)
-    """Whether the program has read `session_id`, so that another process may resume the session."""
+    _ownership: Ownership = field(factory=Ownership, init=False, repr=False)
     _has_moved: bool = field(default=False, init=False, repr=False)
     """Whether `on_restore` is due."""
     _liveness: Liveness = field(init=False)
@@ -150,9 +151,22 @@ class ClusterClient:
         codec = Codec()
         codec.ids = session.ids
         session.on_new_ids = codec.drop_routes_without_ids
-        session.caller = encoded_caller(self.caller)
+        session.caller, session.kind = encoded_caller(self.caller), self.session.kind
         self.session, self._codec = session, codec
         self._since_draw = None
+
+    def _check_process(self) -> None:
+        """In a forked child, start a new session: the inherited one belongs to the parent."""
+        if self._ownership.is_inherited:
+            self._ownership.take_over(self._leave_parent)
+
+    def _leave_parent(self) -> None:
+        inherited = self.session
+        inherited.expire(ClientClosed("the request was made by the parent process"))
+        self._unresolved.clear()
+        self._adopt_session(Session(cluster_id=inherited.cluster_id))
+        if self._recorder is not None:
+            self._begin_recording()
 
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         return recipe_for(self, self._tls.credentials.authority), ()
@@ -183,7 +197,8 @@ class ClusterClient:
     def session_id(self) -> bytes:
         """The id with which another process can resume the session. It changes when the client
         replaces a session that has expired, so save it along with each request number."""
-        self._is_id_known = True
+        self._check_process()
+        self._ownership.reveal_id()
         return self.session.id
 
     @property
@@ -194,11 +209,13 @@ class ClusterClient:
     @property
     def last_request(self) -> int:
         """The highest request number in use."""
+        self._check_process()
         return self.session.last_request
 
     @property
     def applied_before(self) -> int:
         """In a resumed session, the earlier process's last applied request."""
+        self._check_process()
         return self.session.resumption.applied if self.session.resumption else 0
 
     # The connection
@@ -229,12 +246,13 @@ class ClusterClient:
     @property
     def _is_resumable(self) -> bool:
         """Whether the program knows the session's id, so that another process may resume it."""
-        return self._is_id_known or self.session.is_id_given
+        return self._ownership.is_id_known or self.session.is_id_given
 
     @property
     def _may_close_session(self) -> bool:
         """Whether nobody needs the session once the client is closed."""
-        return not self.keep and self.session.is_settled and not self._unresolved
+        is_needed = self.keep or self._unresolved or self._ownership.is_inherited
+        return self.session.is_settled and not is_needed
 
     @property
     def _may_close_session_unasked(self) -> bool:
@@ -269,7 +287,7 @@ class ClusterClient:
                     if self.on_restore and not is_own:
                         return self._meet_other_cluster(frame, now_s)
                     if is_own:
-                        self._avoid_shared_session()
+                        self._ownership.lock.run(self._avoid_shared_session)
                     session.connected(frame)
                     self._lookout.greeted(frame, now_s)
                 elif isinstance(frame, frames.Roster) and session.connected_now:
@@ -397,6 +415,7 @@ class ClusterClient:
         return request
 
     def _batch(self, caller: str | None) -> Batch:
+        self._check_process()
         if caller == self.caller:
             caller = None
         routes = self._codec.routes if caller is None else self._codec.routes_for_callers

@@ -16,6 +16,7 @@ from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.message import Command
+from ...actors.protocol.slot_layout import SessionKind
 from ...actors.system_messages.system_requests import NO_KEY
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
@@ -228,6 +229,7 @@ class ServiceClient:
                         authority=self.credentials.authority,
                         token=self.credentials.token,
                     )
+                    client.session.kind = SessionKind.SERVICE
                     inherit_addresses(client, self._last)
                     self._client = self._last = await client.__aenter__()
                     self.cluster_id = client.cluster_id

@@ -15,7 +15,7 @@ session_renewal.py and session_resume.py explain the steps that this file perfor
 import secrets
 from copy import copy
 
-from ...actors.protocol.slot_layout import SlotType, Status
+from ...actors.protocol.slot_layout import SessionKind, SlotType, Status
 from ..protocol import client_frames as frames
 from .errors import DiskFull, OutOfOrder, SessionExpired, failure_of
 from .pipeline import NO_MESSAGE, Pipeline, own_request
@@ -51,6 +51,7 @@ class Session(Pipeline):
         caller: bytes = b"",
     ) -> None:
         super().__init__(secrets.token_bytes(16) if id is None else id, cluster_id, caller)
+        self.kind = SessionKind.ORDINARY
         self.is_id_given = id is not None
         self.resumption = resumption
         """Set if an earlier process opened the session."""
@@ -65,7 +66,7 @@ class Session(Pipeline):
         self._retired_id = self.id
         self._carried: list[Request] | None = None
         """The commands for the new session, while they are being numbered."""
-        self._enter(None, State.OPENING if resumption is None else State.FINDING)
+        self._enter(None, State.NEW if resumption is None else State.FINDING)
 
     @property
     def first_id(self) -> bytes:
@@ -95,7 +96,7 @@ class Session(Pipeline):
     @property
     def is_renewing(self) -> bool:
         """Whether a probe or OPEN awaits its answer, or a pause after its refusal."""
-        return self.state in (State.PROBING, State.RENEWING) or (self.is_unconfirmed and self.held)
+        return self.state in (State.PROBING, State.OPENING) or (self.is_unconfirmed and self.held)
 
     def expire(self, error: Exception) -> None:
         """The session is over: it accepts no further requests."""
@@ -109,6 +110,7 @@ class Session(Pipeline):
         """The replica has answered HELLO: open or continue the session. Raises WrongCluster."""
         super().connected(welcome)
         self._ask()
+        self._continue_resuming()  # An interrupt may have come between two of its steps.
 
     def disconnected(self) -> None:
         """The connection is lost, or an interrupt has left any other method half done."""
@@ -163,7 +165,7 @@ class Session(Pipeline):
         if self.state in AWAITS_PROBE:
             self._out.append(frames.command(NO_MESSAGE, self.id, PROBE, 1, b"", b""))
         elif self.state in AWAITS_OPEN:
-            self._out.append(frames.open_session(self.id, self.caller))
+            self._out.append(frames.open_session(self.id, self.caller, self.kind))
 
     def _take_opened(self, reply: frames.Reply) -> None:
         if not self._expects(Trigger.OPENED):
@@ -285,6 +287,7 @@ class Session(Pipeline):
 
     def _begin_with(self, carried: list[Request]) -> None:
         """Begin a session with these commands. After an interrupt, `disconnected` repeats this."""
+        self.doubt()  # Until this has finished, no other command may get a number.
         self._carried = carried
         self.id = secrets.token_bytes(16)
         self._advance(Trigger.REPLACED)
@@ -294,10 +297,11 @@ class Session(Pipeline):
     # Resuming
 
     def _recall(self, resumption: Resumption, last: int) -> None:
-        self._advance(Trigger.OPENED)
+        self._renumber([])  # An interrupted attempt may have left its requests.
         resumption.opened(last)
         self.last_request, self.answered = last, max(0, last - self.window)
         self._send_own_requests(range(self.answered + 1, last + 1))
+        self._advance(Trigger.OPENED)
         self._continue_resuming()
 
     def _continue_resuming(self) -> None:
@@ -313,10 +317,12 @@ class Session(Pipeline):
 
     def _send_own_requests(self, numbers: range) -> None:
         assert self.resumption is not None
+        requests: dict[int, Request] = {}
         for number in numbers:
             body, version = self.resumption.content(number, self.window)
-            self._commands[number] = own_request(number, self._recalled, body, version)
-            self._unsent.append(number)
+            requests[number] = own_request(number, self._recalled, body, version)
+        self._commands.update(requests)  # All at once, so that no interrupt leaves half a fence.
+        self._unsent.extend(requests)
 
     def _recalled(
         self, reply: frames.Reply | frames.Answer | None, error: Exception | None

@@ -1,9 +1,9 @@
 """The states of a client's session, and all transitions between them.
 
-    a new session       OPENING → OPEN
+    a new session       NEW → OPEN
     a resumed one       FINDING → REOPENING → RESUMING → OPEN       session_resume.py
     after a silence     OPEN → QUIET → PROBING → OPEN               session_renewal.py
-    after its expiry    … → UNOPENED → RENEWING → OPEN              the same
+    after its expiry    … → UNOPENED → OPENING → OPEN               the same
 
 Once OPEN has been answered for an id, no transition leads to sending it again: the cluster would
 recreate an expired session empty, and run its resent commands twice (I9).
@@ -17,7 +17,7 @@ from enum import Enum, auto
 class State(Enum):
     """What the client knows of its session."""
 
-    OPENING = auto()
+    NEW = auto()
     """The first OPEN has no answer yet."""
     FINDING = auto()
     """A probe asks whether an earlier process's session still exists."""
@@ -33,7 +33,7 @@ class State(Enum):
     """That probe is in flight."""
     UNOPENED = auto()
     """The cluster has not confirmed this id. The next command sends OPEN."""
-    RENEWING = auto()
+    OPENING = auto()
     """That OPEN is in flight."""
     FAILED = auto()
     """The session ended before it could be used."""
@@ -65,7 +65,7 @@ class Trigger(Enum):
 
 
 TRANSITIONS: dict[State, dict[Trigger, State]] = {
-    State.OPENING: {
+    State.NEW: {
         Trigger.OPENED: State.OPEN,
         Trigger.NO_ROOM: State.UNOPENED,
         Trigger.ENDED: State.FAILED,
@@ -102,11 +102,11 @@ TRANSITIONS: dict[State, dict[Trigger, State]] = {
         Trigger.ENDED: State.ENDED,
     },
     State.UNOPENED: {
-        Trigger.ASKED: State.RENEWING,
+        Trigger.ASKED: State.OPENING,
         Trigger.OPENED: State.OPEN,
         Trigger.ENDED: State.ENDED,
     },
-    State.RENEWING: {
+    State.OPENING: {
         Trigger.OPENED: State.OPEN,
         Trigger.UNANSWERED: State.UNOPENED,
         Trigger.NO_ROOM: State.UNOPENED,
@@ -118,9 +118,9 @@ TRANSITIONS: dict[State, dict[Trigger, State]] = {
 }
 """A state ignores the triggers that it does not list, such as a second answer to a resent frame."""
 
-AWAITS_OPEN = (State.OPENING, State.REOPENING, State.RENEWING)
+AWAITS_OPEN = (State.NEW, State.REOPENING, State.OPENING)
 AWAITS_PROBE = (State.FINDING, State.PROBING)
-STARTING = (State.OPENING, State.FINDING, State.REOPENING, State.RESUMING, State.FAILED)
+STARTING = (State.NEW, State.FINDING, State.REOPENING, State.RESUMING, State.FAILED)
 """None of the program's requests has been sent yet."""
-UNCONFIRMED = (State.QUIET, State.PROBING, State.UNOPENED, State.RENEWING)
+UNCONFIRMED = (State.QUIET, State.PROBING, State.UNOPENED, State.OPENING)
 """Commands wait, while queries and subscriptions, which need no session, go on."""

@@ -24,6 +24,7 @@ from ...actors.protocol.slot_layout import (
     SUBSCRIBE_ALL_PRIVATE,
     SUBSCRIBE_FROM_NOW,
     SUBSCRIBED,
+    SessionKind,
     SlotType,
     Status,
     pack_command,
@@ -438,11 +439,14 @@ def greeting(
     return hello(cluster_id, token) + PING.pack(PING.size, SlotType.PING, features, 0)
 
 
-def open_session(session: bytes, caller: bytes = b"") -> bytes:
+def open_session(
+    session: bytes, caller: bytes = b"", kind: SessionKind = SessionKind.ORDINARY, since: int = 0
+) -> bytes:
     """Create the session in the cluster, or resume it if it exists. `caller` (UTF-8) is the
-    identity that it acts for, and must be the same each time."""
+    identity that it acts for, and must be the same each time. So must `since`, the log index that an
+    evictable session names."""
     length = COMMAND.size + len(caller)
-    return COMMAND.pack(length, SlotType.OPEN, 0, session, 0, 0, len(caller), 0) + caller
+    return COMMAND.pack(length, SlotType.OPEN, kind, session, since, 0, len(caller), 0) + caller
 
 
 def close_session(session: bytes) -> bytes:

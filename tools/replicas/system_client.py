@@ -14,6 +14,7 @@ from attrs import define, field
 from ...actors.errors import Rejected
 from ...actors.limits import SECOND_NS
 from ...actors.protocol.plain_text import one_line
+from ...actors.protocol.slot_layout import SessionKind
 from ...actors.system_messages.system_requests import Overview
 from ...runtime.client import BlockingClient, ClientError
 from ...runtime.client.reconnecting.failover import Departure, TokenRefused
@@ -29,6 +30,10 @@ class SystemClient(BlockingClient):
     """Does not use up its time to connect on a token that the cluster refuses."""
 
     _token_refusals: TokenRefusals = field(factory=TokenRefusals, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        super().__attrs_post_init__()
+        self.session.kind = SessionKind.SERVICE
 
     def _depart(self, departure: Departure, now_s: float) -> None:
         address = self._addresses.current

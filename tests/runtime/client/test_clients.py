@@ -284,7 +284,7 @@ def test_a_child_gets_one_new_session_despite_a_race_or_an_interrupt(
 
     with BlockingClient(served.host, served.port) as client:
         parents, other = client.session_id, threading.Thread(target=ask)
-        client._process = 0  # As after a fork.
+        client._ownership._process = 0  # As after a fork.
         monkeypatch.setattr(BlockingClient, "_drop", drop)
         try:
             ask()

@@ -3,6 +3,7 @@ or when the client is closed."""
 
 import asyncio
 import copy
+import gc
 import pickle
 import select
 import socket
@@ -10,7 +11,8 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from os.path import dirname
 from types import SimpleNamespace
 
 import pytest
@@ -215,6 +217,40 @@ def test_an_interrupted_batch_reports_each_command_once_at_any_line(client):
                 pass
         assert applied == client.query(key, Tally.read())
     assert 20 < line < 999
+
+
+@pytest.mark.campaign
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # For a socket that was not stored yet.
+def test_a_client_that_resumes_a_session_survives_an_interrupt_at_any_line(served):
+    address, folder, interrupted = [(served.host, served.port)], dirname(batch.__file__), set()
+
+    def trace(frame, kind, _):
+        if not frame.f_code.co_filename.startswith(folder):
+            return None
+        if kind == "line" and (frame.f_code, frame.f_lineno) not in interrupted:
+            interrupted.add((frame.f_code, frame.f_lineno))
+            raise KeyboardInterrupt
+        return trace
+
+    for attempt in range(5_000):
+        key = str(attempt)
+        with BlockingClient.connect(address, keep=True, connect_s=60, deadline_s=60) as earlier:
+            earlier.ask(key, Tally.add(1))
+        heir = BlockingClient.connect(address, session=earlier.session_id, deadline_s=60)
+        gc.disable()  # Another client's finalizer would swallow the interrupt.
+        sys.settrace(trace)
+        try:
+            with suppress(KeyboardInterrupt):
+                heir.resolve(1, key, Tally.add(1))
+        finally:
+            sys.settrace(None)
+            gc.enable()
+        assert heir.resolve(1, key, Tally.add(1)) == 1
+        assert heir.ask(key, Tally.add(1)) == 2
+        heir.close()
+        if len(interrupted) == attempt:
+            break
+    assert 200 < attempt < 4_999
 
 
 def blocked(pool, served, client, call):

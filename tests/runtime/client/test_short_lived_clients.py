@@ -24,7 +24,7 @@ from leftfold import (
     command,
     query,
 )
-from leftfold.runtime.client import blocking_client, cluster_client
+from leftfold.runtime.client import blocking_client, cluster_client, ownership
 from leftfold.runtime.client.reconnecting import asyncio_lookout
 from leftfold.runtime.client.session import Session
 from leftfold.runtime.client.session_renewal import QUIET_S
@@ -112,6 +112,43 @@ def test_a_forked_child_does_not_close_the_session_of_its_parent(served, monkeyp
             client.__del__()
         assert client.ask("a", Visits.add()) == 2
         assert client.session.id == session
+
+
+@each_client
+@pytest.mark.parametrize("is_used", [False, True])
+@pytest.mark.parametrize("first", ["session_id", "last_request", "cluster_id"])
+def test_a_forked_child_reports_and_uses_its_own_session(served, monkeypatch, kind, is_used, first):
+    async def main():
+        client = kind.connect(served.address, deadline_s=60)
+        parents = client.session_id
+        if is_used:
+            await reply_to(client.ask("parent", Visits.add()))
+            await asyncio.sleep(0)
+        monkeypatch.setattr(ownership, "os", SimpleNamespace(getpid=lambda: -1))
+        saved = getattr(client, first)
+        assert await reply_to(client.ask("child", Visits.add())) == 1
+
+        assert client.session_id != parents and served.sessions.find(client.session_id).last == 1
+        assert first != "session_id" or saved == client.session_id
+        assert first != "last_request" or saved == 0
+        assert not is_used or served.sessions.find(parents).last == 1
+
+    asyncio.run(main())
+
+
+def test_the_id_can_be_read_while_another_thread_draws_a_new_one(served, monkeypatch):
+    client, draw, read = BlockingClient.connect(served.address), Session.draw_id, []
+    reader = threading.Thread(target=lambda: read.append(client.session_id))
+
+    def draw_while_it_is_read(session):
+        reader.start()
+        reader.join(0.05)  # It must wait for the new id.
+        draw(session)
+
+    monkeypatch.setattr(Session, "draw_id", draw_while_it_is_read)
+    client.ask("a", Visits.add())
+    reader.join()
+    assert read == [session.id for session in served.sessions]
 
 
 @each_client
