@@ -7,6 +7,7 @@ Apps, through leftfold's own clients:
 bank.py          an actor for each account
 alternatives.py  the same bank, against PostgreSQL
 orders.py        a warehouse's whole order, against PostgreSQL
+crowd.py         more buyers than it can serve, against PostgreSQL
 effects.py       how soon an effect starts and what it costs, against Celery and Dramatiq
 
 The state machine alone:
@@ -39,6 +40,7 @@ fix.py           orders over FIX, against QuickFIX
 export.py        events into JetStream, and back
 
 load/      the apps that are measured, and the clients that load them
+crowds/    buyers who do not wait, and what they visit
 mixes/     the untuned apps, and the calls that they get
 rivals/    the systems that leftfold is compared with
 measure/   measurements that several programs share, and report.py: options and output

@@ -1,0 +1,198 @@
+"""Starts each system that a crowd visits, with default settings, and says how a buyer calls it."""
+
+import asyncio
+import random
+import shutil
+import tempfile
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from contextlib import AsyncExitStack, asynccontextmanager, chdir, contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from functools import partial
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+from attrs import frozen
+
+from ....runtime.client.asyncio_client import Client
+from ....runtime.client.errors import ClientError
+from ...replicas.local_cluster import Layout, Members
+from ...replicas.sidecar import Sidecar
+from ...replicas.web_sidecar import web_sidecar
+from ..mixes import sportsbook
+from ..rivals import postgresql_bank
+from . import sale_app
+from .arrivals import PATIENT_S, Buyer, Call, Outcome
+from .web_buyers import http_buyers, page_buyers
+
+SALE: Any = sale_app
+BOOK: Any = sportsbook
+APP = "venue:app"
+POLL_S = 0.1
+CUSTOMERS, LISTED_BETS = 20, 50
+ODDS = Decimal("1.10")
+PICKS = [BOOK.Pick(f"match-{number}", "home", ODDS) for number in range(10)]
+SCHEMA = """
+CREATE TABLE shows (holds bigint NOT NULL);
+INSERT INTO shows VALUES (0);
+CREATE TABLE seats (seat bigint PRIMARY KEY);
+CREATE FUNCTION hold(wanted bigint, cost_s float) RETURNS void AS $$
+    INSERT INTO seats VALUES (wanted) ON CONFLICT DO NOTHING;
+    UPDATE shows SET holds = holds + 1;
+    SELECT pg_sleep(cost_s);
+$$ LANGUAGE sql;
+"""
+POOL_SHARE = 0.5
+"""The share of its deadline for which a buyer waits for a connection to PostgreSQL."""
+
+ClientCall = Callable[[Client, Buyer, float], Awaitable[object]]
+
+
+@frozen
+class Venue:
+    """A running system."""
+
+    call: Call
+    office: Client | None = None
+    """A client that no buyer uses, if the system takes payments."""
+
+    async def payment_wait_s(self) -> float | None:
+        """Wait for the open payments, and return the longest wait since the last call, if any."""
+        if self.office is None:
+            return None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PATIENT_S):
+                while not await self.office.query(SALE.SHOW, SALE.Show.is_settled()):
+                    await asyncio.sleep(POLL_S)
+                return await self.office.ask(SALE.SHOW, SALE.Show.take_longest_wait()) or None
+        return PATIENT_S
+
+
+def _hold(client: Client, buyer: Buyer, deadline_s: float) -> Awaitable[object]:
+    return client.ask(buyer.seat, SALE.Seat.hold(buyer.cost_us), deadline_s=deadline_s)
+
+
+def _look(client: Client, buyer: Buyer, deadline_s: float) -> Awaitable[object]:
+    return client.query(SALE.SHOW, SALE.Show.seat_map(buyer.cost_us), deadline_s=deadline_s)
+
+
+def _look_or_hold(client: Client, buyer: Buyer, deadline_s: float) -> Awaitable[object]:
+    return (_look if buyer.seat % 2 else _hold)(client, buyer, deadline_s)
+
+
+def _bet(client: Client, buyer: Buyer, deadline_s: float) -> Awaitable[object]:
+    name, bet = str(buyer.seat % CUSTOMERS), BOOK.Customer.bet(uuid4().hex, BOOK.CENT, PICKS)
+    return client.ask(name, bet, caller=name, deadline_s=deadline_s)
+
+
+def _list_bets(client: Client, buyer: Buyer, deadline_s: float) -> Awaitable[object]:
+    name = str(buyer.seat % CUSTOMERS)
+    return client.query(name, BOOK.Customer.open_bets(), caller=name, deadline_s=deadline_s)
+
+
+SALE_CALLS = {"commands": _hold, "queries": _look, "both": _look_or_hold}
+BOOK_CALLS = {"bets": _bet, "bet-lists": _list_bets}
+CLIENT_CALLS = SALE_CALLS | BOOK_CALLS
+WEB_BUYERS = {"http": http_buyers, "pages": page_buyers}
+
+
+async def _call_through(
+    clients: list[Client], call: ClientCall, buyer: Buyer, deadline_s: float
+) -> Outcome:
+    """As in a web service whose processes have one client each."""
+    try:
+        await call(random.choice(clients), buyer, deadline_s)
+    except ClientError as error:
+        return Outcome.REFUSED if error.may_retry else Outcome.UNKNOWN
+    return Outcome.SERVED
+
+
+async def _open_book(client: Client) -> None:
+    """Open the markets, and give each customer money and a full list of bets."""
+    for role in BOOK.Role:
+        await client.ask(role.value, BOOK.Staff.appoint(role), caller="admin")
+    starts, plenty = datetime.now(UTC) + timedelta(days=1), Decimal(1_000_000)
+    for pick in PICKS:
+        await client.ask(pick.market, BOOK.Event.announce(pick.market, starts), caller="trader")
+        opening = BOOK.Market.open(pick.market, {pick.selection: ODDS}, plenty)
+        await client.ask(pick.market, opening, caller="trader")
+    for name in map(str, range(CUSTOMERS)):
+        await client.ask(name, BOOK.Customer.register(name, f"{name}@example.com"), caller=name)
+        await client.ask(name, BOOK.Customer.adjust(plenty, "welcome"), caller="finance")
+    buyers = (Buyer(seat, 0) for seat in range(CUSTOMERS * LISTED_BETS))
+    await asyncio.gather(*(_bet(client, buyer, PATIENT_S) for buyer in buyers))
+
+
+@contextmanager
+def _cluster(source: str, replicas: int, directory: Path | None) -> Generator[str]:
+    """Run a copy of the app, so that it counts as a user's code. Yields the addresses."""
+    with (
+        tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch,
+        chdir(scratch),
+    ):
+        shutil.copy(source, "venue.py")
+        members = Members(Layout.bootstrap(Path.cwd() / "cluster", APP, replicas, 0))
+        try:
+            for id in members.layout.replicas:
+                members.start(id)
+            members.wait_ready()
+            yield ",".join(f"{host}:{port}" for host, port in members.layout.addresses)
+        finally:
+            members.kill()
+
+
+@asynccontextmanager
+async def leftfold(
+    via: str, replicas: int, clients: int, directory: Path | None
+) -> AsyncGenerator[Venue]:
+    """A cluster with the sportsbook, or with the sale and its worker."""
+    async with AsyncExitStack() as stack:
+        module = BOOK if via in BOOK_CALLS else SALE
+        addresses = stack.enter_context(_cluster(module.__file__, replicas, directory))
+        own, *others = [
+            await stack.enter_async_context(Client.connect(addresses)) for _ in range(1 + clients)
+        ]
+        if via in WEB_BUYERS:
+            server = stack.enter_context(web_sidecar(APP, addresses, 0))
+            _, port = server.wait_until_ready()["address"]
+            call = await stack.enter_async_context(WEB_BUYERS[via](port))
+        else:
+            call = partial(_call_through, others, CLIENT_CALLS[via])
+        if via in BOOK_CALLS:
+            await _open_book(own)
+            yield Venue(call)
+        else:
+            stack.enter_context(Sidecar(["work", APP, "--connect", addresses], stop_s=1))
+            venue = Venue(call, own)
+            await own.ask(0, SALE.Seat.hold(0))
+            await venue.payment_wait_s()  # That seat's payment shows that the worker has started.
+            yield venue
+
+
+@asynccontextmanager
+async def postgresql(directory: Path | None) -> AsyncGenerator[Venue]:
+    """The sale's holds, behind a pool with a timeout. As on leftfold, they run one at a time: each
+    spends its cost while it has the lock on the show's row."""
+    async with (
+        postgresql_bank.empty_database(directory) as (url, connection),
+        postgresql_bank.pool(url) as execute,
+    ):
+        await connection.execute(SCHEMA)
+        free = asyncio.Semaphore(postgresql_bank.CONNECTIONS)
+        clock = asyncio.get_running_loop().time
+
+        async def call(buyer: Buyer, deadline_s: float) -> Outcome:
+            due_s = clock() + deadline_s
+            try:
+                async with asyncio.timeout(POOL_SHARE * deadline_s):
+                    await free.acquire()
+            except TimeoutError:
+                return Outcome.REFUSED
+            try:
+                await execute("SELECT hold(%s, %s)", (buyer.seat, buyer.cost_us / 1e6))
+            finally:
+                free.release()
+            return Outcome.SERVED if clock() <= due_s else Outcome.UNKNOWN
+
+        yield Venue(call)

@@ -1,0 +1,138 @@
+"""Buyers who come through the web server: with HTTP, or with pages.
+
+Both speak their protocol directly, since a general client would take more CPU time than the server.
+"""
+
+import asyncio
+import json
+import random
+import secrets
+from collections.abc import AsyncGenerator
+from contextlib import ExitStack, asynccontextmanager
+from http import HTTPStatus
+
+import msgspec
+from picows import (
+    WSFrame,
+    WSListener,
+    WSMsgType,
+    WSTransport,
+    ws_connect,  # pyright: ignore[reportUnknownVariableType]
+)
+
+from ....actors.protocol.slot_layout import Status
+from ....actors.schema.routes import encode_key
+from ....runtime.protocol import client_frames as frames
+from ....runtime.web.browser_protocol import PATH, VERSION
+from .arrivals import Buyer, Call, Outcome
+
+HOST = "127.0.0.1"
+PAGES = 200
+OUTCOMES: dict[int, Outcome] = {
+    HTTPStatus.OK: Outcome.SERVED,
+    HTTPStatus.TOO_MANY_REQUESTS: Outcome.REFUSED,
+    HTTPStatus.SERVICE_UNAVAILABLE: Outcome.REFUSED,
+}
+
+
+@asynccontextmanager
+async def http_buyers(port: int) -> AsyncGenerator[Call]:
+    """They reuse connections, hang up at the deadline, and retry with the same idempotency key."""
+    idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
+
+    async def call(buyer: Buyer, deadline_s: float) -> Outcome:
+        while idle and idle[-1][0].at_eof():
+            idle.pop()[1].close()
+        writer = None
+        try:
+            async with asyncio.timeout(deadline_s):
+                reader, writer = idle.pop() if idle else await asyncio.open_connection(HOST, port)
+                writer.write(_request(buyer, port))
+                head = (await reader.readuntil(b"\r\n\r\n")).lower()
+                await reader.readexactly(int(head.partition(b"content-length:")[2].split()[0]))
+        except (OSError, EOFError):
+            if writer is None:
+                return Outcome.REFUSED
+            writer.close()
+            return Outcome.UNKNOWN
+        idle.append((reader, writer))
+        return OUTCOMES.get(int(head.split()[1]), Outcome.UNKNOWN)
+
+    try:
+        yield call
+    finally:
+        for _, writer in idle:
+            writer.close()
+
+
+def _request(buyer: Buyer, port: int) -> bytes:
+    body = f'{{"cost_us":{buyer.cost_us}}}'
+    return (
+        f"POST /ask/Seat/{buyer.seat}/hold HTTP/1.1\r\nHost: {HOST}:{port}\r\n"
+        f"Idempotency-Key: {buyer.seat}\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+    ).encode()
+
+
+class Page(WSListener):
+    """A page's commands have no deadline. So while it is `behind`, this one disables its button
+    until its last click is answered. A click on the disabled button counts as refused."""
+
+    def __init__(self) -> None:
+        self.opened = asyncio.Event()
+        self._session = secrets.token_bytes(16)
+        self._transport: WSTransport | None = None
+        self._hold_id = 0
+        self._last_number = 0
+        self._replies: dict[int, asyncio.Future[int]] = {}
+        self._is_behind = False
+
+    def on_ws_connected(self, transport: WSTransport) -> None:
+        """Name the session."""
+        self._transport = transport
+        hello = {"type": "hello", "version": VERSION, "session": self._session.hex()}
+        transport.send(WSMsgType.TEXT, json.dumps(hello).encode())
+
+    def on_ws_frame(self, transport: WSTransport, frame: WSFrame) -> None:
+        """Take replies, the Welcome, or the page's state."""
+        data = frame.get_payload_as_bytes()
+        if frame.msg_type == WSMsgType.BINARY:
+            self.opened.set()
+            for reply in frames.Decoder().receive(data):
+                if isinstance(reply, frames.Reply) and reply.request in self._replies:
+                    self._replies.pop(reply.request).set_result(reply.status)
+        elif frame.msg_type == WSMsgType.TEXT:
+            message = json.loads(data)
+            if message["type"] == "behind":
+                self._is_behind = message["behind"]
+            elif message["type"] == "welcome":
+                ids = {each["name"]: id for id, each in message["schema"]["messages"].items()}
+                self._hold_id = int(ids["hold"])
+                transport.send(WSMsgType.BINARY, frames.open_session(self._session))
+
+    async def click(self, buyer: Buyer, deadline_s: float) -> Outcome:
+        """Hold a seat."""
+        assert self._transport is not None
+        if self._is_behind and self._replies:
+            return Outcome.REFUSED
+        number = self._last_number = self._last_number + 1
+        reply = self._replies[number] = asyncio.get_running_loop().create_future()
+        key, body = encode_key(int, buyer.seat), msgspec.msgpack.encode({"cost_us": buyer.cost_us})
+        frame = frames.command(self._hold_id, self._session, number, len(self._replies), key, body)
+        self._transport.send(WSMsgType.BINARY, frame)
+        await asyncio.wait([reply], timeout=deadline_s)
+        return Outcome.SERVED if reply.done() and reply.result() == Status.OK else Outcome.UNKNOWN
+
+
+@asynccontextmanager
+async def page_buyers(port: int) -> AsyncGenerator[Call]:
+    """Each buyer clicks on one of PAGES pages."""
+    pages: list[Page] = []
+    with ExitStack() as cleanup:
+        for _ in range(PAGES):
+            transport, page = await ws_connect(Page, f"ws://{HOST}:{port}{PATH}")
+            assert isinstance(page, Page)
+            cleanup.callback(transport.disconnect, graceful=False)
+            pages.append(page)
+        for page in pages:
+            await page.opened.wait()
+        yield lambda buyer, deadline_s: random.choice(pages).click(buyer, deadline_s)
