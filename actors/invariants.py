@@ -217,28 +217,34 @@ class Invariants:
 
     def broken(self, state: "State", read: Callable[[Any], Any]) -> Iterator[BrokenInvariant]:
         """The invariants that fail. `read` comes from the machine, and rolls back their writes."""
+        return (verdict for verdict in self.verdicts(state, read) if verdict is not None)
+
+    def verdicts(
+        self, state: "State", read: Callable[[Any], Any]
+    ) -> Iterator[BrokenInvariant | None]:
+        """For each of `checks` in turn, how it fails, or None if it holds."""
         for function, parameters in self._functions.items():
             arguments = (Actors(actor, state) for actor in parameters)
-            yield from _checked(read, function.__name__, partial(_holds, function, *arguments))
+            yield _checked(read, function.__name__, partial(_holds, function, *arguments))
         for actor, method in self._methods:
             name = f"{actor.name}.{method.__name__}"
-            yield from _checked(read, name, partial(_all_hold, method, actor, state))
+            yield _checked(read, name, partial(_all_hold, method, actor, state))
 
 
 def _checked(
     read: Callable[[Any], Any], name: str, check: Callable[[], str | None]
-) -> Iterator[BrokenInvariant]:
+) -> BrokenInvariant | None:
     def run() -> str | None:
         return check()
 
     run.__qualname__ = name
     try:
-        if (detail := read(run)) is not None:
-            yield BrokenInvariant(name, detail)
+        detail = read(run)
     except Exception as error:  # noqa: BLE001 - the application's, whatever it is
         broken = BrokenInvariant(name, f": {_described(error)}")
         broken.__cause__ = error
-        yield broken
+        return broken
+    return None if detail is None else BrokenInvariant(name, detail)
 
 
 def _described(error: Exception) -> str:

@@ -173,6 +173,11 @@ class Histogram:
         """Record the same value several times."""
         lib.histogram_record_n(self.words, _clamped(value), _clamped(count))
 
+    @property
+    def sum(self) -> int:
+        """The sum of all values, without the cost of a copy."""
+        return _read_words(self.words + 1, 1)[0]
+
     def snapshot(self) -> HistogramSnapshot:
         """Return a copy of what was recorded."""
         return _read_histogram(self.words)

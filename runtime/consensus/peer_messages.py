@@ -36,7 +36,7 @@ from ..protocol.condition import Condition
 from ..protocol.digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
 from ..protocol.preparation import PreparationMessage
 from ..protocol.read_index import ReadIndex
-from ..protocol.release import UNNUMBERED, Release
+from ..protocol.release import UNNUMBERED, Installation, Release
 from ..protocol.replay_verdict import AskSnapshot, SnapshotPart
 from ..protocol.transfer_slots import ReadChunk, pack_read_chunk, unpack_chunk
 from ..replica.host_address import host_of, is_numeric
@@ -107,8 +107,8 @@ class PeerMessages:
     """The messages that wait for room in `bulk_send`."""
     offers: dict[int, BuildOffer] = field(factory=dict[int, BuildOffer], init=False)
     """What the linked replicas offer (upgrades.py)."""
-    releases: dict[int, Release] = field(factory=dict[int, Release], init=False)
-    """The leftfold and the Python of each linked replica."""
+    installations: dict[int, Installation] = field(factory=dict[int, Installation], init=False)
+    """The leftfold, the Python and the libraries of each linked replica."""
     _had_link: bool = field(default=False, init=False)
     offer: BuildOffer = field(factory=BuildOffer, init=False)
     """What this replica offers."""
@@ -289,10 +289,10 @@ class PeerMessages:
                     self.serves[replica] = serves
                     self.listens[replica] = address
                     offer = self.offers[replica] = BuildOffer.read(offers)
-                    self.releases[replica] = (
-                        Release.read(release)
+                    self.installations[replica] = (
+                        Installation.read(release)
                         if release
-                        else Release(UNNUMBERED, offer.build.python)
+                        else Installation(Release(UNNUMBERED, offer.build.python))
                     )
                     self.network.link_opened(replica)
                     self.placement.forget(replica)
@@ -300,7 +300,7 @@ class PeerMessages:
                 else:
                     self.serves.pop(replica, None)
                     self.listens.pop(replica, None)
-                    self.releases.pop(replica, None)
+                    self.installations.pop(replica, None)
                     self.output_checks.peers_applied.pop(replica, None)
                     self._lose_link(replica)
             else:

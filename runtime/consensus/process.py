@@ -37,7 +37,7 @@ from .admin.admin_replies import AdminReplies
 from .admin.admin_requests import AdminRequests
 from .admin.skips import Skips
 from .admission.ingress import Ingress
-from .admission.memory_room import MemoryRoom
+from .admission.memory_room import ROOMY, MemoryRoom
 from .compaction.forgetting_schedule import ForgettingSchedule
 from .compaction.log_compaction import LogCompaction
 from .compaction.snapshot_schedule import SnapshotSchedule
@@ -523,7 +523,8 @@ class Consensus:
             last = self.raft.log.last
             if not self.divergence.checked(check, self.feed.fed, now_ns):
                 return self.raft.log.last - last  # The next iteration sends any CHECK.
-        return self.compaction.take_snapshot(now_ns)
+        allows_interim = self.memory.level == ROOMY and not self.lifecycle.draining
+        return self.compaction.take_snapshot(now_ns, allows_interim=allows_interim)
 
     def _make_room(self, now_ns: int) -> int:
         if (

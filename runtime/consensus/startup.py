@@ -24,6 +24,7 @@ from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_offer import BuildOffer
 from ..protocol.build_slots import BUILD_OFFERED
+from ..protocol.release import Installation
 from ..protocol.transfer_slots import CHUNK_HEADER_BYTES
 from ..replica.acknowledged import Acknowledged
 from ..replica.clock import Clock
@@ -32,7 +33,7 @@ from ..replica.duty_cycle import SLEEP_NS_MAX, Ends
 from ..replica.identity import Identity
 from ..replica.memory_use import MemoryGauge
 from ..replica.running_command import RunningCommand
-from ..replica.topology import JOURNAL, RINGS
+from ..replica.topology import JOURNAL, LOGIC, RINGS
 from ..replica.wiring import Wiring
 from .admin.admin_replies import AdminReplies
 from .admin.admin_requests import AdminRequests
@@ -42,6 +43,7 @@ from .admission.memory_room import MemoryRoom
 from .compaction.forgetting_schedule import ForgettingSchedule
 from .compaction.log_compaction import LogCompaction
 from .compaction.snapshot_schedule import SnapshotSchedule
+from .divergence.check_schedule import CheckSchedule
 from .divergence.first_difference import FirstDifference
 from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
@@ -98,6 +100,7 @@ def start_consensus(wiring: Wiring, running_command: RunningCommand) -> "Startup
         running_command,
         Acknowledged.read(wiring.config.directory),
         wiring.random_bytes,
+        wiring.installation,
     )
 
 
@@ -115,6 +118,7 @@ class Startup:
     running_command: RunningCommand | None = None
     acknowledged: Acknowledged = field(factory=Acknowledged)
     random_bytes: Callable[[int], bytes] = os.urandom
+    installation: Installation = field(factory=Installation)
     recovered: slots.Recovered | None = field(default=None, init=False)
     build: BuildRecord | None = field(default=None, init=False)
     consensus: Consensus | None = field(default=None, init=False)
@@ -182,7 +186,12 @@ class Startup:
             promised = recovered.term, recovered.voted_for, recovered.commit
             journal.repeated = slots.pack_hard_state(*promised)
         raft = self._raft(recovered, tick_ns)
-        snapshots = SnapshotSchedule(config.snapshot_log_bytes, snapshot)
+        snapshots = SnapshotSchedule(
+            config.snapshot_log_bytes,
+            snapshot,
+            replay_ns=int(config.snapshot_replay_s * NS_PER_S),
+            costs=Counters.attach(config.directory / "counters", LOGIC).words["recovery_costs"],
+        )
         feed = LogicFeed(apply, journal, raft, snapshots, recovered.last, applied)
         peers = self._peers(raft, journal, snapshots, tick_ns)
         clocks, network, output_checks = peers.clocks, peers.network, peers.output_checks
@@ -262,6 +271,7 @@ class Startup:
             build, proposer, lifecycle, upgrades, preparations, entry_bytes_max, self.random_bytes
         )
         checks = output_checks, peers.state_checks, peers.first_difference
+        schedule = CheckSchedule(self.installation, peers.installations, recovered.last > 0)
         standstill = Standstill(raft, report, peers.serves)
         stragglers = Stragglers(raft, output_checks.peers_applied, report)
         return Consensus(
@@ -300,7 +310,7 @@ class Startup:
             snapshots=snapshots,
             compaction=compaction,
             forgetting=forgetting,
-            divergence=DivergenceMonitor(raft, *checks, peers, snapshots, apply, report),
+            divergence=DivergenceMonitor(raft, *checks, peers, snapshots, apply, report, schedule),
             watchdog=Watchdog(
                 feed, lag_handover, disk_handover, placement, standstill, stragglers, counters
             ),

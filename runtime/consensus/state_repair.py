@@ -192,6 +192,7 @@ class StateRepair:
         if isinstance(message, SnapshotPart):
             self._take(message, now_ns)
         elif not self.verdict.is_wrong and self._reads < READS_MAX:
+            self.snapshots.hold_interim(now_ns)  # A newer snapshot would make the peer start over.
             self._provide_snapshot(message)
 
     def _provide_snapshot(self, request: AskSnapshot) -> None:

@@ -73,7 +73,7 @@ class KeptStates:
         """Keep the state from before this release, whose entry is durable."""
         if not self.period_ns:
             return
-        snapshots = [each for each in writer.store.kept if each.index < release.index][-1:]
+        snapshots = [each for each in writer.store.regular if each.index < release.index][-1:]
         first = snapshots[0].index + 1 if snapshots else 1
         if journal.first_in_current <= release.index:
             journal.start_segment()  # A recovery may cut the current one short.

@@ -532,11 +532,11 @@ class JournalProcess:
         run = self.snapshot.peek()
         if not run:
             return 0
-        for kind, _, slot in slots.slots_of(run):
+        for kind, tag, slot in slots.slots_of(run):
             if kind == slots.SNAPSHOT_BEGUN:
                 self._writing, _ = slots.unpack_snapshot_begun(slot)
                 self._undecided += 1
-                self.snapshot_writer.begin(self._writing)
+                self.snapshot_writer.begin(self._writing, is_interim=tag == slots.INTERIM)
             elif kind == slots.KEEP_STATE and self.kept_states:
                 self.kept_states.keep(unpack_keep_state(slot), self.journal, self.snapshot_writer)
             elif kind == slots.FORGETTING and self.kept_states:
@@ -586,8 +586,8 @@ class JournalProcess:
     def _release(self) -> None:
         """Remove the segments that are no longer needed.
 
-        The entries after the older of the two newest snapshots are kept. If there is only one
-        snapshot, all entries are kept.
+        The entries after the older of the two newest regular snapshots are kept. If there is only
+        one, all entries are kept.
         """
         released = self.journal.release_before(min(self._discard, self.store.keep_from))
         if released:

@@ -11,6 +11,10 @@ and the operator is warned. The log is kept from the older of the two newest sna
 replica or has a newer format, the replica refuses to start, and the operator must find out how it
 got there.
 
+An *interim* snapshot only shortens the next start. It does not count among those two, so it releases
+no log, and it is not kept in the history. The next interim snapshot replaces it. Nothing on disk
+marks it: after a start it counts as a regular one, like the snapshot of a clean stop.
+
 `admit` may run in another thread, one call at a time: it replaces the tuple `kept` and never
 mutates it. The format is in runtime/protocol/snapshot_file.py, and the data is received by
 snapshot_writer.py and snapshot_receiver.py.
@@ -23,7 +27,7 @@ from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from pathlib import Path
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 from ..errors import CorruptSnapshot, OperatorError, SnapshotFailed
 from ..protocol.snapshot_file import (
@@ -65,6 +69,7 @@ class StoredSnapshot:
     path: Path
     file_bytes: int
     content_bytes: int
+    is_interim: bool = False
 
     @property
     def index(self) -> int:
@@ -112,10 +117,16 @@ class SnapshotStore:
         return self.kept[-1].header if self.kept else None
 
     @property
+    def regular(self) -> list[StoredSnapshot]:
+        """The snapshots that are not interim ones, oldest first."""
+        return [snapshot for snapshot in self.kept if not snapshot.is_interim]
+
+    @property
     def keep_from(self) -> int:
-        """The first entry after the older of the two newest snapshots, or 0 if there are not
-        two."""
-        return self.kept[-SNAPSHOTS_KEPT].index + 1 if len(self.kept) >= SNAPSHOTS_KEPT else 0
+        """The first entry after the older of the two newest regular snapshots, or 0 if there are
+        not two."""
+        regular = self.regular
+        return regular[-SNAPSHOTS_KEPT].index + 1 if len(regular) >= SNAPSHOTS_KEPT else 0
 
     @property
     def file_bytes(self) -> int:
@@ -163,7 +174,9 @@ class SnapshotStore:
                 with contextlib.suppress(OSError):
                     self.disk.unlink(name)
 
-    def admit(self, index: int, temporary: Path | None = None) -> StoredSnapshot:
+    def admit(
+        self, index: int, temporary: Path | None = None, *, is_interim: bool = False
+    ) -> StoredSnapshot:
         """Check the snapshot of `index` and add it to the store.
 
         It must be complete and synced under its temporary name. Raises SnapshotFailed if it is not
@@ -185,6 +198,8 @@ class SnapshotStore:
         with as_snapshot_failure("name", path):
             self.disk.rename_file(temporary, path)
             self._sync_directory()
+        if is_interim and all(snapshot.index != index for snapshot in self.regular):
+            kept = evolve(kept, is_interim=True)
         others = [snapshot for snapshot in self.kept if snapshot.index != index]
         self.kept = tuple(sorted([*others, kept], key=lambda snapshot: snapshot.index))
         self._remove_old()
@@ -248,12 +263,16 @@ class SnapshotStore:
         return StoredSnapshot(header, name, path.stat().st_size, trailer.content_bytes)
 
     def _remove_old(self) -> None:
-        """Remove all snapshots but the two newest. If that fails, the next call tries again."""
-        old, self.kept = self.kept[:-SNAPSHOTS_KEPT], self.kept[-SNAPSHOTS_KEPT:]
+        """Remove all snapshots but the two newest regular ones, and a later interim one."""
+        regular = self.regular[-SNAPSHOTS_KEPT:]
+        # Not only the newest of all: consensus may turn down a snapshot that was just received.
+        interim = [snapshot for snapshot in self.kept[-SNAPSHOTS_KEPT:] if snapshot.is_interim][-1:]
+        old = [snapshot for snapshot in self.kept if snapshot not in regular + interim]
+        self.kept = tuple(snapshot for snapshot in self.kept if snapshot not in old)
+        if historic := [snapshot.path for snapshot in old if not snapshot.is_interim]:
+            self.before_removal(historic)
         obsolete = [snapshot.path for snapshot in old]
-        if obsolete:
-            self.before_removal(obsolete)
-        if len(self.kept) == SNAPSHOTS_KEPT:
+        if len(regular) == SNAPSHOTS_KEPT:
             oldest = self.kept[0].path.name
             obsolete += [
                 path

@@ -74,6 +74,7 @@ class TemporaryFile:
     file: int = -1
     written: int = 0
     synced: int = 0
+    is_interim: bool = False
 
     def open(self) -> None:
         """Create the file, or truncate it."""
@@ -136,6 +137,7 @@ class CheckPacer:
 @frozen
 class _Begin:
     index: int
+    is_interim: bool
 
 
 @frozen
@@ -206,9 +208,9 @@ class SnapshotWriter:
 
     # The main loop's side
 
-    def begin(self, index: int) -> None:
+    def begin(self, index: int, *, is_interim: bool = False) -> None:
         """Tell the thread that a child writes the snapshot of `index`."""
-        self._request(_Begin(index))
+        self._request(_Begin(index, is_interim))
 
     def ended(self, index: int, status: int) -> None:
         """Tell the thread that the child that wrote the snapshot of `index` has ended."""
@@ -290,11 +292,11 @@ class SnapshotWriter:
             except queue.Empty:
                 return
             match request:
-                case _Begin(index):
+                case _Begin(index, is_interim):
                     self._drop("another snapshot was started")
                     self._child = index
                     self._receiving = TemporaryFile(
-                        index, self.store.temporary_path(index), self.disk
+                        index, self.store.temporary_path(index), self.disk, is_interim=is_interim
                     )
                 case _Ended(index, status):
                     self._end(index, status)
@@ -391,7 +393,7 @@ class SnapshotWriter:
     def _finish(self, receiving: TemporaryFile) -> None:
         receiving.sync()
         receiving.forget_cached()
-        kept = self.store.admit(receiving.index)
+        kept = self.store.admit(receiving.index, is_interim=receiving.is_interim)
         receiving.close()
         self._report(Outcome(receiving.index, kept))
 

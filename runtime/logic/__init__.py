@@ -23,10 +23,11 @@ jobs.py               chooses the next batch of jobs, and reports their progress
 timer_pacing.py       chooses how many timers the next entry fires
 web_servers.py        counts the pages and live queries that web servers report
 quarantine_reports.py tells operators which actors are quarantined
-invariant_check.py    checks the app's invariants after a snapshot
+invariant_check.py    checks the app's invariants after a regular snapshot
 active_build.py       describes the active build to consensus
 reusable_memory.py    how much memory this process has freed, but not returned
 forked_child.py       a fork that works on the state as it was, and yields the cores to logic
+snapshots.py          starts and collects the children for snapshots, and measures what they cost
 snapshot_child.py     the fork that writes a snapshot
 digest_child.py       the fork that digests the whole state
 """

@@ -100,6 +100,10 @@ class ForkedChild:
             os.close(read_end)
             os.close(write_end)
 
+    def own_cpu_ns(self) -> int:
+        """In the child: the CPU time that it has used."""
+        return time.process_time_ns()
+
     def kill_if_hung(self, now_ns: int) -> str:
         """Call this regularly. If it kills the child, it returns what the child did."""
         if not self.pid or self.has_hung:

@@ -1,12 +1,13 @@
-"""Checks the App's invariants in the snapshot child, after it has sent the snapshot.
+"""Checks the App's invariants in the child of a regular snapshot, after it has sent that.
 
 Logic pays nothing for it, and a broken invariant changes nothing: it sets a metric and prints a
-warning. The check has a budget of CPU time, and is abandoned when the next snapshot begins.
+warning. The check has a budget of CPU time, and ends when the next regular snapshot begins. The
+invariants that it has not finished by then are reported as unchecked, and keep their last verdict.
 """
 
 import mmap
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
@@ -21,53 +22,89 @@ from ...shm import Counter
 BUDGET_S = 30.0
 NAMED_MAX = 8
 TEXT_MAX = 300
+MEMORY_BYTES = 4 * 1024 * 1024
+"""Enough for thousands of invariants. Only the pages that are written take memory."""
 
 
 class OutOfTime(BaseException):
     """No `except Exception` in an invariant may catch it."""
 
 
+class Progress(msgspec.Struct):
+    """How far a check has got. Invariants of different modules may share a name."""
+
+    unchecked: list[str] = []
+    broken: list[tuple[str, str]] = []
+    """The name of each, and what to say about it."""
+    obstacle: str = "the next snapshot began first, or the check was killed"
+    """Why the unchecked ones are left, if the check gets no further."""
+
+
 @define(eq=False)
 class InvariantCheck:
     """Carries the result from the child to logic."""
 
-    _result: mmap.mmap = field(factory=lambda: mmap.mmap(-1, 8 * mmap.PAGESIZE), init=False)
+    _result: mmap.mmap = field(factory=lambda: mmap.mmap(-1, MEMORY_BYTES), init=False)
     """Its length, then msgpack. The child writes it; logic clears it once the child is gone."""
-    _reported: list[str] = field(factory=list[str], init=False)
+    _last: Progress = field(factory=Progress, init=False)
 
     def run(self, machine: Machine) -> None:
-        """In the child: check them all. One that cannot be checked counts as broken."""
-        broken: list[str] = []
+        """In the child: check them all. It may be killed at any time."""
+        progress = Progress()
 
         def interrupt(*_: object) -> None:
             raise OutOfTime
 
         signal.signal(signal.SIGVTALRM, interrupt)
         try:
+            invariants = Invariants(machine.app)
+            progress.unchecked = [check.name for check in invariants.checks()]
+            self._save(progress)
             signal.setitimer(signal.ITIMER_VIRTUAL, BUDGET_S)
-            for violation in Invariants(machine.app).broken(machine.state, machine.read):
-                broken.append(str(violation))
-            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+            for violation in invariants.verdicts(machine.state, machine.read):
+                if violation is not None:
+                    progress.broken.append((progress.unchecked[0], _short(violation)))
+                del progress.unchecked[0]
+                self._save(progress)
         except OutOfTime:
-            broken.append(f"the invariants were not checked within {BUDGET_S:g} s of CPU time")
+            progress.obstacle = f"the invariants need more than {BUDGET_S:g} s of CPU time"
         except (DefinitionError, NameError, SystemExit) as error:
-            broken.append(f"the invariants cannot be checked: {error}")
-        texts = [one_line(text)[:TEXT_MAX] for text in broken[:NAMED_MAX]]
-        body = msgspec.msgpack.encode((len(broken), texts))
-        self._result[: 8 + len(body)] = len(body).to_bytes(8, "little") + body
+            progress.unchecked = progress.unchecked or ["the invariants"]
+            progress.obstacle = _short(error).removesuffix(".")
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        self._save(progress)
 
     def collect(
-        self, index: int, counter: Counter, report: Callable[[dict[str, Any]], None]
+        self, index: int, counters: Mapping[str, Counter], report: Callable[[dict[str, Any]], None]
     ) -> None:
-        """In logic, after the child has exited: set the metric, and warn of new violations."""
+        """In logic, after the child has exited: set the metrics, and warn of what is new."""
         length = int.from_bytes(self._result[:8], "little")
         if not length:  # It did not get that far.
             return
         self._result[:8] = bytes(8)
-        count, texts = msgspec.msgpack.decode(self._result[8 : 8 + length])
-        counter.set(count)
-        for text in texts:
-            if text not in self._reported:
+        last, now = self._last, msgspec.msgpack.decode(self._result[8 : 8 + length], type=Progress)
+        undecided = set(now.unchecked) - {name for name, _ in now.broken}
+        now.broken += [(name, text) for name, text in last.broken if name in undecided]
+        self._last = now
+        counters["broken_invariants"].set(len(now.broken))
+        counters["unchecked_invariants"].set(len(now.unchecked))
+        where = f"In the snapshot of entry {index}"
+        for name, text in now.broken[:NAMED_MAX]:
+            if (name, text) not in last.broken:
                 remedy = "`leftfold replay DIR --invariants` finds the command that caused it."
-                report({"warning": f"In the snapshot of entry {index}, {text}. {remedy}"})
-        self._reported = texts
+                report({"warning": f"{where}, {text}. {remedy}"})
+        if now.unchecked and now.unchecked != last.unchecked:
+            names = ", ".join(now.unchecked[:NAMED_MAX]) + ", …" * (len(now.unchecked) > NAMED_MAX)
+            remedy = "`leftfold replay DIR --invariants` checks them without a time limit."
+            report({"warning": f"{where}, {names} went unchecked: {now.obstacle}. {remedy}"})
+
+    def _save(self, progress: Progress) -> None:
+        """The length goes last, so that a kill leaves no half-written result."""
+        body = msgspec.msgpack.encode(progress)
+        self._result[:8] = bytes(8)
+        self._result[8 : 8 + len(body)] = body
+        self._result[:8] = len(body).to_bytes(8, "little")
+
+
+def _short(error: BaseException) -> str:
+    return one_line(str(error))[:TEXT_MAX]

@@ -17,7 +17,7 @@ The log says which build of the application applies the entries (build_loader.py
 operator are told when that changes.
 
 TAKE_SNAPSHOT forks a child that writes the state as it is after that entry, while logic continues
-(snapshot_child.py). RESTORE replaces the state by the snapshot that the journal sends on
+(snapshots.py). RESTORE replaces the state by the snapshot that the journal sends on
 `restore`; everything that follows waits for it.
 """
 
@@ -91,7 +91,7 @@ from .replay_check import check_readable
 from .replay_diagnosis import diagnosed
 from .replay_digests import ReplayDigests
 from .reusable_memory import reusable_bytes
-from .snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
+from .snapshots import Snapshots
 from .timer_pacing import TimerPacer
 from .upgrade_reports import describe_withdrawn_build, report_upgrade
 from .web_servers import WebServers
@@ -120,7 +120,7 @@ class Logic:
     build_check: BuildCheck
     rebuild: Callable[[Iterable[bytes]], Machine]
     """Creates a machine from the content of a snapshot."""
-    child: SnapshotChild
+    snapshots: Snapshots
     digest_child: DigestChild
     running_command: RunningCommand
     apply: Consumer
@@ -222,7 +222,7 @@ class Logic:
         return done + self._preparer.work(self.machine)
 
     def _apply_run(self) -> int:
-        if self.child.pid or self.digest_child.pid:
+        if self.snapshots.has_children or self.digest_child.pid:
             self._collect_children()
         if not self.replaying and not self.verdict.is_wrong:
             self.quarantine_reports.poll(self.machine)
@@ -300,11 +300,17 @@ class Logic:
             self.doorbell.watch(self.watched)
         kept: list[tuple[int, bytes]] = []
         is_done = self.long_polls.has_due if self.long_polls.count else None
+        began_ns = self._fast_path_clock_ns()
         self.machine.apply_entries(self._entry_io.source, kept if self.has_peers else None, is_done)
         self._collect(self._entry_io.finish(self.machine, self._write))
+        self.snapshots.applied(self._fast_path_clock_ns() - began_ns)
         self.running_command.words[EVENT_BYTES] = self.machine.state.events.kept.size_bytes
         for index, run in kept:
             self.recent.keep(index, run)
+
+    def _fast_path_clock_ns(self) -> int:
+        """A clock that stands still while the fast path waits for entries."""
+        return self.clock_ns() if self.spin_ns is None else self.counters.histograms["apply_ns"].sum
 
     @property
     def more(self) -> bool:
@@ -312,7 +318,7 @@ class Logic:
         a failure or a quarantine to report, or a slice of an upgrade."""
         if self.failure_reports.is_pending(self.machine) or self._preparer.has_work:
             return True
-        children = self.child.pid != 0 or self.digest_child.pid != 0
+        children = self.snapshots.has_children or self.digest_child.pid != 0
         return children or len(self.machine.state.quarantined) != self.quarantine_reports.reported
 
     def ends(self) -> Ends:
@@ -340,7 +346,7 @@ class Logic:
         words[RUNNING] = APPLYING
         is_time = entry.kind == EntryKind.TIME
         batch = self.machine.batch_in(body) if is_time else []
-        began_ns = self.clock_ns() if is_time else 0
+        began_ns = self.clock_ns()
         if entry.kind == EntryKind.TERM_START and self.machine.build is None:
             first = self.first_record(Build.read(body))
             body = body if first is None else memoryview(first.encode())
@@ -357,6 +363,7 @@ class Logic:
             self._report_verdict()
             return 0
         words[RUNNING] = IDLE
+        self.snapshots.applied(self.clock_ns() - began_ns)
         if batch:
             may_lead = not tag & slots.SILENT
             self.jobs.applied(self.machine, began_ns, len(egress), may_lead=may_lead)
@@ -561,40 +568,31 @@ class Logic:
     def _take_snapshot(self, request: slots.TakeSnapshot) -> None:
         """Fork the child, or report at once why there will be no snapshot."""
         assert not self.verdict.is_wrong, "only a replica that serves takes snapshots"
-        if self.child.pid:
-            # Consensus asks only after the last snapshot has finished. On busy cores, that
-            # snapshot's low-priority child may not have exited yet.
-            self.child.process.kill()
-            self._collect_children()
+        self.snapshots.make_way(request)
+        self._collect_children()
         self._collect_young()  # Frozen garbage would stay for good.
         gc.freeze()  # A collection would write to the pages shared with the child, and copy them.
-        began_ns = monotonic_ns()
-        reason = self.child.begin(self.machine, request, self._write_to_journal)
-        if reason is None:
-            self.counters.histograms["fork_ns"].record(monotonic_ns() - began_ns)
-            self.counters.counters["snapshots"].add()
-            return
-        state = slots.SnapshotState(request.index, 0, 0, reason, slots.NOT_TAKEN)
-        self._write(self.applied, slots.pack_snapshot_state(state))
+        if reason := self.snapshots.begin(self.machine, request, self._write_to_journal):
+            state = slots.SnapshotState(request.index, 0, 0, reason, slots.NOT_TAKEN)
+            self._write(self.applied, slots.pack_snapshot_state(state))
 
     def _write_to_journal(self, slot: bytes) -> None:
         self._write(self.snapshot, slot)
 
     def _collect_children(self) -> None:
-        for task, child in (("snapshot", self.child), ("state digest", self.digest_child)):
+        for task, child in (
+            ("snapshot", self.snapshots.regular),
+            ("snapshot", self.snapshots.interim),
+            ("state digest", self.digest_child),
+        ):
             if fault := child.process.kill_if_hung(monotonic_ns()):
                 message = (
                     f"The process for the {task} of entry {child.index} {fault}, and is killed."
                 )
                 self.report({"warning": message})
-        status = self.child.ended()
-        if status is not None:
-            self._write_to_journal(slots.pack_snapshot_ended(self.child.index, status))
-            broken = self.counters.counters["broken_invariants"]
-            with reporting("The report of broken invariants"):
-                self.child.invariants.collect(self.child.index, broken, self.report)
-            if status == EXIT_NOT_ENCODABLE and self.machine.active_rules.differences_settled:
-                self._propose_repair(*self.child.refused)
+        for refused in self.snapshots.collect(self._write_to_journal):
+            if self.machine.active_rules.differences_settled:
+                self._propose_repair(*refused)
         digested = self.digest_child.ended()
         if digested is not None:
             self._write(self.applied, pack_state_digest(*digested))
@@ -609,6 +607,7 @@ class Logic:
         """Replace the state by the snapshot of `index`. Raises OperatorError if this code cannot
         read it."""
         self.build_check.build = Build.read(build)
+        began_ns = self.clock_ns()
         try:
             machine = self.rebuild(self._content(index, content_bytes))
         except ActorsError as error:
@@ -617,6 +616,7 @@ class Logic:
                 "changed: start the code that wrote it, or fix this one."
             ) from error
         assert machine.state.index == index, f"{machine.state.index} was restored for {index}"
+        self.snapshots.loaded(self.clock_ns() - began_ns)
         if self.has_peers:  # Subscribers here did not get the events in between.
             self._write(self.egress, slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0))
         else:

@@ -55,11 +55,22 @@ class SnapshotChild:
     invariants: InvariantCheck = field(factory=InvariantCheck, init=False)
     _refused: mmap.mmap = field(factory=lambda: mmap.mmap(-1, 2 * mmap.PAGESIZE), init=False)
     """Written by the child alone (I1): the actor that the snapshot cannot hold."""
+    _cpu_ns: mmap.mmap = field(factory=lambda: mmap.mmap(-1, 8), init=False)
+    """Written by the child; logic clears it while there is none."""
 
     @property
     def pid(self) -> int:
         """The process id of the child, or 0 while there is none."""
         return self.process.pid
+
+    @property
+    def cpu_ns(self) -> int | None:
+        """The CPU time that the last child took to send the state; None unless it has sent all."""
+        return int.from_bytes(self._cpu_ns[:], "little") or None
+
+    def note_sent(self) -> None:
+        """In the child: note that time."""
+        self._cpu_ns[:] = self.process.own_cpu_ns().to_bytes(8, "little")
 
     def begin(
         self, machine: Machine, request: slots.TakeSnapshot, announce: Callable[[bytes], None]
@@ -72,8 +83,9 @@ class SnapshotChild:
 
         def begun() -> None:
             self.index = request.index
-            announce(slots.pack_snapshot_begun(request.index, self.pid))
+            announce(slots.pack_snapshot_begun(request.index, self.pid, request.reason))
 
+        self._cpu_ns[:] = bytes(8)
         try:
             self.process.begin(
                 lambda: _write(self, machine, request), {self.socket.fileno()}, begun
@@ -127,6 +139,7 @@ def _write(child: SnapshotChild, machine: Machine, request: slots.TakeSnapshot) 
         for content in machine.snapshot(verify=True):
             packets.data(encoder.chunk(content))
         packets.data(encoder.end())
+        child.note_sent()
         packets.send(slots.PACKET_END)
     except StateNotEncodable as refused:
         packets.send(slots.PACKET_FAILED, f"{refused}".encode()[: PIECE_BYTES_MAX // 8])
@@ -139,7 +152,8 @@ def _write(child: SnapshotChild, machine: Machine, request: slots.TakeSnapshot) 
         if error.errno in (errno.EPIPE, errno.ECONNRESET):
             return EXIT_NO_JOURNAL
         raise
-    child.invariants.run(machine)
+    if request.reason != slots.INTERIM:
+        child.invariants.run(machine)
     return EXIT_DONE
 
 

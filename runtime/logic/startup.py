@@ -26,6 +26,7 @@ from .process import Logic
 from .query_guard import QueryGuard
 from .replay_digests import ReplayDigests
 from .snapshot_child import SnapshotChild
+from .snapshots import Snapshots
 
 
 def start_logic(
@@ -80,7 +81,7 @@ def start_logic(
         loader.offered,
         check,
         rebuild,
-        SnapshotChild(packets, identity, build.text, child_for("snapshot")),
+        _snapshots(wiring, packets, build, child_for),
         DigestChild(child_for("state digest")),
         position,
         wiring.consumers["apply"],
@@ -104,6 +105,14 @@ def start_logic(
         changes=loader.changes,
         clock_ns=wiring.clock.monotonic_ns,
     )
+
+
+def _snapshots(
+    wiring: Wiring, packets: socket.socket, build: Build, child_for: Callable[[str], ForkedChild]
+) -> Snapshots:
+    regular = SnapshotChild(packets, wiring.identity, build.text, child_for("snapshot"))
+    interim = SnapshotChild(packets, wiring.identity, build.text, child_for("snapshot"))
+    return Snapshots(regular, interim, wiring.counters, wiring.report)
 
 
 def _what_the_log_lacks(loader: BuildLoader) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from ...actors.protocol.slot_layout import HANDLER_WORDS
 from ...shm import Consumer, Counters, Histogram, Schema
 from ..protocol.kept_slots import KEPT_INDEXES_MAX
+from ..replica.recovery_costs import COST_WORDS
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, rings_of
 from . import recording
 from .entry_times import EntryTimes
@@ -64,7 +65,7 @@ _SCHEMAS = {
     CONSENSUS: Schema(
         counters=(
             *("commands", "refused", "entries", "commit_index", "applied_index", "term"),
-            *("snapshot_index", "log_first_index", "role", "leader"),
+            *("snapshot_index", "log_first_index", "restart_estimate_ms", "role", "leader"),
             *("logic_lag_ms", "logic_stalled", "disk_stalled", "disk_full"),
             *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
             *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
@@ -92,7 +93,7 @@ _SCHEMAS = {
             "waits_for_space",
             "snapshots",
             "quarantined",
-            "broken_invariants",
+            *("broken_invariants", "unchecked_invariants"),
             *("web_pages", "web_live_queries"),
             "build_refused",
             "build_waiting",
@@ -100,7 +101,7 @@ _SCHEMAS = {
             *("jobs_running", "jobs_with_failures", "job_debts", "job_visits_left"),
         ),
         histograms=("apply_ns", "fork_ns"),
-        words={"handlers": HANDLER_WORDS * HANDLERS_MAX},
+        words={"handlers": HANDLER_WORDS * HANDLERS_MAX, "recovery_costs": COST_WORDS},
     ),
 }
 

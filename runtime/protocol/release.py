@@ -1,4 +1,4 @@
-"""The number of this release, and how a replica tells others which release and Python it runs.
+"""The number of this release, and how a replica tells others what it has installed.
 
 VERSION is defined only here: pyproject.toml reads it. It is for people. No build's name and no
 reply depends on it, and replicas decide nothing by it: for that they have cluster versions
@@ -15,6 +15,7 @@ UNNUMBERED = "0.1.0"
 """What all releases before 0.2.0 call themselves. Their replicas do not report it."""
 
 TEXT = re.compile(r"leftfold (\S{1,32}) on Python (\S{1,32})")
+LIBRARIES = re.compile(r" with libraries ([0-9a-f]{8})")
 
 
 @frozen
@@ -37,3 +38,26 @@ class Release:
 
     def __str__(self) -> str:
         return f"leftfold {self.release}" + (f" on Python {self.python}" if self.python else "")
+
+
+@frozen
+class Installation:
+    """What a replica's handlers run on, apart from the app's build."""
+
+    release: Release = Release()
+    libraries: str | None = None
+    """A checksum of the installed libraries and their versions; None before release 0.7."""
+
+    @classmethod
+    def read(cls, text: str) -> "Installation":
+        """Parse what `str` returns. Accepts any text."""
+        match = LIBRARIES.search(text)
+        return cls(Release.read(text), match and match[1])
+
+    def differs_from(self, other: "Installation") -> bool:
+        """Whether their Pythons or their libraries are known to differ."""
+        pairs = (self.release.python, other.release.python), (self.libraries, other.libraries)
+        return any(ours and theirs and ours != theirs for ours, theirs in pairs)
+
+    def __str__(self) -> str:
+        return f"{self.release} with libraries {self.libraries}"

@@ -91,8 +91,11 @@ both with the same tag."""
 LAST_CHUNK = 1
 """The tag of the last SNAPSHOT_CHUNK."""
 
-BY_SCHEDULE, BY_COMMAND, AT_STOP = range(3)
-"""The tags of TAKE_SNAPSHOT: why the snapshot is taken."""
+BY_SCHEDULE, BY_COMMAND, AT_STOP, INTERIM = range(4)
+"""The tags of TAKE_SNAPSHOT and SNAPSHOT_BEGUN: why the snapshot is taken."""
+
+AFTER_INTERIM = "An interim snapshot is being written: try again in a moment."
+"""The refusal of an operator's request for a snapshot. `leftfold snapshot` repeats the request."""
 
 VERIFIED, NOT_TAKEN = range(2)
 """The tags of SNAPSHOT_STATE: the snapshot is complete and was read back, or it failed."""
@@ -563,9 +566,9 @@ def unpack_snapshot_state(slot: memoryview) -> SnapshotState:
     return SnapshotState(index, file_bytes, keep_from, reason, tag)
 
 
-def pack_snapshot_begun(index: int, pid: int) -> bytes:
+def pack_snapshot_begun(index: int, pid: int, reason: int = BY_SCHEDULE) -> bytes:
     """Logic tells the journal that a child with this pid writes the snapshot of `index`."""
-    return _SNAPSHOT_BEGUN.pack(_SNAPSHOT_BEGUN.size, SNAPSHOT_BEGUN, 0, index, pid)
+    return _SNAPSHOT_BEGUN.pack(_SNAPSHOT_BEGUN.size, SNAPSHOT_BEGUN, reason, index, pid)
 
 
 def unpack_snapshot_begun(slot: memoryview) -> tuple[int, int]:

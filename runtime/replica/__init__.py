@@ -10,8 +10,10 @@ topology.py         the table of the processes and of the rings between them
 shared_memory.py    creates and maps the rings
 wiring.py           what each of consensus, journal and logic is built from
 environment.py      the environment variables of the four processes
+installed.py        names the Python and the libraries that are installed
 duty_cycle.py       the main loop of consensus, journal and logic
 running_command.py  tells the supervisor which command logic is running
+recovery_costs.py   tells consensus how long entries and snapshots take
 reporting.py        keeps an error in a report from ending its process
 identity.py         the replica's identity and the lock of its directory
 durable_files.py    writes small files atomically and durably

@@ -30,11 +30,13 @@ SNAPSHOT_LOG_BYTES = 256 * MIB
 """The replica takes a snapshot when the log after the last one has this size
 (runtime/consensus/compaction/snapshot_schedule.py).
 
-This bounds the recovery time and the size of the log; the price is one encoding of the state for
-each snapshot. A start replays about 40 MB/s of the ledger's commands, so replay takes about seven
-seconds at most. The log after the older of two snapshots is kept, so it has about twice this size
-at most. Halving the value would halve both, and double how often a second core is busy.
+This bounds the size of the log; the price is one encoding of the state for each snapshot. The log
+after the older of two snapshots is kept, so it has about twice this size at most.
 """
+
+SNAPSHOT_REPLAY_S = 8.0
+"""It also takes one when applying the entries after the last one has taken this long, which bounds the
+time of a restart."""
 
 MESSAGE_BYTES = 128
 """An upper limit for the size of a Raft message without its entries."""
@@ -208,6 +210,8 @@ class ReplicaConfig:
     """A leader whose log has been idle this long records the digest of its last replies
     (runtime/consensus/idle_digest.py); 0: never."""
     snapshot_log_bytes: int = SNAPSHOT_LOG_BYTES
+    snapshot_replay_s: float = SNAPSHOT_REPLAY_S
+    """0: snapshots are due by the size of the log alone."""
     snapshot_at_stop: bool = True
     snapshot_stop_s: float = 600.0
     forget_after_s: int | None = None

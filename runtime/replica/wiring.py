@@ -9,9 +9,10 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from attrs import frozen
+from attrs import field, frozen
 
 from ...shm import Consumer, Counters, Producer, Waiter
+from ..protocol.release import Installation
 from .clock import Clock
 from .config import ReplicaConfig
 from .identity import Identity
@@ -30,3 +31,4 @@ class Wiring:
     clock: Clock
     report: Callable[[dict[str, Any]], None]
     random_bytes: Callable[[int], bytes] = os.urandom
+    installation: Installation = field(factory=Installation)

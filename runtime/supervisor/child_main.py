@@ -29,11 +29,11 @@ from ...actors.limits import Limits
 from ...shm import Counters, ShmError
 from ..errors import EXIT_JOURNAL_FAILED, EXIT_OUT_OF_MEMORY, JournalFailed, OperatorError
 from ..metrics import recording
-from ..protocol.release import Release
 from ..replica import duty_cycle, shared_memory
 from ..replica.clock import Clock
 from ..replica.config import NS_PER_S, GatewayLimits, ReplicaConfig
 from ..replica.identity import Identity, load_identity
+from ..replica.installed import installation
 from ..replica.placement import is_local, spin_ns
 from ..replica.reporting import reporting
 from ..replica.running_command import PID, RunningCommand
@@ -144,6 +144,7 @@ def _wiring(
         counters=counters,
         clock=Clock(int(context.config.wall_offset_s * NS_PER_S)),
         report=context.report,
+        installation=installation(),
     )
 
 
@@ -292,7 +293,7 @@ def _peers(
         serves=address_text((serving, port)),
         build="",
         resp=resp_address,
-        release=str(Release.running()),
+        release=str(installation()),
     )
     return Peers(
         own,

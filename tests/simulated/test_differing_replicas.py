@@ -7,6 +7,7 @@ import re
 from unittest import mock
 
 import pytest
+from attrs import evolve
 from simulated_cluster import SECOND, Cluster, build_of
 
 from leftfold import Quarantined
@@ -243,3 +244,14 @@ def test_an_operator_releases_or_deletes_a_quarantined_actor(cluster, capsys, mo
     with pytest.raises(OperatorError, match="No such actor is quarantined"):
         command.quarantined("Walker", "ann", connect="simulated", release=True)
     cluster.converge()
+
+
+def test_a_hidden_difference_is_found_soon_while_the_libraries_differ(cluster):
+    bumped = cluster.followers()[0]
+    bumped.installation = evolve(bumped.installation, libraries="0000000b")
+    bumped.host["drift"] = True
+    cluster.restart(bumped)
+    cluster.run(3)
+    cluster.ask("ann", STEP)
+    cluster.run_until(lambda: all(r.machine.state.quarantined for r in cluster), "a quarantine", 5)
+    assert not cluster.leader().counter("snapshot_index")

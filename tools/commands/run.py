@@ -15,7 +15,7 @@ from attrs import evolve
 from cyclopts import Group, Parameter
 
 from ...runtime.errors import OperatorError
-from ...runtime.replica.config import MIB, SNAPSHOT_LOG_BYTES, ReplicaConfig
+from ...runtime.replica.config import MIB, SNAPSHOT_LOG_BYTES, SNAPSHOT_REPLAY_S, ReplicaConfig
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.identity import BEGUN_NAME, IDENTITY_NAME, load_identity, require_usable
 from ...runtime.replica.settings_file import SettingsFile
@@ -109,6 +109,7 @@ def run(
     keep_before_release: Annotated[str, DATA] = "7d",
     keep_history: Annotated[str | None, DATA] = None,
     snapshot_log_mib: Annotated[float, between(0.001, TIB / MIB), DATA] = SNAPSHOT_LOG_BYTES / MIB,
+    snapshot_replay_s: Annotated[float, between(0, 86_400), DATA] = SNAPSHOT_REPLAY_S,
     snapshot_at_stop: Annotated[bool, Parameter(negative="--no-snapshot-at-stop"), DATA] = True,
     memory_max_gib: Annotated[
         Annotated[float, between(0.25, 64 * TIB / GIB)] | None, LIMITS
@@ -193,6 +194,9 @@ def run(
         How long a shutdown waits for the commands that were already accepted.
     snapshot_log_mib
         Take a snapshot when the log has grown by this much since the last one.
+    snapshot_replay_s
+        Also take one when a restart would have to repeat this many seconds of work, and five times
+        as much as a snapshot costs. 0 turns that off.
     snapshot_at_stop
         Take a snapshot when the replica stops, so that the next start replays nothing.
     disk_max_gib
@@ -367,6 +371,7 @@ def run(
         handler_budget_ms=handler_budget_ms,
         drain_s=drain_s,
         snapshot_log_bytes=int(snapshot_log_mib * MIB),
+        snapshot_replay_s=snapshot_replay_s,
         snapshot_at_stop=snapshot_at_stop,
         disk_bytes_max=int((disk_max_gib or 0) * GIB),
         memory_bytes_max=int((memory_max_gib or 0) * GIB),

@@ -262,6 +262,7 @@ def _log(sample: Sample) -> dict[str, int] | None:
     return {
         "snapshot_index": snapshot,
         "snapshot_age_entries": max(0, committed - snapshot),
+        "restart_estimate_ms": _counter(sample, "consensus", "restart_estimate_ms") or 0,
         "first_index": _counter(sample, "consensus", "log_first_index") or 0,
         "disk_bytes": _counter(sample, "journal", "disk_bytes") or 0,
         "refused": _counter(sample, "consensus", "refused") or 0,
@@ -360,6 +361,8 @@ def _headline(report: dict[str, Any]) -> Text:
     lines.extend(fix_lines(report["fix"]))
     if report["log"]:
         lines.append(_retention_line(report["log"]))
+        if report["alive"] and (estimate_ms := report["log"].get("restart_estimate_ms")):
+            lines.append(f"a restart after a crash would take about {estimate_ms / 1000:.0f} s")
         if refused := report["log"]["refused"]:
             reason = "this replica was full, not ready or not the leader"
             lines.append(f"refused: {counted(refused, 'request')}, because {reason}")

@@ -196,6 +196,12 @@ groups:
         annotations:
           summary: "{{ $value }} invariants of the app did not hold in the last snapshot of {{ $labels.instance }}."
           runbook: docs/operations/monitoring.md#leftfoldinvariantbroken
+      - alert: LeftfoldInvariantUnchecked
+        expr: leftfold_logic_unchecked_invariants > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not check {{ $value }} invariants of the app."
+          runbook: docs/operations/monitoring.md#leftfoldinvariantunchecked
       - alert: LeftfoldLimitHalfUsed
         expr: max by (job) (leftfold_logic_limits_half_used > 0 or leftfold_gateway_limits_half_used > 0)
         labels: {severity: warning}

@@ -39,7 +39,8 @@ PATHS = (
 SHARED = (
     *("backup", "backup-every", "backup-keep", "backup-max-age", "backup-encrypt-to"),
     *("forget-after", "keep-history", "keep-before-release"),
-    *("snapshot-log-mib", "snapshot-at-stop", "memory-max-gib", "disk-max-gib"),
+    *("snapshot-log-mib", "snapshot-replay-s", "snapshot-at-stop"),
+    *("memory-max-gib", "disk-max-gib"),
     *("handler-budget-ms", "query-budget-ms", "drain-s", "placement", "election-ms"),
     *("any-build", "follower-logs", "fast-path"),
 )

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from ...runtime.errors import OperatorError
-from ...runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
+from ...runtime.protocol.slots import AFTER_INTERIM, CONTROL_SNAPSHOT, CONTROL_STATUS
 from ..terminal.progress_bar import progress, waiting
 from .admin_client import AdminClient
 from .status_file import take_sample
@@ -20,7 +20,10 @@ def take_snapshot(client: AdminClient, directory: Path | None) -> dict[str, Any]
     """Ask for a snapshot and wait for it. Raises OperatorError if it fails."""
     started_s = time.monotonic()
     before = _status(client)
-    started: dict[str, Any] = msgspec.json.decode(client.control(CONTROL_SNAPSHOT).body)
+    if (started := _request(client)) is None:
+        with waiting("waiting for an interim snapshot"):
+            while (started := _request(client)) is None:
+                time.sleep(POLL_S)
     index: int = started["index"]
     if directory is None:  # Only the replica's counters tell how much is written.
         with waiting("writing"):
@@ -35,6 +38,16 @@ def take_snapshot(client: AdminClient, directory: Path | None) -> dict[str, Any]
         "seconds": round(seconds, 3),
         "new": started["new"],
     }
+
+
+def _request(client: AdminClient) -> dict[str, Any] | None:
+    """The replica's answer; None while an interim snapshot is in the way."""
+    try:
+        return msgspec.json.decode(client.control(CONTROL_SNAPSHOT).body)
+    except OperatorError as refusal:
+        if AFTER_INTERIM not in str(refusal):
+            raise
+        return None
 
 
 def _wait_for(client: AdminClient, index: int, show_progress: Callable[[], None]) -> dict[str, Any]:

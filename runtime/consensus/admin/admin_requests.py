@@ -168,9 +168,12 @@ class AdminRequests:
     def snapshot(self, control: slots.Control) -> None:
         """Request a snapshot now."""
         snapshots, fed = self.snapshots, self.feed.fed
-        if snapshots.busy:
+        if snapshots.running is not None and snapshots.running.reason == slots.INTERIM:
+            snapshots.hold_interim(self.compaction.clock.monotonic_ns())
+            self.admin_replies.refuse(control, fed, slots.AFTER_INTERIM)
+        elif snapshots.busy:
             self.admin_replies.refuse(control, fed, "A snapshot is already being written.")
-        elif fed == snapshots.taken:
+        elif fed == snapshots.taken and not snapshots.is_interim:
             self.admin_replies.answer(control, fed, {"index": snapshots.taken, "new": False})
         else:
             snapshots.want(slots.BY_COMMAND)
@@ -247,7 +250,8 @@ class AdminRequests:
         raft, membership = self.raft, self.raft.membership
         addresses = self.peers.addresses()
         offers, active = self.upgrades.offers_of_voters(), self.upgrades.active
-        releases = {**self.peers.releases, raft.id: Release.running()}
+        releases = {id: theirs.release for id, theirs in self.peers.installations.items()}
+        releases[raft.id] = Release.running()
         applied = {**self.peers.output_checks.peers_applied, raft.id: raft.applied_index}
         listed: list[dict[str, Any]] = []
         for id in sorted(membership.members):

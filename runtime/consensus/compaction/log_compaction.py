@@ -60,9 +60,12 @@ class LogCompaction:
 
     # Snapshots
 
-    def take_snapshot(self, now_ns: int) -> int:
+    def take_snapshot(self, now_ns: int, *, allows_interim: bool = False) -> int:
         """Tell logic to write a snapshot, if one is due."""
+        self.counters.counters["restart_estimate_ms"].set(self.snapshots.restart_ns // 1_000_000)
         reason = self.due()
+        if reason is None and allows_interim and self._is_interim_due(now_ns):
+            reason = slots.INTERIM
         if reason is None or self.feed.restoring:
             return 0
         fed = self.feed.fed
@@ -79,8 +82,12 @@ class LogCompaction:
         return 1
 
     def due(self) -> int | None:
-        """The reason for a snapshot now, or None."""
+        """The reason for a regular snapshot now, or None."""
         return self.snapshots.due(share=self.share())
+
+    def _is_interim_due(self, now_ns: int) -> bool:
+        is_of_use = self.refusal is None and self.feed.fed > self.snapshots.taken
+        return is_of_use and self.snapshots.is_interim_due(now_ns, share=self.share())
 
     def share(self) -> float:
         """The factor by which this replica waits longer than the schedule says, so that not all

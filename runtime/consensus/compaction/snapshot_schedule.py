@@ -1,19 +1,39 @@
 """Decides when a snapshot is due, and what may be discarded once it is verified.
 
-A snapshot is due after 256 MiB of log (`--snapshot-log-mib`), but not before the log has grown by
-the size of the last snapshot. The first rule limits how much a start must replay; the second keeps
-snapshots from writing more to the disk than the log does. Both depend on the log alone, and on no
-clock. In a cluster each replica waits for a different amount beyond that, the leader for the
-largest, so that not all fork at once.
+A *regular* snapshot is due after 256 MiB of log (`--snapshot-log-mib`), but not before the log has
+grown by the size of the last snapshot. The first rule limits the log; the second keeps snapshots from
+writing more to the disk than the log does. A requested snapshot is a regular one too.
+
+With slow handlers, that much log takes minutes to replay. So an *interim* snapshot is due once
+applying entries has taken 8 s (`--snapshot-replay-s`), and five times the CPU time of the last
+snapshot. It only shortens a restart: it releases no log, comes with no comparison of the states and
+no check of the invariants, and does not put off the next regular snapshot.
+
+In a cluster each replica waits for a different amount beyond these, the leader for the largest, so
+that not all fork at once.
 
 There is one snapshot at a time, from the request until the journal has verified it or reported a
-failure. After a failure, the next attempt waits for the same amount of log again: a failure tends
-to repeat, and each attempt costs a fork.
+failure. After a failure, the next attempt waits for the same amount of log again, or for twice the
+time: a failure tends to repeat, and each attempt costs a fork.
 """
 
 from attrs import define, field
 
 from ...protocol import slots
+from ...replica.config import NS_PER_S
+from ...replica.recovery_costs import (
+    APPLIED_AT_FORK_NS,
+    APPLIED_NS,
+    LOAD_NS,
+    SNAPSHOT_CPU_NS,
+    no_costs,
+)
+
+COST_FACTOR = 5
+BACKOFF_MAX = 64
+HOLD_NS = 30 * NS_PER_S
+START_NS = NS_PER_S
+"""About how long a replica takes to start with an empty log."""
 
 
 @define
@@ -26,16 +46,25 @@ class SnapshotSchedule:
     file_bytes: int = 0
     keep_from: int = 0
     """The first entry that a snapshot still needs; 0: all are needed."""
+    replay_ns: int = field(default=0, kw_only=True)
+    """The time of a replay at which an interim snapshot is due; 0: never."""
+    costs: memoryview = field(factory=no_costs, kw_only=True)
+    is_interim: bool = field(default=False, init=False)
+    """Whether the newest verified snapshot is an interim one."""
     running: slots.TakeSnapshot | None = field(default=None, init=False)
     wanted: int | None = field(default=None, init=False)
     """Why a snapshot was requested outside the schedule, if one was."""
     last_requested: int = field(default=0, init=False)
-    """The index of the last snapshot that logic was told to write, failed or not."""
+    """The index of the last regular snapshot that logic was told to write, failed or not."""
     since_bytes: int = field(default=0, init=False)
-    """How many bytes of the log logic was given since the last snapshot was begun."""
+    """How many bytes of the log logic was given since the last regular snapshot was begun."""
     began_ns: int = field(default=0, init=False)
     failure: str = field(default="", init=False)
     """Why the last snapshot failed; empty if it did not."""
+    _held_until_ns: int = field(default=0, init=False)
+    _backoff: int = field(default=1, init=False)
+    _covered_ns: int = field(default=0, init=False)
+    """How long logic took for the entries that the newest verified snapshot covers."""
 
     def log_given(self, entry_bytes: int) -> None:
         """Note that logic was given entries of this size."""
@@ -51,7 +80,7 @@ class SnapshotSchedule:
         self.wanted = reason
 
     def due(self, *, share: float = 1.0) -> int | None:
-        """The reason for a snapshot now, or None."""
+        """The reason for a regular snapshot now, or None."""
         if self.running is not None:
             return None
         if self.wanted is not None:
@@ -59,17 +88,40 @@ class SnapshotSchedule:
         distance = self.log_bytes * share
         return slots.BY_SCHEDULE if self.since_bytes >= max(distance, self.file_bytes) else None
 
+    def hold_interim(self, now_ns: int) -> None:
+        """Begin no interim snapshot for a while, or until a regular one has begun."""
+        self._held_until_ns = now_ns + HOLD_NS
+
+    def is_interim_due(self, now_ns: int, *, share: float = 1.0) -> bool:
+        """Whether a replay would take so long that a snapshot is worth its cost."""
+        if not self.replay_ns or self.busy or now_ns < self._held_until_ns:
+            return False
+        costs = self.costs
+        limit_ns = max(self.replay_ns, COST_FACTOR * (costs[SNAPSHOT_CPU_NS] or costs[LOAD_NS]))
+        # Replicas are only half as far apart here, since this wait adds to a restart.
+        limit_ns *= self._backoff * (1 + share) / 2
+        return costs[APPLIED_NS] - costs[APPLIED_AT_FORK_NS] >= limit_ns
+
+    @property
+    def restart_ns(self) -> int:
+        """About how long a restart would take after a crash now. Loading a snapshot is assumed to
+        take as long as last time, or as writing it did."""
+        costs = self.costs
+        load_ns = max(costs[LOAD_NS], costs[SNAPSHOT_CPU_NS])
+        return START_NS + load_ns + max(0, costs[APPLIED_NS] - self._covered_ns)
+
     def restored(self, index: int, file_bytes: int, keep_from: int) -> None:
         """Note that logic restores a snapshot from the leader, which replaces one that it was
         writing."""
-        self.running = None
+        self.running, self.is_interim, self._covered_ns = None, False, 0
         self.taken, self.file_bytes, self.since_bytes = index, file_bytes, 0
         self.keep_from = max(self.keep_from, keep_from)
 
     def begun(self, requested: slots.TakeSnapshot, now_ns: int) -> None:
         """Note that logic was told to write a snapshot."""
-        self.running, self.wanted, self.last_requested = requested, None, requested.index
-        self.since_bytes, self.began_ns = 0, now_ns
+        self.running, self.wanted, self.began_ns = requested, None, now_ns
+        if requested.reason != slots.INTERIM:
+            self.last_requested, self.since_bytes, self._held_until_ns = requested.index, 0, 0
 
     def ended(self, state: slots.SnapshotState) -> slots.TakeSnapshot | None:
         """Note that the journal has verified a snapshot, or why it has not. Returns the request for
@@ -82,4 +134,8 @@ class SnapshotSchedule:
         if state.tag == slots.VERIFIED:
             self.taken, self.file_bytes = state.index, state.file_bytes
             self.keep_from = max(self.keep_from, state.keep_from)
+            self.is_interim = requested.reason == slots.INTERIM
+            self._covered_ns, self._backoff = self.costs[APPLIED_AT_FORK_NS], 1
+        else:
+            self._backoff = min(2 * self._backoff, BACKOFF_MAX)
         return requested

@@ -6,6 +6,7 @@ settlement.py        finds the actor that caused a divergence, and has it quaran
 outputs.py           compares digests of logic's outputs, entry by entry, and decides which replica
                      is right
 state.py             compares digests of the whole state, at CHECK entries
+check_schedule.py    when the states are compared between snapshots
 check_timer.py       when a CHECK entry that lacks a digest is repeated
 first_difference.py  the first command of an entry at which the outputs differ
 """

@@ -18,10 +18,17 @@ class CheckTimer:
     """Times the wait for the digests of a CHECK entry."""
 
     repetitions: int = field(default=0, init=False)
-    """How many CHECK entries this leader has repeated since its last snapshot."""
+    """How many CHECK entries this leader has repeated since its last scheduled one."""
+    took_ns: int = field(default=0, init=False)
+    """How long the leader waited for its last digest."""
     _began_ns: int | None = field(default=None, init=False)
     """None unless the leader is waiting for its own digest."""
     _due_ns: int = field(default=0, init=False)
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the leader is waiting for its own digest."""
+        return self._began_ns is not None
 
     def began(self, now_ns: int) -> None:
         """The leader has proposed a CHECK."""
@@ -30,8 +37,8 @@ class CheckTimer:
 
     def ended(self, now_ns: int) -> None:
         """The leader has a digest, of that entry or of an earlier one, or its child has failed."""
-        took_ns = 0 if self._began_ns is None else now_ns - self._began_ns
-        patience_ns = max(PATIENCE_NS_MIN, PATIENCE_FACTOR * took_ns)
+        self.took_ns = 0 if self._began_ns is None else now_ns - self._began_ns
+        patience_ns = max(PATIENCE_NS_MIN, PATIENCE_FACTOR * self.took_ns)
         self._began_ns, self._due_ns = None, now_ns + (patience_ns << self.repetitions)
 
     def has_expired(self, now_ns: int) -> bool:

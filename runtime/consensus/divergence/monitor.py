@@ -4,9 +4,9 @@ other than an actor (settlement.py).
 Followers send the leader the digest after each entry (outputs.py). At the first difference the
 majority decides which replica is wrong, and the leader asks for that entry's digests command by
 command (first_difference.py). The wrong replica stops, and names (index, ordinal), the command and
-both digests. Before each of its snapshots the leader writes a CHECK entry into the log: there every
-replica computes a digest of its whole state, in a child, and the same rule decides (state.py). This
-also finds a fault that has affected no output.
+both digests. Before each of its regular snapshots, and whenever check_schedule.py says so, the leader
+writes a CHECK entry into the log: there every replica computes a digest of its whole state, in a
+child, and the same rule decides (state.py). This also finds a fault that has affected no output.
 
 A leader that diverges first transfers leadership. If there is no majority but all voters are up,
 one replica that differs from the leader stops. Older cluster versions do not use settlement.py, and
@@ -33,6 +33,7 @@ from ...protocol.digests import (
 from ...replica.config import NS_PER_S
 from ..compaction.snapshot_schedule import SnapshotSchedule
 from ..peer_messages import PeerMessages
+from .check_schedule import CheckSchedule
 from .first_difference import FirstDifference
 from .outputs import OutputChecks, Verdict, command_at, divergence_message, may_answer, notice_for
 from .settlement import Settlement
@@ -53,6 +54,7 @@ class DivergenceMonitor:
     snapshots: SnapshotSchedule
     apply: Producer
     report: Callable[[dict[str, Any]], None]
+    schedule: CheckSchedule = field(factory=CheckSchedule)
     rules: int = field(default=0, init=False)
     """The active cluster version."""
     settlement: Settlement = field(init=False)
@@ -75,6 +77,7 @@ class DivergenceMonitor:
             self.state_checks,
             self.first_difference,
             self.report,
+            self.schedule,
         )
 
     def compare(self, now_ns: int) -> None:
@@ -83,6 +86,7 @@ class DivergenceMonitor:
         notice = self.peers.divergence_notice
         if notice is not None:
             raise self._divergence_error(notice)
+        self.schedule.poll(now_ns)
         while (digests := self.output_checks.next_unsent()) is not None:
             self.peers.send_own(digests)
         state = self.state_checks.next_unsent()
@@ -141,6 +145,7 @@ class DivergenceMonitor:
         index, digest = unpack_state_digest(slot)
         if index:
             self.state_checks.digested(index, digest)
+            self.schedule.digested(index, now_ns)
         self.settlement.timer.ended(now_ns)
 
     def take_ordinals(self, slot: memoryview) -> None:

@@ -13,7 +13,7 @@ One more CHECK then shows whether the actor sent wrong messages to others. Diver
 caused, such as differing sessions, are left to monitor.py. Nothing here needs prompt or reliable
 delivery: if a step is lost, or undone by a new leader, the divergence is detected again. A leader
 repeats a CHECK that a serving replica has skipped (check_timer.py), or a difference would stay
-hidden until the next snapshot. It does not repeat those of earlier leaders.
+hidden until the next comparison. It does not repeat those of earlier leaders.
 """
 
 from collections import deque
@@ -35,6 +35,7 @@ from ...protocol.digests import (
     unpack_culprit,
     unpack_settled,
 )
+from .check_schedule import CheckSchedule
 from .check_timer import CheckTimer
 from .first_difference import TIMEOUT_TICKS, FirstDifference
 from .outputs import Mismatch, OutputChecks, Verdict
@@ -44,7 +45,7 @@ ENTRIES_MAX = 1_000
 NO_ACTOR_FOUND = (
     "The digests of the replicas' states differed at entry {index}, but a later comparison found no "
     "actor that differs. A command may have overwritten the difference since. Check that the "
-    "handlers are deterministic; the states are compared again at the leader's next snapshot."
+    "handlers are deterministic; the states are compared again within a day."
 )
 
 
@@ -58,6 +59,7 @@ class Settlement:
     state_checks: StateChecks
     first_difference: FirstDifference
     report: Callable[[dict[str, Any]], None]
+    schedule: CheckSchedule = field(factory=CheckSchedule)
     entries: deque[tuple[int, bytes]] = field(factory=deque[tuple[int, bytes]], init=False)
     """(kind, body) of the entries that have to be proposed next."""
     asks_ordinals: bool = field(default=False, init=False)
@@ -95,6 +97,9 @@ class Settlement:
                 self._propose(EntryKind.CHECK, b"")
             elif has_room and self._lacks_digests():
                 self._repeat(b"", now_ns)
+            elif has_room and self._is_check_due(now_ns):
+                self._awaited, self.timer.repetitions = self.raft.log.last + 1, 0
+                self._propose(EntryKind.CHECK, b"")
             return None
         self._ticks += 1
         if self._pending is not None and self._ticks < TIMEOUT_TICKS:
@@ -108,7 +113,7 @@ class Settlement:
         """The first of the wanted entries is in the log."""
         kind, body = self.entries.popleft()
         if kind == EntryKind.CHECK:
-            self.timer.began(now_ns)
+            self._check_began(index, now_ns)
             if body:
                 self._tables.add(index)
         self._proposed = index
@@ -116,7 +121,7 @@ class Settlement:
     def check_proposed(self, index: int, now_ns: int) -> None:
         """The CHECK before a snapshot is in the log."""
         self._awaited, self.timer.repetitions = index, 0
-        self.timer.began(now_ns)
+        self._check_began(index, now_ns)
 
     def take(self, slot: memoryview) -> None:
         """Receive one part of the next entry to propose from logic."""
@@ -142,6 +147,15 @@ class Settlement:
         self._pending, self._proposed = None, 0
         self._tables.clear()
         self._check_again, self._awaited, self.timer = False, 0, CheckTimer()
+
+    def _is_check_due(self, now_ns: int) -> bool:
+        return not self.timer.is_running and self.schedule.is_due(
+            now_ns, self.raft.applied_index, self.output_checks.peers_applied, self.timer.took_ns
+        )
+
+    def _check_began(self, index: int, now_ns: int) -> None:
+        self.timer.began(now_ns)
+        self.schedule.proposed(index, now_ns, self.output_checks.peers_applied)
 
     def _has_table(self, verdict: Verdict, now_ns: int) -> bool:
         """Whether these states differ in the newest table, which is the only one that logic keeps.

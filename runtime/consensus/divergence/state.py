@@ -1,7 +1,7 @@
 """Compares the whole state of the replicas, at CHECK entries that the leader puts into the log.
 
 Corrupt state goes unnoticed until an output depends on it. So the leader proposes a CHECK
-before each of its snapshots. Every replica that applies it forks a child that computes a digest of
+from time to time (monitor.py). Every replica that applies it forks a child that computes a digest of
 the state after that entry (runtime/logic/digest_child.py). Followers send the digest to the leader,
 and the majority decides as it does over outputs (outputs.py). A replica has no digest if it was
 still computing an earlier one, if its fork failed, or if it replayed the entry or received a

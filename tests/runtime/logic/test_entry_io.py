@@ -156,10 +156,10 @@ def test_a_child_that_is_slow_to_exit_does_not_block_the_next_snapshot(tmp_path,
             request = slots.pack_take_snapshot(slots.TakeSnapshot(index, 1, slots.BY_SCHEDULE, b""))
             assert rings.apply.write(script.entry(b"") + request)
             rings.logic.work()
-            assert rings.logic.child.index == index
+            assert rings.logic.snapshots.regular.index == index
         kinds = [kind for kind, _, _ in slots.slots_of(memoryview(rings.snapshot.peek_bytes()))]
         assert kinds == [slots.SNAPSHOT_BEGUN, slots.SNAPSHOT_ENDED, slots.SNAPSHOT_BEGUN]
     finally:
-        rings.logic.child.process.kill()
-        rings.logic.child.ended()
+        rings.logic.snapshots.regular.process.kill()
+        rings.logic.snapshots.regular.ended()
         rings.end()

@@ -122,7 +122,7 @@ def test_a_few_small_commands_lead_to_collections(rings, slow_clock):
 @pytest.mark.parametrize("fork", ["snapshot", "digest"])
 def test_a_fork_freezes_no_garbage(rings, monkeypatch, fork):
     monkeypatch.setattr(process, "COLLECT_EVERY_NS", 1 << 62)
-    monkeypatch.setattr(type(rings.logic.child), "begin", lambda *_: "no fork")
+    monkeypatch.setattr(type(rings.logic.snapshots.regular), "begin", lambda *_: "no fork")
     monkeypatch.setattr(type(rings.logic.digest_child.process), "begin", lambda *_: None)
     run(rings, padded(SEARCH))
     assert alive() == 1

@@ -12,6 +12,7 @@ from leftfold.runtime.logic.digest_child import DigestChild
 from leftfold.runtime.logic.forked_child import ForkedChild
 from leftfold.runtime.logic.process import Logic
 from leftfold.runtime.logic.snapshot_child import SnapshotChild
+from leftfold.runtime.logic.snapshots import Snapshots
 from leftfold.runtime.metrics import definitions as metrics
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.runtime.replica.running_command import RunningCommand
@@ -53,7 +54,12 @@ class LogicRings:
             offered,
             BuildCheck(build, Build(), accept_build),
             lambda content: Machine.restore(app, Limits(), 7, content, load=load),
-            SnapshotChild(self.own, None, build.text, ForkedChild("snapshot")),
+            Snapshots(
+                SnapshotChild(self.own, None, build.text, ForkedChild("snapshot")),
+                SnapshotChild(self.own, None, build.text, ForkedChild("snapshot")),
+                self.counters,
+                self.reports.append,
+            ),
             DigestChild(ForkedChild("digest")),
             position,
             apply_out,

@@ -132,6 +132,7 @@ def _draw_cluster(seed, rng, trial):
         "heartbeat_ms": heartbeat_ms,
         "election_ms": max(election_ms, COMMITS_PER_ELECTION * hardware.commit_ns // MS),
         "snapshot_log_bytes": rng.choice((1, 4, 4, 32, 1024)) * KIB,
+        "snapshot_replay_s": 8 if seed % 3 else 0.02,
         "snapshot_at_stop": rng.random() < 0.7,
     }
     if rng.random() < 0.5:

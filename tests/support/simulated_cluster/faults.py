@@ -174,7 +174,9 @@ async def slow_logic(chaos):
 @fault
 async def kill_fork(chaos):
     replica = chaos.victim()
-    await chaos.until(lambda: replica.is_up and replica.logic and replica.logic.child.pid)
+    await chaos.until(
+        lambda: replica.is_up and replica.logic and replica.logic.snapshots.has_children
+    )
     if replica.is_up:
         replica.kill_children()
 

@@ -17,7 +17,6 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway import process as real
 from leftfold.runtime.gateway.peers.handshake import RAFT_LINK, REMOVED, Hello, object_to
 from leftfold.runtime.protocol import slots
-from leftfold.runtime.protocol.release import Release
 from leftfold.runtime.replica.config import GatewayLimits, PeerLimits
 
 from .processes import Process
@@ -69,7 +68,7 @@ class Gateway(Process):
             address=wiring.config.peer_address,
             serves=replica.address,
             build="",
-            release=str(Release.running()),
+            release=str(wiring.installation),
         )
         self.peers = None
         """The last PEERS slot."""

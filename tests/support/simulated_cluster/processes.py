@@ -440,6 +440,9 @@ class Child:
         if self._packets is not None:
             self._exit(-signal.SIGKILL)
 
+    def own_cpu_ns(self):
+        return self.parent.replica.snapshot_cpu_ns
+
     def kill_if_hung(self, now_ns):
         return ""
 

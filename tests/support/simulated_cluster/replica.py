@@ -17,6 +17,7 @@ from leftfold.runtime.journal.records import BLOCK_BYTES, TORN, Scan, SegmentHea
 from leftfold.runtime.journal.segments import list_segments
 from leftfold.runtime.journal.snapshot_store import list_snapshots
 from leftfold.runtime.metrics.definitions import schema
+from leftfold.runtime.protocol.release import Installation, Release
 from leftfold.runtime.replica import acknowledged
 from leftfold.runtime.replica.identity import FRESH_NAME, IDENTITY_NAME
 from leftfold.runtime.replica.running_command import RunningCommand
@@ -59,6 +60,8 @@ class Replica:
         """Added to each wake-up of logic."""
         self.child_step_ns = 10 * MS
         """The longest that a fork takes for one packet of a snapshot, or to exit."""
+        self.snapshot_cpu_ns = MS
+        self.installation = Installation(Release.running(), "00000000")
         self.holds_children = False
         """While set, no fork exits."""
         self.host = {}
@@ -332,6 +335,7 @@ class Generation:
             clock=clock or self.replica,
             report=self.report,
             random_bytes=self.replica.rng.randbytes,
+            installation=self.replica.installation,
         )
 
     def guarded(self, process):

@@ -21,6 +21,7 @@ tests:
       - {series: 'leftfold_logic_job_debts{job="bank", instance="1"}', values: "2x40"}
       - {series: 'leftfold_logic_quarantined{job="bank", instance="1"}', values: "2x40"}
       - {series: 'leftfold_logic_broken_invariants{job="bank", instance="1"}', values: "1x40"}
+      - {series: 'leftfold_logic_unchecked_invariants{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_limits_half_used{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_limits_half_used{job="shop", instance="1"}', values: "0x40"}
       - {series: 'leftfold_gateway_limits_half_used{job="shop", instance="1"}', values: "1x40"}
@@ -68,6 +69,7 @@ tests:
           - {labels: '{alertname="LeftfoldJobUnfinished", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldActorsQuarantined", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldInvariantBroken", job="bank", instance="1"}', value: 1}
+          - {labels: '{alertname="LeftfoldInvariantUnchecked", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldLimitHalfUsed", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldLimitHalfUsed", job="shop"}', value: 1}
           - {labels: '{alertname="LeftfoldBuildRefused", job="bank"}', value: 1}

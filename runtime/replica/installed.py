@@ -1,0 +1,21 @@
+"""Names what is installed here, so that replicas notice when they differ in it.
+
+All libraries count, since those that the app imports have dependencies of their own. Their versions
+are read from the names of `*.dist-info` folders: importlib.metadata would slow down every start.
+"""
+
+import os
+import sys
+from pathlib import Path
+from zlib import crc32
+
+from ..protocol.release import Installation, Release
+
+
+def installation() -> Installation:
+    """That of this process."""
+    names = {
+        folder.stem.lower() for entry in sys.path for folder in Path(entry).glob("*.dist-info")
+    }
+    checksum = crc32(os.fsencode(" ".join(sorted(names))))
+    return Installation(Release.running(), f"{checksum:08x}")
