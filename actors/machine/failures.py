@@ -7,16 +7,17 @@ explain a reply that is requested again. Nothing here is state.
 """
 
 import gc
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from collections.abc import Iterable
 from contextlib import suppress
 from traceback import walk_tb
 from types import CellType, TracebackType
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from attrs import frozen
 
 from .. import _native
+from ..errors import Rejected
 from ..fields.text_keys import Key
 from ..protocol.failure import Code, describe_error, encoded_text, reason_of
 from ..protocol.slot_layout import HEADER, REPLY, SlotType, Status, reply_slot
@@ -104,6 +105,19 @@ class Failure:
         return f"{self.replicated}: {self.message}" if self.message else self.replicated
 
 
+class Raised(NamedTuple):
+    """The exception of a failure or of a failed query, for the app's error tracker."""
+
+    handler: str
+    position: tuple[int, int] | None
+    """None for a query."""
+    module: str
+    """The one that defines the exception's class."""
+    description: str
+    """The name of that class, a colon and the message."""
+    stack: tuple[tuple[str, int, str], ...]
+
+
 class Failures:
     """The failures of one machine, or what it has dropped."""
 
@@ -116,6 +130,8 @@ class Failures:
         self.queries: dict[str, tuple[int, str]] = {}
         """By handler: how many queries have failed, and the last one's answer. They are in no log, so
         only this replica knows of them. Removed once they are reported."""
+        self.raised = deque[Raised](maxlen=RECENT_MAX)
+        """Oldest first, until logic takes them."""
         self.interruption: BaseException | None = None
         """The last error that has ended an entry, after a complete rollback of its handler."""
         self._text_bytes_max = text_bytes_max
@@ -133,7 +149,8 @@ class Failures:
     ) -> Failure:
         """Record a failure. The exception is not kept, since its frames refer to the state.
         `explanation` takes the place of its description, and must name the same class."""
-        name, _, message = (explanation or describe_error(error)).partition(": ")
+        description = explanation or describe_error(error)
+        name, _, message = description.partition(": ")
         if code is Code.DROPPED:
             message = encoded_text(reason_of(error), self._text_bytes_max).decode()
         failure = Failure(
@@ -151,6 +168,9 @@ class Failures:
         self.unreported[handler] = self.recent[position] = failure
         if len(self.recent) > RECENT_MAX:
             self.recent.popitem(last=False)
+        if code not in (Code.DROPPED, Code.ORPHANED) and not isinstance(error, Rejected):
+            module = type(error).__module__
+            self.raised.append(Raised(handler, position, module, description, failure.stack))
         return failure
 
     def add_query(self, handler: str, answer: str) -> None:

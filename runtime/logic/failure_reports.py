@@ -4,6 +4,8 @@ passes on the warnings to the app's author, and the breakpoints that handlers ha
 A broken handler may fail thousands of times a second (I10). So logic reports at most once a second,
 and sends a handler's traceback at most once a minute. The counts are exact. They restart with the
 logic process, and exclude replayed entries. `replica.json` holds the last report.
+
+Each exception also goes to the app's error tracker (runtime/error_log.py), from the leader alone.
 """
 
 from collections import Counter
@@ -18,6 +20,7 @@ from ...actors.codec.json_values import STATE, to_plain
 from ...actors.determinism.breakpoints import BREAKPOINTS
 from ...actors.limit_warnings import NEAR_LIMIT
 from ...actors.protocol.plain_text import one_line
+from ..error_log import ErrorLog, ErrorReport
 from ..replica.reporting import reporting
 
 if TYPE_CHECKING:
@@ -83,6 +86,8 @@ class FailureReports:
     report: Callable[[Fields], None]
     clock_ns: Callable[[], int] = monotonic_ns
     on_near_limit: Callable[[], object] = field(default=lambda: None, kw_only=True)
+    is_leader: Callable[[], bool] = field(default=lambda: False, kw_only=True)
+    _error_log: ErrorLog = field(factory=ErrorLog, init=False)
     _failures: Tally = field(factory=Tally, init=False)
     _drops: Tally = field(factory=Tally, init=False)
     _failed_queries: Counter[str] = field(factory=Counter[str], init=False)
@@ -115,6 +120,7 @@ class FailureReports:
     def ignore(self, machine: "Machine") -> None:
         """Forget the failures of a replayed entry: they were reported when they happened."""
         BREAKPOINTS.skipped.clear()
+        machine.failures.raised.clear()
         for failures in machine.failures, machine.drops:
             if failures.unreported:
                 failures.unreported.clear()
@@ -136,6 +142,9 @@ class FailureReports:
 
     def poll(self, machine: "Machine") -> None:
         """Report what has failed since the last report, unless that was a moment ago."""
+        if machine.failures.raised:
+            with reporting("The report to the error tracker"):
+                self._track(machine.failures)
         if (listener := Listener.current) is not None:
             self._warn(machine, listener)
         if BREAKPOINTS.skipped:
@@ -145,6 +154,15 @@ class FailureReports:
         self._due_ns = now_ns + REPORT_NS
         with reporting("The report of failed handlers"):
             self._send(machine, now_ns)
+
+    def _track(self, failures: "Failures") -> None:
+        is_leader = self.is_leader()
+        while failures.raised:
+            handler, position, module, description, stack = failures.raised.popleft()
+            if is_leader or position is None:  # No other replica knows of a query.
+                error, _, message = description.partition(": ")
+                details = {"position": position and f"{position[0]}.{position[1]}"}
+                self._error_log.add(ErrorReport(handler, module, error, message, stack, details))
 
     def _report_breakpoints(self) -> None:
         now_ns = self.clock_ns()

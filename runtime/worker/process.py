@@ -29,6 +29,7 @@ from ...actors.effect import (
 )
 from ...actors.errors import Rejected, UnreadableVersion
 from ...actors.limits import SECOND_NS
+from ...actors.machine.failures import stack_of
 from ...actors.machine_state.pending_effects import Outcome, PendingEffect
 from ...actors.protocol.failure import describe_error, shortened
 from ...actors.system_messages.system_requests import (
@@ -43,6 +44,7 @@ from ...actors.system_messages.system_requests import (
 from ..client import tracing
 from ..client.log_ids import LogIds
 from ..client.service_client import Poll, ServiceClient
+from ..error_log import ErrorLog, ErrorReport
 from ..redaction import redact
 from .cancellations import Cancellations
 from .hung_calls import (
@@ -111,6 +113,7 @@ class Worker:
     _ids: LogIds = field(init=False)
     _cancellations: Cancellations = field(init=False)
     _by_class: dict[type, Function] = field(init=False)
+    _error_log: ErrorLog = field(factory=ErrorLog, init=False)
     _unknown: str = field(default="", init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -433,6 +436,8 @@ class Worker:
         reason = redact(describe_error(error)) + remedy
         permanent = isinstance(error, PermanentError)
         tracing.note_failure(type(error).__name__)
+        if not isinstance(error, Rejected | RetryAfter):
+            self._track(pending, error)
         how = "permanently in" if permanent else "in"
         line = self._line_of(pending, error)
         warning = f"{self._name(pending)} failed {how} attempt {pending.attempts}: {reason}{line}"
@@ -443,6 +448,12 @@ class Worker:
             pause_ns = max(pause_ns, error.seconds * SECOND_NS * random.uniform(1, 1 + JITTER))
         reason = shortened(reason)
         return FailEffect(pending.key, pending.attempts, reason, round(pause_ns), permanent)
+
+    def _track(self, pending: PendingEffect, error: BaseException) -> None:
+        effect, module = self.app.messages[pending.message_id].__name__, type(error).__module__
+        name, _, message = describe_error(error).partition(": ")
+        details = {"effect_key": pending.key, "attempt": pending.attempts}
+        self._error_log.add(ErrorReport(effect, module, name, message, stack_of(error), details))
 
     def _name(self, pending: PendingEffect) -> str:
         return f"{self.app.messages[pending.message_id].__name__} {pending.key}"

@@ -1,0 +1,80 @@
+"""A tracker gets each kind of failure without its variables, and cannot hold up whoever reports it."""
+
+import logging
+import sys
+import threading
+import traceback
+
+import pytest
+from processes.replica import wait_until
+
+from leftfold.runtime import error_log
+from leftfold.runtime.error_log import ALIKE_MAX, LOGGER, ErrorLog, ErrorReport
+
+
+def report(handler, message="why"):
+    stack = ("shop.py", 3, "Cart.add"), ("prices.py", 9, "look_up")
+    return ErrorReport(f"tracked.{handler}", "shop", "NoPrice", message, stack, {"position": "4.0"})
+
+
+class Tracker(logging.Handler):
+    def __init__(self):
+        super().__init__()
+        self.records, self.then = [], lambda: None
+
+    def emit(self, record):
+        if record.leftfold_handler.startswith("tracked."):  # Not those of an earlier test's worker.
+            self.records.append(record)
+            self.then()
+
+    def wait_for(self, count):
+        wait_until(lambda: len(self.records) >= count, f"{count} records")
+        return [record.leftfold_handler.removeprefix("tracked.") for record in self.records]
+
+
+@pytest.fixture
+def tracker(monkeypatch):
+    tracker = Tracker()
+    monkeypatch.setattr(logging.getLogger(LOGGER), "handlers", [tracker])
+    monkeypatch.setattr(logging.getLogger(LOGGER), "disabled", False)
+    monkeypatch.setattr(error_log, "PAUSE_S_MAX", 0)
+    return tracker
+
+
+def test_a_record_has_the_frames_but_no_variables_or_passwords(tracker):
+    ErrorLog().add(report("add", "db://ann:secret@localhost"))
+    tracker.wait_for(1)
+
+    (record,) = tracker.records
+    assert logging.Formatter("%(message)s at %(leftfold_position)s").format(record).split("\n") == [
+        "tracked.add failed at 4.0",
+        "Traceback (most recent call last):",
+        '  File "shop.py", line 3, in Cart.add',
+        '  File "prices.py", line 9, in look_up',
+        "shop.NoPrice: db://...@localhost",
+    ]
+    assert not any(frame.f_locals for frame, _ in traceback.walk_tb(record.exc_info[2]))
+
+
+def test_the_queue_is_bounded_and_keeps_room_for_a_rare_bug(tracker, monkeypatch):
+    monkeypatch.setattr(error_log, "WAITING_MAX", ALIKE_MAX + 1)
+    recovered, warnings = threading.Event(), []
+    tracker.then, log = recovered.wait, ErrorLog(warnings.append)
+    log.add(report("first"))
+    tracker.wait_for(1)
+    for number, name in enumerate([*["frequent"] * 1000, "rare", "lost", "lost"]):
+        log.add(report(name, str(number)))
+    recovered.set()
+
+    assert tracker.wait_for(ALIKE_MAX + 2) == ["first", *["frequent"] * ALIKE_MAX, "rare"]
+    assert len(warnings) == 1 and "11 are already waiting" in warnings[0]
+
+
+def test_a_tracker_that_raises_still_gets_the_next_report(tracker):
+    warnings = []
+    tracker.then, log = sys.exit, ErrorLog(warnings.append)
+    for count in 1, 2:
+        log.add(report("add"))
+        tracker.wait_for(count)
+
+    assert len(warnings) == 1 and "logging raised SystemExit" in warnings[0]
