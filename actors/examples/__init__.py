@@ -1,12 +1,13 @@
 """The example apps. They are written as any app is, and are no part of the framework.
 
-ledger.py   accounts and transfers: message classes, and two ways to divide state into actors
-tickets.py  seat holds that expire: timers
-cards/      a card game with a page: plain actors, logins, private data and presence
-game/       a multiplayer arena with a page: a tick, and many browsers on one actor
-exchange/   an order book: events, and large state in Tables
-fx/         a currency venue: FIX sessions, indexes and invariants
-cache/      Redis's commands: batches of requests in one command
+box_office/  a ticket sale as a whole product: holds, a payment effect, logins and a live page
+ledger.py    accounts and transfers: message classes, and two ways to divide state into actors
+tickets.py   seat holds that expire: timers
+cards/       a card game with a page: plain actors, logins, private data and presence
+game/        a multiplayer arena with a page: a tick, and many browsers on one actor
+exchange/    an order book: events, and large state in Tables
+fx/          a currency venue: FIX sessions, indexes and invariants
+cache/       Redis's commands: batches of requests in one command
 
 Their modules are named without this folder: `leftfold run leftfold.actors.ledger:app`. Those names
 are in stored builds, in the hashes of messages and in error replies, so they cannot change.

@@ -256,6 +256,26 @@ def test_plain_actors(reader: Reader):
     reader.follow()
 
 
+@pytest.mark.campaign
+@follows("ticket-sale")
+def test_the_ticket_sale(reader: Reader):
+    reader.follow()
+    with browser() as chromium:
+        ann, bob = (chromium.open(f"http://127.0.0.1:{reader.actual['8080']}") for _ in range(2))
+        for name, page in ("ann", ann), ("bob", bob):
+            page.wait("window.login?.onsubmit != null")
+            page.run(f"guest.value = '{name}'; login.requestSubmit()")
+            page.wait("shows.textContent.includes('100 of 100')")
+        for card, status, free in ("declined", "declined", 100), ("accepted", "paid", 98):
+            ann.run("shows.firstChild.requestSubmit()")
+            ann.wait("orders.firstChild?.dataset.status === 'held'")
+            ann.run(f"orders.firstChild.card.value = '{card}'; orders.firstChild.requestSubmit()")
+            ann.wait(f"orders.firstChild.dataset.status === '{status}'")
+            bob.wait(f"shows.textContent.includes('{free} of 100')")
+        assert (bob.run("orders.children.length"), ann.errors, bob.errors) == (0, [], [])
+    assert reader.servers[1].log.read_text().count("5000 cents charged") == 1
+
+
 @follows("jobs")
 def test_jobs_and_backfills(reader: Reader):
     reader.follow()

@@ -17,6 +17,7 @@ from leftfold.tools.commands.types import types
 ROOT = Path(__file__).parents[3]
 FOLDERS = "actors", "raft", "runtime", "shm", "tools"
 APPS = {
+    "actors/examples/box_office/pages/sale.js": "leftfold.actors.box_office:app",
     "actors/examples/cards/pages/game.js": "leftfold.actors.cards:app",
     "actors/examples/game/pages/index.html.js": "leftfold.actors.game:app",
     "tools/commands/demo_fx.html.js": "leftfold.tools.orders.live_fx:app",

@@ -95,7 +95,9 @@ def test_a_planted_bug_is_found_shrunk_and_written_as_a_test(name: str, tmp_path
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("name", ["ledger", "tickets", "exchange", "game", "cache", "cards", "fx"])
+@pytest.mark.parametrize(
+    "name", ["ledger", "tickets", "exchange", "game", "cache", "cards", "fx", "box_office"]
+)
 @pytest.mark.filterwarnings("ignore:simulate has not tested")
 def test_the_bundled_apps_pass(name: str):
     app = importlib.import_module(f"leftfold.actors.{name}").app

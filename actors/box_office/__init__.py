@@ -1,0 +1,3 @@
+"""Leads type checkers to an example app: the code is in actors/examples/box_office/."""
+
+from ..examples.box_office import *
