@@ -388,6 +388,7 @@ def _run_logic(context: ProcessContext) -> int:
     process.query_guard.install()
     role = Counters.attach(directory / "counters", CONSENSUS, protected=True).counters["role"]
     leader = list(Role).index(Role.LEADER)
+    process.failure_reports.is_leader = lambda: role.value == leader
     logs = HandlerLogs(
         lambda: process.machine,
         position.words,
