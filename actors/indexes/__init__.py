@@ -1,9 +1,11 @@
 """Indexes over actors' fields, and the lookups that use them.
 
 indexes.py       `index` and `Index`, and which indexes a class keeps
-sortable.py      the order-preserving encoding of values; reducers.c has decimals and times
+indexed_fields.py  the types that an index takes: scalars, tuples, and collections of either
+sortable.py      the order-preserving encoding of values; reducers.c has decimals, times and tuples
 keys.py          the order of keys, and conditions on them; tuple_keys.c has the common case
 index.c          keeps an index up to date, in the tree of sorted_entries.c
+item_rows.c      gives an actor an entry for each item of a collection
 tracked_lookups.py  records the ranges that a live query reads
 lookups.py       `all`, `find` and `count`, and their choice of an index
 combined_lookups.py  the same for a base class

@@ -30,10 +30,20 @@ int is_nan(const struct compared_types *types, PyObject *value)
     return answer;
 }
 
+int is_plain_value(const struct compared_types *types, PyObject *value)
+{
+    if (!PyTuple_CheckExact(value))
+        return PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
+    for (Py_ssize_t at = 0; at < Py_SIZE(value); at++)
+        if (!(kind_of(PyTuple_GetItem(value, at)) & (HOLDS_INT | HOLDS_STR)))
+            return 0;
+    return 1;
+}
+
 static enum finding compare(const struct compared_types *types, PyObject *value, int operation, PyObject *wanted)
 {
     int is_alike = operation != OPERATION_IN && Py_TYPE(value) == Py_TYPE(wanted);
-    int is_plain = is_alike ? 1 : PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
+    int is_plain = is_alike ? !PyTuple_CheckExact(value) || is_plain_value(types, value) : PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
     if (is_plain <= 0)
         return is_plain ? FAILED : UNDECIDED;
     int has_no_order = is_nan(types, value);
@@ -51,13 +61,35 @@ static enum finding compare(const struct compared_types *types, PyObject *value,
     return holds;
 }
 
+static enum finding contains(const struct compared_types *types, PyObject *value, PyObject *wanted)
+{
+    if (!PyTuple_CheckExact(value) && !PyFrozenSet_CheckExact(value) && !PyList_Check(value))
+        return UNDECIDED;
+    PyObject *new_items = PySequence_Tuple(value);
+    enum finding finding = new_items ? DOES_NOT_HOLD : FAILED;
+    for (Py_ssize_t at = 0; finding == DOES_NOT_HOLD && at < Py_SIZE(new_items); at++)
+        finding = compare(types, PyTuple_GetItem(new_items, at), Py_EQ, wanted);
+    Py_XDECREF(new_items);
+    return finding;
+}
+
+static enum finding starts_with(PyObject *value, PyObject *prefix)
+{
+    if (PyUnicode_CheckExact(value) && PyUnicode_CheckExact(prefix))
+        return (enum finding)PyUnicode_Tailmatch(value, prefix, 0, PY_SSIZE_T_MAX, -1);
+    return value == Py_None ? DOES_NOT_HOLD : UNDECIDED;
+}
+
 enum finding test_actor(const struct compared_types *types, const struct test *test, PyObject *actor)
 {
     if (test->operation < Py_LT || test->operation >= OPERATION_IN_PYTHON)
         return UNDECIDED;
     PyObject *new_stored = PyObject_GetAttr(actor, test->field);
     PyObject *new_value = new_stored ? new_comparable(types, test->members, new_stored) : NULL;
-    enum finding finding = new_value ? compare(types, new_value, test->operation, test->wanted) : FAILED;
+    enum finding finding = !new_value                                 ? FAILED
+                           : test->operation == OPERATION_CONTAINS    ? contains(types, new_value, test->wanted)
+                           : test->operation == OPERATION_STARTS_WITH ? starts_with(new_value, test->wanted)
+                                                                      : compare(types, new_value, test->operation, test->wanted);
     Py_XDECREF(new_value);
     Py_XDECREF(new_stored);
     return finding;

@@ -3,7 +3,7 @@
 #include "plain.h"
 
 /* Besides Py_LT to Py_GE. These repeat `OPERATIONS` in criteria.py. */
-enum { OPERATION_IN = 6, OPERATION_IN_PYTHON = 7 };
+enum { OPERATION_IN = 6, OPERATION_CONTAINS, OPERATION_STARTS_WITH, OPERATION_IN_PYTHON };
 enum finding { FAILED = -1, DOES_NOT_HOLD, HOLDS, UNDECIDED };
 
 /* `compared_types` in criteria.py. */
@@ -15,12 +15,14 @@ struct compared_types {
 struct test {
     PyObject *field;
     int operation;
-    PyObject *wanted;  /* it has a plain type, and is no NaN; for OPERATION_IN, a tuple of any values */
+    PyObject *wanted;  /* it is plain, and is no NaN; for OPERATION_IN, a tuple of any values */
     PyObject *members; /* `Domain.members`, or NULL */
 };
 
 /* `comparable` in criteria.py. `members` may be NULL. */
 PyObject *new_comparable(const struct compared_types *types, PyObject *members, PyObject *value);
+/* Whether it has a plain type, or is a tuple of integers and strings; -1: an exception is set. */
+int is_plain_value(const struct compared_types *types, PyObject *value);
 /* `is_nan` in sortable.py, for a value of a plain type; -1: an exception is set. */
 int is_nan(const struct compared_types *types, PyObject *value);
 /* UNDECIDED: it takes `Condition.holds_for`. */

@@ -18,15 +18,17 @@ from ..fields.text_keys import text_of_key
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
+from ..table import Table
 from .sortable import is_nan
 
-IN, AMONG = "in", "among"
+IN, AMONG, CONTAINS, STARTS_WITH = "in", "among", "contains", "startswith"
+NO_PREFIX = "`__startswith` takes a str for a str, bytes for bytes, or a tuple for a tuple"
 ORDERED_AS_THEY_ARE = frozenset({int, str, bytes, bool, date, datetime, timedelta})
 COMPARED_IN_C = ORDERED_AS_THEY_ARE | {float, Decimal, time, UUID, NoneType}
 PLAIN_KEYS = frozenset({int, str, bytes})
-OPERATIONS = {"lt": 0, "lte": 1, "": 2, "gt": 4, "gte": 5, IN: 6}
-"""How conditions.c knows the operators: as Python's C API does, and then `__in`."""
-IN_PYTHON = 7
+OPERATIONS = {"lt": 0, "lte": 1, "": 2, "gt": 4, "gte": 5, IN: 6, CONTAINS: 7, STARTS_WITH: 8}
+"""How conditions.c knows the operators: as Python's C API does, and then the others."""
+IN_PYTHON = 9
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "": operator.eq,
     "gt": operator.gt,
@@ -46,20 +48,31 @@ class Condition(NamedTuple):
 
     @property
     def choices(self) -> tuple[Any, ...] | None:
-        """The values that it admits; None for a range."""
-        return self.value if self.operator == IN else None if self.operator else (self.value,)
+        """The values or items that it admits; None for a range or a prefix."""
+        if self.operator == IN:
+            return self.value
+        return (self.value,) if self.operator in ("", CONTAINS) else None
 
     def holds_for(self, actor: object) -> bool:
         """None never matches a range, and NaN matches nothing."""
         if self.operator == AMONG:
             return self.value.has(getattr(actor, self.field))
         value = comparable(getattr(actor, self.field))
+        if self.operator == CONTAINS:
+            return self._is_item_of(value)
+        if self.operator == STARTS_WITH:
+            return value is not None and self._is_prefix_of(value)
         if not self.operator and type(value) in ORDERED_AS_THEY_ARE:
             wanted = comparable(self.value)
             if type(wanted) is type(value):  # The most common case needs no further check.
                 return value == wanted
         sample = next(iter(self.value), None) if self.operator == IN else self.value
         if _is_container(value) and not _is_container(sample) and sample is not None:
+            if RUNNING_ENTRY.rules.lookups_by_item:
+                raise ContextMisuse(
+                    f"find compares the whole of {self.field}: to look actors up by one of its "
+                    f"items, write {self.field}__contains"
+                )
             raise ContextMisuse(
                 f"find compares the whole of {self.field}, not its items: to look actors up by an "
                 "item such as a tag, keep their keys in an actor for that tag"
@@ -74,6 +87,20 @@ class Condition(NamedTuple):
             return OPERATORS[self.operator](value, comparable(self.value))
         except TypeError as error:
             raise incomparable(self.field, self.value, error) from None
+
+    def _is_item_of(self, value: Any) -> bool:
+        if not (_is_container(value) or issubclass(value.__class__, Table)) or is_nan(self.value):
+            return False
+        wanted = comparable(self.value)
+        return any(not is_nan(item) and comparable(item) == wanted for item in value)
+
+    def _is_prefix_of(self, value: Any) -> bool:
+        prefix = comparable(self.value)
+        if not any(
+            isinstance(value, cls) and isinstance(prefix, cls) for cls in (str, bytes, tuple)
+        ):
+            raise incomparable(self.field, self.value, TypeError(NO_PREFIX))
+        return value[: len(prefix)] == prefix
 
 
 def matcher(conditions: list[Condition]) -> Callable[[object], bool]:
@@ -196,7 +223,9 @@ def check_has_order(field: str, value: object) -> None:
 
 
 def comparable(value: Any) -> Any:
-    """An enum compares as its value does."""
+    """An enum compares as its value does, also inside a tuple."""
+    if issubclass(value.__class__, tuple) and RUNNING_ENTRY.rules.lookups_by_item:
+        return tuple(map(comparable, value))
     return value.value if isinstance(value, Enum) else value
 
 

@@ -5,7 +5,6 @@ hold actors that do not meet the conditions, unless it `is_exact`.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from decimal import Decimal
 from functools import partial
 from itertools import chain, groupby
 from operator import attrgetter
@@ -14,16 +13,15 @@ from typing import Any, NamedTuple
 from attrs import define
 
 from .. import _native
-from .criteria import AMONG, Condition, Cursor, Order, comparable, incomparable
-from .indexes import DeclaredIndex, IndexedField
+from .criteria import AMONG, STARTS_WITH, Condition, Cursor, Order, incomparable
+from .indexed_fields import IndexedField
+from .indexes import DeclaredIndex
 from .keys import TOP, KeyOrder, Span
 from .sortable import END, PRESENT, is_nan
 
 RANGES_MAX = 1_000
 """Several `__in` multiply. Beyond this, a later one is checked for each actor instead."""
 FIRST_BATCH = 256
-NUMBERS: dict[type, tuple[type, ...]] = {int: (bool, float, Decimal), Decimal: (int,)}
-"""The other types that an index compares exactly with its own."""
 
 
 class Range(NamedTuple):
@@ -58,6 +56,12 @@ class Path:
         for _, start, end in self.ranges:
             total += self.index.count(start, end, enough - total)
         return total
+
+    def is_usable(self, order: Order) -> bool:
+        """An index with a collection has each actor once only among the entries of one item, and
+        knows nothing of the order of whole collections."""
+        at = self.declared.collection_at
+        return at is None or (at < self.fixed_count and self.declared.names[at] not in order.fields)
 
     def sorted_fields(self, order: Order) -> tuple[int, int] | None:
         """The index's fields, as a slice, by which each range is in this order: all of the order,
@@ -98,6 +102,8 @@ class Path:
         cursor are about the index's last fields and the key; the fields before those are fixed."""
         names = self.declared.names
         descending = descending or (False,) * (len(names) + 1)
+        if (at := self.declared.collection_at) is not None:
+            descending = descending[at - len(names) :]  # No actor can tell a cursor the item.
         first = len(names) + 1 - len(descending)
         base = b"".join(within.fixed[:first]) if names else PRESENT
         page = partial(self._page, base, (within.start, within.end), descending)
@@ -228,7 +234,7 @@ def path_of(
     ranges = [] if declared.fields else [Range((), PRESENT, END)]
     fixed_count = 0
     for field in declared.fields:
-        tests = [test for test in conditions if test.field == field.name]
+        tests = [test for test in conditions if field.serves(test.field, test.operator)]
         equal = next((test for test in tests if test.choices is not None), None)
         points = _points(field, equal.choices or ()) if equal else []
         if len(prefixes) > 1 and len(prefixes) * len(points) > RANGES_MAX:
@@ -280,9 +286,10 @@ def _span(field: IndexedField, conditions: list[Condition]) -> tuple[bytes, byte
     for condition in conditions:
         if is_nan(condition.value):
             return END, END
-        first, above = _bounds(field, condition.value)
+        first, above = _bounds(field, condition.value, is_prefix=condition.operator == STARTS_WITH)
         low, high = {
             "": (first, above),
+            STARTS_WITH: (first, above),
             "gt": (above, END),
             "gte": (first, END),
             "lt": (PRESENT, first),
@@ -292,15 +299,13 @@ def _span(field: IndexedField, conditions: list[Condition]) -> tuple[bytes, byte
     return start, end
 
 
-def _bounds(field: IndexedField, value: Any) -> tuple[bytes, bytes]:
+def _bounds(field: IndexedField, value: Any, *, is_prefix: bool = False) -> tuple[bytes, bytes]:
     try:
-        return field.bounds(value)
+        return field.prefix_bounds(value) if is_prefix else field.bounds(value)
     except TypeError as error:
         raise incomparable(field.name, value, error) from None
 
 
 def _is_exact(field: IndexedField, condition: Condition) -> bool:
-    """The index converts a value to its own type, which may make unequal values equal."""
-    kinds = (field.kind, type(None), *NUMBERS.get(field.kind, ()))
     values = (condition.value,) if condition.choices is None else condition.choices
-    return all(type(comparable(value)) in kinds for value in values)
+    return all(map(field.compares_exactly, values))

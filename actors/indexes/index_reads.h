@@ -1,9 +1,25 @@
-/* How a plan's reader reads an index of index.c. */
+/* What index.c shares with a plan's reader, and with the files that encode its values. */
 #pragma once
 #include "plain.h"
 
 /* These repeat sortable.py. */
-enum { PRESENT = 0x01, END = 0xff };
+enum { PRESENT = 0x01, END = 0xff, TEXT_END_BYTES = 2 };
+enum { SHORT_BYTES = 128 };
+
+/* The length of a string's bytes. 0: it is long or unusual, and takes Python. */
+static inline size_t encode_text(PyObject *value, uint8_t bytes[SHORT_BYTES])
+{
+    Py_ssize_t length = 0;
+    const char *text = PyUnicode_AsUTF8AndSize(value, &length);
+    if (!text)
+        PyErr_Clear();
+    if (!text || length + 3 > SHORT_BYTES || memchr(text, 0, (size_t)length))
+        return 0;
+    bytes[0] = PRESENT;
+    memcpy(bytes + 1, text, (size_t)length);
+    bytes[length + 1] = bytes[length + 2] = 0;
+    return (size_t)length + 3;
+}
 
 struct index;
 
@@ -20,3 +36,6 @@ PyObject *new_prefix_end(PyObject *prefix);
 PyObject *new_keys_in(struct index *self, struct span span, int is_backward, Py_ssize_t count, PyObject **new_last);
 /* The number of entries, up to `enough`; -1: an exception is set. */
 Py_ssize_t count_in(struct index *self, struct span span, Py_ssize_t enough);
+
+/* item_rows.c: a list of rows. With several fields, `value` is a tuple of them. `get_items` is `IndexedField.items`. */
+PyObject *new_item_rows(PyObject *value, Py_ssize_t fields_count, Py_ssize_t collection_at, PyObject *get_items);

@@ -5,34 +5,24 @@ sort by their UTF-8, enums by their values, and ties by key. It is rebuilt from 
 machine is created, so snapshots do not contain it. index.c keeps it up to date.
 """
 
-from collections.abc import Callable, Container
-from contextlib import suppress
-from decimal import Decimal
-from enum import Enum
+from collections.abc import Container
 from functools import partial
-from itertools import chain
-from math import ceil, floor, inf
-from operator import attrgetter
-from types import NoneType
 from typing import Any, TypeVar, cast, overload
 
 import attrs
 from msgspec import inspect
 
 from .. import _native
-from ..codec.field_types import scalar_class
 from ..codec.message_codec import KINDS
 from ..errors import DefinitionError, IndexViolated, Rejected
-from ..fields.constraints import members
 from ..machine_state.state import State
-from ..protocol.failure import WrongValue
 from ..protocol.plain_text import shown
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType, decode_key
 from ..table import Table
-from ..transaction.shapes import converter, hint_of, slot_owner
+from ..transaction.shapes import slot_owner
+from .indexed_fields import IndexedField, indexed_field
 from .keys import order_of, rank_of_parts
-from .sortable import ABSENT, ENCODERS, END, PRESENT, REDUCERS, encode_integer, prefix_end
 
 T = TypeVar("T")
 DUPLICATES_SHOWN_MAX = 5
@@ -58,9 +48,11 @@ def index(default: Any = attrs.NOTHING, *, unique: bool = False, ordered: bool =
         class Wallet(Actor[str]):
             email: str | None = index(None, unique=True)
             cents: int = index(0, ordered=True)
+            tags: tuple[str, ...] = index(())
 
     `unique`: a command that leaves two actors with the same value, other than None, is rejected.
-    `ordered`: the index also serves ranges and `order_by`.
+    `ordered`: the index also serves ranges, `__startswith` and `order_by`.
+    An index on a `tuple[X, ...]` or a `frozenset[X]` holds each item, and serves `__contains`.
     Each class that inherits the field has its own index.
     """
     return attrs.field(default=default, metadata={Options: Options(unique, ordered)})
@@ -75,6 +67,7 @@ class Index:
             placed: int = 0
 
     `Index("key")` serves pages and ranges of all actors by key.
+    One of the fields may be a collection, for which `__contains` takes the place of equality.
     `unique`: a command that leaves two actors with the same values is rejected, unless one of the
     values is None. Subclasses inherit the index.
     """
@@ -88,41 +81,6 @@ class Index:
 
 
 @attrs.frozen
-class IndexedField:
-    """One field of an index."""
-
-    name: str
-    kind: type
-    """The type of its values; for an enum, the type of the members' values."""
-    convert: Callable[[Any], Any]
-    where: str
-    constants: dict[int, bytes] = attrs.field(factory=dict[int, bytes], eq=False, repr=False)
-    """The encodings of None and of an enum's members, by `id`, since a member's hash runs Python."""
-
-    def encode(self, value: Any) -> bytes:
-        """Encode a value. No encoding is a prefix of another."""
-        if value is None:
-            return ABSENT
-        if type(value) is not self.kind:
-            if encoded := self.constants.get(id(value)):
-                return encoded
-            value = self.convert(value)
-        try:
-            return ENCODERS[self.kind](value.value if isinstance(value, Enum) else value)
-        except ValueError as error:
-            raise WrongValue(f"{self.where} has an index, and {error}") from None
-
-    def bounds(self, value: Any) -> tuple[bytes, bytes]:
-        """Where the entries with this value start and end. It may lie between two integers."""
-        if self.kind is int and isinstance(value, float | Decimal):
-            if abs(value) == inf:
-                return (END, END) if value > 0 else (PRESENT, PRESENT)
-            return encode_integer(ceil(value)), encode_integer(floor(value) + 1)
-        encoded = self.encode(value)
-        return encoded, prefix_end(encoded)
-
-
-@attrs.frozen
 class DeclaredIndex:
     """One index of an actor class."""
 
@@ -130,6 +88,25 @@ class DeclaredIndex:
     names: tuple[str, ...]
     is_unique: bool
     is_ordered: bool
+    collection_at: int | None = attrs.field(init=False)
+    """The position of the field that is a collection."""
+
+    def __attrs_post_init__(self) -> None:
+        positions = [at for at, field in enumerate(self.fields) if field.collection]
+        if len(positions) > 1:
+            listed = " and ".join(self.fields[at].where for at in positions)
+            raise DefinitionError(f"{listed}: an Index takes one collection, so give each its own")
+        object.__setattr__(self, "collection_at", positions[0] if positions else None)
+
+    def shared_by(self, first: object, second: object) -> Any:
+        """The value, or the values, by which two actors break the index's uniqueness."""
+        values = [getattr(first, name) for name in self.names]
+        if (at := self.collection_at) is not None:
+            others = getattr(second, self.names[at])
+            values[at] = min(
+                (item for item in values[at] if item in others), key=self.fields[at].encode
+            )
+        return values[0] if len(values) == 1 else tuple(values)
 
     def encode(self, values: tuple[Any, ...]) -> bytes:
         """Encode the values of a compound index."""
@@ -160,7 +137,7 @@ def indexed_fields(cls: type) -> dict[str, DeclaredIndex]:
     }
     return {
         ", ".join(names) or KEY: DeclaredIndex(
-            tuple(_indexed_field(cls, name, infos[name]) for name in names),
+            tuple(indexed_field(cls, name, infos[name]) for name in names),
             names,
             options.is_unique,
             options.is_ordered,
@@ -203,32 +180,6 @@ def _check_compound(cls: type, compound: object) -> None:
         raise DefinitionError(
             f"{name}: an Index takes 1 to {_native.INDEX_FIELDS_MAX} different fields"
         )
-
-
-def _indexed_field(cls: type, name: str, info: inspect.Type) -> IndexedField:
-    where = f"{cls.__qualname__}.{name}"
-    kinds = {kind for member in members(info) for kind in _kinds(member.info)} - {NoneType}
-    if len(kinds) != 1 or not kinds <= ENCODERS.keys():
-        raise DefinitionError(
-            f"{where}: an index needs a single type that has an order, such as int, str, "
-            "datetime or an enum, with or without `| None`. For a tuple, make a field of each "
-            'part, and write indexes=[Index("first", "second")]'
-        )
-    convert = converter(hint_of(info), is_state=False)
-    field = IndexedField(name, kinds.pop(), convert, where, {id(None): ABSENT})
-    enums = [each.info.cls for each in members(info) if isinstance(each.info, inspect.EnumType)]
-    for member in chain.from_iterable(enums):
-        with suppress(TypeError):  # The command that stores it will fail.
-            field.constants[id(member)] = field.encode(member)
-    return field
-
-
-def _kinds(info: inspect.Type) -> set[type]:
-    if isinstance(info, inspect.EnumType):
-        return {member.value.__class__ for member in info.cls}
-    if isinstance(info, inspect.LiteralType):
-        return set(map(type, info.values))
-    return {scalar_class(info) or object}
 
 
 def in_service(actor: ActorType, state: State) -> Table[bytes, object]:
@@ -274,14 +225,17 @@ def build(
                 KINDS.get(field.kind, 0),
                 field.constants,
                 field.kind,
-                REDUCERS[field.kind],
+                field.reducer,
             )
             for field in declared.fields
         )
-        refuse = partial(_refuse, f"another {actor.name} has this {name.replace(', ', ' and ')}")
+        shared = (f"item of {one.name}" if one.collection else one.name for one in declared.fields)
+        refuse = partial(_refuse, f"another {actor.name} has this {' and '.join(shared)}")
         encode = declared.fields[0].encode if len(slots) == 1 else declared.encode
+        at = declared.collection_at
+        collection = () if at is None else (at, declared.fields[at].items)
         built[name] = _native.Index(
-            slots, declared.is_unique, actor.key is int, encode, refuse, rank
+            slots, declared.is_unique, actor.key is int, encode, refuse, rank, *collection
         )
         if name in left_empty:
             continue
@@ -292,7 +246,7 @@ def build(
         if duplicates and checks:
             pairs = [
                 f"{decode_key(actor.key, first)!r} and {decode_key(actor.key, second)!r} both have "
-                f"{shown(attrgetter(*declared.names)(instances[first]))}"
+                f"{shown(declared.shared_by(instances[first], instances[second]))}"
                 for first, second in duplicates[:DUPLICATES_SHOWN_MAX]
             ]
             more = len(duplicates) - len(pairs)

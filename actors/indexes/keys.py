@@ -22,6 +22,7 @@ from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType
+from .criteria import STARTS_WITH
 from .sortable import END, encode_integer, is_nan, prefix_end
 
 NONE_PART, TEXT_PART = b"\1", b"\2"
@@ -30,7 +31,6 @@ INT_KEYS = range(-(1 << 63), 1 << 63)
 TOP = END * (Limits().key_bytes_max + 1)
 """Above every rank. Only a key of bytes can begin with END."""
 NUMBERS = int, float, Decimal
-STARTS_WITH = "startswith"
 
 Span = tuple[bytes, bytes]
 """The ranks from the first to before the second."""

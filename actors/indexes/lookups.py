@@ -24,8 +24,10 @@ from ..transaction.shapes import field_names
 from .advice import advice_for
 from .criteria import (
     AMONG,
+    CONTAINS,
     IN,
     OPERATORS,
+    STARTS_WITH,
     Condition,
     Cursor,
     Order,
@@ -38,7 +40,7 @@ from .criteria import (
 from .former_shortcuts import FormerShortcuts
 from .index_paths import Exhausted, Path, Range, path_of, smallest_of
 from .indexes import KEY, DeclaredIndex, kept
-from .keys import STARTS_WITH, KeyOrder, order_of, rank_of_parts
+from .keys import KeyOrder, order_of, rank_of_parts
 from .plans import Candidates, Outline, Plan, Term, Unplannable, outline_of
 from .readers import reader_for
 
@@ -133,16 +135,11 @@ class Lookup:
                 search = Search(self._conditions(filters), self.order(order_by), limit, None)
                 self._note_examined(examined, search)
             return found
-        if plan and (applied := plan.applied_to(filters)):
-            (conditions, candidates), order = applied, plan.order
-        else:
-            conditions, candidates, order = self._conditions(filters), None, self.order(order_by)
+        conditions, order = self._conditions(filters), plan.order if plan else self.order(order_by)
         if limit is not None and limit < 0:
             raise ContextMisuse("find: the limit is 0 or more")
         search = Search(conditions, order, limit, self._cursor(order, order_by, after))
         try:
-            if candidates:
-                return self._read(candidates, search)
             return self._planned(search) if self.is_planned else self._unplanned(search)
         except Exhausted:
             raise self._too_many(search) from None
@@ -164,11 +161,8 @@ class Lookup:
                 search = Search(self._conditions(filters), self._by_key, None, None)
                 self._note_examined(examined, search)
             return count
-        if plan and (applied := plan.applied_to(filters)):
-            conditions, candidates = applied
-        else:
-            conditions = self._conditions(filters)
-            candidates = self._for_count(conditions, self._path_through(conditions))
+        conditions = self._conditions(filters)
+        candidates = self._for_count(conditions, self._path_through(conditions))
         if candidates.direct:
             return candidates.direct.count(len(self.state.actors[self.actor.id]))
         search = Search(conditions, self._by_key, None, None)
@@ -248,11 +242,17 @@ class Lookup:
         if field and suffix == IN and self.is_planned and name not in self._fields:
             self._check_field(field)
             return Condition(field, IN, tuple(map(comparable, _choices(name, value))))
-        if not field or suffix not in OPERATORS:
+        is_by_part = suffix in (CONTAINS, STARTS_WITH) and self.rules.lookups_by_item
+        if not field or not (suffix in OPERATORS or is_by_part):
             field, suffix = name, ""
         self._check_field(field)
         if suffix and value is None:
             raise ContextMisuse(f"find: {name} needs a value other than None")
+        if suffix == CONTAINS and field in self.actor.domains:
+            raise ContextMisuse(
+                f"find: {name} looks for an item, and {field} is not a collection. To search a "
+                "text, use __startswith, or keep its words in a frozenset with an index"
+            )
         return Condition(field, suffix, value)
 
     def _is_operator(self, name: str) -> bool:
@@ -273,6 +273,7 @@ class Lookup:
                 f"find: {self.actor.name} has no field {name}; write field=value, or "
                 "field__gt, __gte, __lt or __lte"
                 + (", or field__in=[...]" if self.is_planned else "")
+                + (", or __contains or __startswith" if self.rules.lookups_by_item else "")
             )
 
     # Plans
@@ -402,14 +403,14 @@ class Lookup:
                     path = path_through(name)
                 except (TypeError, ValueError, ContextMisuse):
                     return None  # The plan decides which wrong value it reports.
-                if path.is_exact and self._is_total(path, order):
+                if path.is_exact and path.is_usable(order) and self._is_total(path, order):
                     return path
         return None
 
     def _unplanned(self, search: Search) -> list[Any]:
         """Up to cluster version 6: the same results, but other lookups reach the limit."""
         conditions, field = search.conditions, "".join(search.order.fields)
-        declared = self.actor.indexes
+        declared = {name: one for name, one in self._declared.items() if one.collection_at is None}
 
         def is_ordered(name: str) -> bool:
             return name in declared and declared[name].is_ordered
@@ -440,7 +441,9 @@ class Lookup:
         named.add(order.fields[0] if order.fields else KEY)
         for name, declared in reversed(self._declared.items()):
             if (declared.names or [KEY])[0] in named:
-                yield path_through(name)
+                path = path_through(name)
+                if path.is_usable(order):
+                    yield path
 
     def _is_total(self, path: Path, order: Order) -> bool:
         return path.has_whole(order, may_mix=self.is_paged)

@@ -1,7 +1,7 @@
 /* Turns the values of one lookup into tests, and into ranges of its plan's indexes, for reader.c.
  *
- * It repeats `Plan.applied_to` and `Outline.filled` in plans.py, and how index_paths.py applies a cursor and a condition on
- * the key. It declines any value that would need a conversion, a warning or an error.
+ * It repeats `path_of` in index_paths.py, and how that file applies a cursor and a condition on the key.
+ * It declines any value that would need a conversion, a warning or an error.
  */
 #include "plan_reader.h"
 
@@ -50,7 +50,7 @@ static PyObject *usual_value(struct lookup *lookup, const struct term *term, PyO
 {
     const struct compared_types *types = &lookup->reader->types;
     PyObject *value = keep(lookup, new_comparable(types, term->members == Py_None ? NULL : term->members, given));
-    if (!value || PySet_Contains(types->plain, (PyObject *)Py_TYPE(value)) <= 0 || is_nan(types, value))
+    if (!value || is_plain_value(types, value) <= 0 || is_nan(types, value))
         return NULL;
     if (term->operation != Py_EQ && term->operation != OPERATION_IN)
         return value == Py_None ? NULL : value;
@@ -107,6 +107,12 @@ static PyObject *encoded(struct lookup *lookup, const struct outline *outline, P
     return keep(lookup, new_encoding(outline->index, field, value));
 }
 
+/* How the entries begin whose string starts with the one that has this encoding. */
+static PyObject *text_start(struct lookup *lookup, PyObject *encoding)
+{
+    return encoding ? keep(lookup, PySequence_GetSlice(encoding, 0, Py_SIZE(encoding) - TEXT_END_BYTES)) : NULL;
+}
+
 /* What the conditions allow of the field after the fixed ones. */
 static int find_limits(struct lookup *lookup, const struct outline *outline, struct span *limits)
 {
@@ -114,6 +120,12 @@ static int find_limits(struct lookup *lookup, const struct outline *outline, str
     for (Py_ssize_t at = 0; at < outline->limits.count; at++) {
         int term = outline->limits.all[at], operation = lookup->tests[term].operation;
         PyObject *bound = encoded(lookup, outline, outline->fixed.count, lookup->values[term]);
+        if (operation == OPERATION_STARTS_WITH) {
+            bound = PyUnicode_CheckExact(lookup->values[term]) ? text_start(lookup, bound) : NULL;
+            if (!narrow(limits, bound, prefix_end(lookup, bound)))
+                return 0;
+            continue;
+        }
         if (operation == Py_GT || operation == Py_LE)
             bound = prefix_end(lookup, bound);
         if (!(operation == Py_GT || operation == Py_GE ? narrow(limits, bound, end_byte) : narrow(limits, present_byte, bound)))

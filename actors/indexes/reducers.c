@@ -1,7 +1,7 @@
-/* Repeats sortable.py for the usual decimals, datetimes and timedeltas. index.c calls these functions for each entry that
+/* Encodes the usual decimals, datetimes, timedeltas and tuples as Python does. index.c calls these functions for each entry that
  * it makes, and leaves the value to Python if one returns None or raises. tests/actors/indexes/test_plans.py compares the two.
  */
-#include "plain.h"
+#include "index_reads.h"
 #include "sorted_entries.h"
 
 enum { NUMERAL_BYTES_MAX = 100, NEGATIVE = 1, ZERO = 2, POSITIVE = 3, DAYS_MAX = 100000000 };
@@ -81,10 +81,40 @@ static PyObject *microseconds_since(PyObject *module, PyObject *const *arguments
     return new_number;
 }
 
+static PyObject *encode_parts(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count != 2 || !PyTuple_Check(arguments[0]) || !PyTuple_Check(arguments[1]))
+        return PyErr_Format(PyExc_TypeError, "it takes two tuples");
+    PyObject *kinds = arguments[0], *parts = arguments[1];
+    if (Py_SIZE(parts) != Py_SIZE(kinds))
+        Py_RETURN_NONE;
+    uint8_t bytes[2 * SHORT_BYTES] = {PRESENT};
+    size_t total = 1;
+    for (Py_ssize_t at = 0; at < Py_SIZE(parts); at++) {
+        PyObject *part = PyTuple_GetItem(parts, at);
+        if ((PyObject *)Py_TYPE(part) != PyTuple_GetItem(kinds, at) || total > SHORT_BYTES)
+            Py_RETURN_NONE;
+        size_t length = 0;
+        if (PyUnicode_CheckExact(part)) {
+            length = encode_text(part, bytes + total);
+        } else if (PyLong_CheckExact(part)) {
+            int overflow;
+            int64_t number = PyLong_AsLongLongAndOverflow(part, &overflow);
+            length = overflow ? 0 : encode_integer(number, bytes + total);
+        }
+        if (!length)
+            Py_RETURN_NONE;
+        total += length;
+    }
+    return bytes_from(bytes, total);
+}
+
 int add_reducers(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"encode_decimal", encode_decimal, METH_O, "(Decimal): its bytes in an index; None if it is long or not finite."},
+        {"encode_parts", (PyCFunction)(void (*)(void))encode_parts, METH_FASTCALL,
+         "(the types of a tuple's parts, such a tuple): the same; None unless it has only small integers and short strings."},
         {"microseconds_in", microseconds_in, METH_O, "(timedelta): None if it is huge."},
         {"microseconds_since", (PyCFunction)(void (*)(void))microseconds_since, METH_FASTCALL, "(origin, datetime)"},
         {NULL, NULL, 0, NULL},

@@ -13,6 +13,7 @@ from .. import _native
 
 ABSENT, PRESENT, END = b"\0", b"\1", b"\xff"
 """The first byte of None, that of most other values, and a bound above all entries."""
+TEXT_END = b"\0\0"
 MICROSECOND = timedelta(microseconds=1)
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 INVERTED = bytes(range(255, -1, -1))
@@ -42,7 +43,7 @@ def encode_integer(number: int) -> bytes:
 
 
 def _bytes(data: bytes) -> bytes:
-    return PRESENT + data.replace(b"\0", b"\0\xff") + b"\0\0"
+    return PRESENT + data.replace(b"\0", b"\0\xff") + TEXT_END
 
 
 def _float(number: float) -> bytes:

@@ -5,7 +5,7 @@ recorded ranges, or one of the actors that it has reached changes. A lookup that
 recorded as a read of the whole class. Recording changes no result.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, cast
 
 from attrs import define, field
@@ -36,14 +36,12 @@ class TrackedIndex:
     index: _native.Index
     actor_type: int
     name: str
-    instances: Mapping[bytes, Any]
     ranges: list[ReadRange]
 
     def keys(self, start: bytes, end: bytes, is_backward: bool, count: int) -> list[bytes]:
         """Return the first keys of a range. Nothing beyond a full page can change them."""
-        keys = self.index.keys(start, end, is_backward, count)
-        if keys and len(keys) == count:
-            last = self.index.entry(keys[-1], self.instances[keys[-1]])
+        keys, last = self.index.page(start, end, is_backward, count)
+        if last is not None:
             if is_backward:
                 start = last
             else:
@@ -73,8 +71,7 @@ class TrackedLookup(Lookup):
         self.indexes = {name: self._tracked(name) for name in self.indexes}
 
     def _tracked(self, name: str) -> _native.Index:
-        id = self.actor.id
-        index = TrackedIndex(self.indexes[name], id, name, self.state.actors[id], self.reads.ranges)
+        index = TrackedIndex(self.indexes[name], self.actor.id, name, self.reads.ranges)
         return cast(_native.Index, index)
 
     def _note_whole_class(self) -> None:

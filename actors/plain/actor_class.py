@@ -279,8 +279,9 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
                 return [account.key for account in accounts]
 
         A condition is `field=value`, `field__in=values`, or a range with `__gt`, `__gte`, `__lt` or
-        `__lte`. The `key` takes these too, and `key__startswith` for the first parts of a tuple or
-        the beginning of a string. `count(**conditions)` takes the same. The result is sorted by `order_by`, which names
+        `__lte`. `field__startswith` takes the beginning of a string, or the first parts of a tuple.
+        The `key` takes all of these too. `field__contains` takes an item of a collection.
+        `count(**conditions)` takes the same. The result is sorted by `order_by`, which names
         one field or several, each descending after a `-`, and then by key. For the next page, `after`
         is `(*values, key)` of the last actor, or just its key if `order_by` is absent or `"key"`.
         """

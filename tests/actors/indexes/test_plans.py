@@ -18,7 +18,6 @@ from leftfold.actors.errors import LimitExceeded
 from leftfold.actors.indexes import lookups
 from leftfold.actors.indexes.index_paths import RANGES_MAX
 from leftfold.actors.indexes.indexes import kept
-from leftfold.actors.indexes.plans import Plan
 from leftfold.actors.protocol.rules import NEWEST, Rules
 
 pytestmark = pytest.mark.filterwarnings("ignore:W208")
@@ -170,7 +169,8 @@ def results(seed, scan_max, rules):
 def test_random_lookups_equal_those_of_the_general_code(seed, scan_max, few, rules, monkeypatch):
     monkeypatch.setattr(lookups, "FEW", few)
     seed = f"{seed} {scan_max} {few}"
-    with mock.patch.object(Plan, "applied_to", autospec=True, side_effect=Plan.applied_to) as slow:
+    planned = lookups.Lookup._planned
+    with mock.patch.object(lookups.Lookup, "_planned", autospec=True, side_effect=planned) as slow:
         fast = [*results(seed, scan_max, rules)]
     with general_paths():
         general = [*results(seed, scan_max, rules)]

@@ -71,15 +71,21 @@ class Priced:
     code: UUID
 
 
-class Bet(Actor[int], indexes=[Index("market", "odds"), Index("market", "user", unique=True)]):
+BET_INDEXES = [Index("market", "odds"), Index("market", "user", unique=True), Index("legs", "odds")]
+
+
+class Bet(Actor[int], indexes=BET_INDEXES):
     market: str = ""
     odds: Decimal = Decimal(0)
     user: str | None = None
     stake: int = index(0, ordered=True)
+    legs: tuple[tuple[str, int], ...] | None = None
+    names: frozenset[str] = index(frozenset(), unique=True)
 
     @command
     def place(self, market: str, user: str, stake: int) -> None:
         self.market, self.user, self.stake, self.odds = market, user, stake, Decimal(stake) / 4
+        self.legs, self.names = ((market, stake), (user, stake)), frozenset([user])
 
     @command
     def withdraw(self) -> None:
@@ -209,6 +215,7 @@ class Shelf(Actor[str]):
             Bet.at(key).place(TEXT, f"{LONG_KEY * 4}{key}", NUMBER + key)
         assert len(Bet.find(market=TEXT, order_by="-odds", limit=2)) == 2
         assert Bet.count(market__in=[TEXT, LONG_KEY]) == len(Bet.all()) == 3
+        assert len(Bet.find(legs__contains=(TEXT, NUMBER), market__startswith=TEXT)) == 1
         assert len(Bet.find(stake__gt=NUMBER, order_by=["stake", "user"])) == 2
         for key in range(3):
             Bet.at(key).withdraw()

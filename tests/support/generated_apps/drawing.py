@@ -31,6 +31,7 @@ from .names import ACTOR_BASE, Names
 from .readers import READERS
 from .routes import ROUTES
 from .scalars import SCALARS
+from .searches import has_items
 from .sources import SOURCES
 from .text_keys import PARTS, text_of_key
 
@@ -206,6 +207,8 @@ def _draw_field(rng, names, scope, is_plain):
     default = type_.plainest() if rng.random() < 0.6 else type_.draw(rng)
     if is_plain and can_be_indexed(type_) and rng.random() < 0.8:
         index = rng.choice(["plain", "ordered", "unique", "none"])
+        if has_items(type_) and index != "none":
+            index = "plain"
         default = draw_comparable(type_, rng)
     if index == "unique":
         type_, default = Union((without_none(type_), NONE)), None
@@ -225,7 +228,10 @@ def _draw_field(rng, names, scope, is_plain):
 
 
 def can_be_indexed(type_):
-    return without_none(type_).kind in LEAVES.keys() - {"None"}
+    value = without_none(type_).item if has_items(type_) else without_none(type_)
+    if value.kind in ("tuple", "NamedTuple"):
+        return all(part.kind in (*PARTS, "enum", "literal") for part in value.parts)
+    return value.kind in LEAVES.keys() - {"None"}
 
 
 def _draw_call(rng, mode, actors, keys, rejected_by=""):

@@ -87,7 +87,9 @@ def _check_all(children, shown, format):
 def _has_nan(value):
     if isinstance(value, Record):
         return _has_nan(value.fields)
-    return any(map(_has_nan, value)) if isinstance(value, tuple) else repr(value) in NANS
+    if isinstance(value, tuple | frozenset):
+        return any(map(_has_nan, value))
+    return repr(value) in NANS
 
 
 def draw_comparable(type_, rng):

@@ -6,9 +6,9 @@ from random import Random
 
 from attrs import frozen
 
-from .field_types import INT, Items, Tuple
+from .field_types import INT, Items, Tuple, without_none
 from .text_keys import rank_of_key
-from .values import Member, source
+from .values import Member, Record, source
 
 SEARCH = "searched"
 """The query that runs them all."""
@@ -54,6 +54,10 @@ class Search:
 
     def _matches(self, actor, values):
         def holds(at, suffix, wanted):
+            if suffix == "__contains":
+                return wanted in (values[at] or ())
+            if suffix == "__startswith":
+                return values[at] is not None and values[at][: len(wanted)] == wanted
             if suffix not in RANGES:
                 return values[at] in (wanted if suffix else [wanted])
             ranks = rank(actor, at, values[at]), rank(actor, at, wanted)
@@ -64,8 +68,22 @@ class Search:
 
 def rank(actor, at, value):
     """None is the lowest value, and the members of an enum are ordered by their values."""
-    is_member = type(value) is Member
-    return value is not None, actor.all_fields[at].type.to_json(value) if is_member else value
+    return value is not None, _ranked(without_none(actor.all_fields[at].type), value)
+
+
+def _ranked(type_, value):
+    if type(value) in (tuple, Record):
+        return [_ranked(*child) for child in type_.children(value)]
+    return type_.to_json(value) if type(value) is Member else value
+
+
+def has_items(type_):
+    """Whether an index would hold its items."""
+    return without_none(type_).kind in ("sequence", "frozenset")
+
+
+def _collections(case, number):
+    return [at for at, field in enumerate(case.actors[number].fields) if has_items(field.type)]
 
 
 def result_type(actor):
@@ -74,7 +92,7 @@ def result_type(actor):
 
 
 def _values(case, number):
-    """By field that has an order: the values that it may hold. The last two are bookkeeping."""
+    """By field that can be indexed: the values that it may hold. The last two are bookkeeping."""
     fields = case.actors[number].fields
     values = {at: [field.default] for at, field in enumerate(fields) if field.index}
     for call in case.calls:
@@ -87,7 +105,8 @@ def compound_indexes(case, number, version):
     """Tuples of fields. An upgrade replaces them, which must not show in any result."""
     rng, fields = Random(f"{case.seed} {number} {version}"), [*_values(case, number)]
     sizes = (rng.randint(2, min(3, len(fields))) for _ in range(rng.randint(0, INDEXES_MAX)))
-    return [*dict.fromkeys(tuple(rng.sample(fields, size)) for size in sizes)]
+    drawn = dict.fromkeys(tuple(rng.sample(fields, size)) for size in sizes)
+    return [each for each in drawn if len({*each} & {*_collections(case, number)}) <= 1]
 
 
 def has_key_index(case, number, version):
@@ -99,15 +118,26 @@ def searches(case, number):
     rng, values, found = Random(f"{case.seed} {number}"), _values(case, number), []
     indexes = [*compound_indexes(case, number, 0), *compound_indexes(case, number, 1)]
     keys = [call.key for call in case.calls if call.actor == number]
+    collections = _collections(case, number)
     for _ in range(SEARCHES):
         fields = rng.choice([*indexes, rng.sample([*values], min(3, len(values)))])
-        equal, conditions = rng.randrange(len(fields)), []
+        conditions = []
+        for at in filter(fields.__contains__, collections):
+            if items := [item for value in values[at] for item in value or ()]:
+                conditions.append((at, "__contains", rng.choice(sorted(items, key=source))))
+        fields = [at for at in fields if at not in collections] or [max(values)]
+        equal = rng.randrange(len(fields))
         for at in fields[:equal]:
             several = at, "__in", rng.choices(values[at], k=rng.randint(0, 3))
             conditions.append(rng.choice([several, (at, "", rng.choice(values[at]))]))
         for suffix in rng.sample([*RANGES], rng.choice([0, 0, 1, 2])):
             if (bound := rng.choice(values[fields[equal]])) is not None:
                 conditions.append((fields[equal], suffix, bound))
+        if (
+            type(whole := rng.choice(values[fields[equal]])) in (str, bytes, tuple)
+            and rng.random() < 0.5
+        ):
+            conditions.append((fields[equal], "__startswith", whole[: rng.randint(0, 2)]))
         ordering = fields[rng.choice([0, equal, equal]) :][: rng.randint(0, 3)]
         order = tuple((at, rng.random() < 0.4) for at in ordering)
         suffixes = rng.sample([*RANGES], rng.choice([0, 0, 1, 2])) if keys else []

@@ -10,7 +10,7 @@ from leftfold.actors import _native, context, rejections
 from leftfold.actors.fields.default_values import DefaultValue
 from leftfold.actors.fields.text_keys import TextKey
 from leftfold.actors.indexes import criteria, lookups
-from leftfold.actors.indexes.indexes import IndexedField
+from leftfold.actors.indexes.indexed_fields import IndexedField
 from leftfold.actors.machine import execution, simple_effects, targets, transaction_executor
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.transaction_context import TransactionContext

@@ -225,10 +225,10 @@ def still_valid(
     for name, index in built.items():
         if name not in after or index.had_duplicates():
             continue
-        old_kinds = [field.kind for field in before[name].fields]
-        new_kinds = [field.kind for field in after[name].fields]
+        old_layouts = [field.layout for field in before[name].fields]
+        new_layouts = [field.layout for field in after[name].fields]
         becomes_unique = after[name].is_unique and not before[name].is_unique
-        if old_kinds == new_kinds and not becomes_unique:
+        if old_layouts == new_layouts and not becomes_unique:
             valid[name] = index
     return valid
 

@@ -1,0 +1,203 @@
+"""Which types of field an index takes, and the bytes of their values.
+
+A field holds a scalar, a tuple that could be a key, or a collection of either. An index learns of a
+change only when the field is assigned, so it refuses any value that could change in place.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from itertools import chain
+from math import ceil, floor, inf
+from types import NoneType
+from typing import Any, cast
+
+import attrs
+from msgspec import inspect
+
+from .. import _native
+from ..codec.field_types import scalar_class
+from ..errors import DefinitionError
+from ..fields.constraints import members
+from ..fields.text_keys import PARTS
+from ..protocol.failure import WrongValue
+from ..transaction.shapes import converter, hint_of
+from .criteria import CONTAINS, NO_PREFIX, comparable
+from .sortable import (
+    ABSENT,
+    ENCODERS,
+    END,
+    PRESENT,
+    REDUCERS,
+    TEXT_END,
+    encode_integer,
+    prefix_end,
+)
+
+NUMBERS: dict[type, tuple[type, ...]] = {int: (bool, float, Decimal), Decimal: (int,)}
+"""The other types that an index compares exactly with its own."""
+
+
+@attrs.frozen
+class IndexedField:
+    """One field of an index. The values of a collection are its items."""
+
+    name: str
+    kind: type
+    """The type of its values; for an enum, the type of the members' values."""
+    convert: Callable[[Any], Any]
+    where: str
+    constants: dict[int, bytes] = attrs.field(factory=dict[int, bytes], eq=False, repr=False)
+    """The encodings of None and of an enum's members, by `id`, since a member's hash runs Python."""
+    parts: tuple["IndexedField", ...] = ()
+    """If its values are tuples."""
+    collection: type | None = None
+    """`tuple` or `frozenset`, if an actor has an entry for each item."""
+
+    @property
+    def layout(self) -> object:
+        """Fields with equal layouts make the same entries of the same values."""
+        return self.kind, self.collection, [part.kind for part in self.parts]
+
+    @property
+    def reducer(self) -> Callable[[Any], bytes | int | None]:
+        """See `REDUCERS`."""
+        if self.parts:
+            return partial(_native.encode_parts, tuple(part.kind for part in self.parts))
+        return REDUCERS[self.kind]
+
+    def serves(self, field: str, operator: str) -> bool:
+        """Whether its entries can answer such a condition."""
+        return field == self.name and (operator == CONTAINS) == (self.collection is not None)
+
+    def items(self, value: Any) -> tuple[Any, ...]:
+        """The items of a collection. item_rows.c repeats this for a tuple and a frozenset."""
+        assert self.collection is not None
+        if value is None:
+            return ()
+        if not isinstance(value, tuple | frozenset):
+            raise self._needs(self.collection, value)
+        return tuple(cast(Any, value))
+
+    def encode(self, value: Any) -> bytes:
+        """Encode a value. No encoding is a prefix of another."""
+        if value is None:
+            return ABSENT
+        if self.parts:
+            return self._encode_parts(value)
+        if type(value) is not self.kind:
+            if encoded := self.constants.get(id(value)):
+                return encoded
+            value = self.convert(value)
+        try:
+            return ENCODERS[self.kind](value.value if isinstance(value, Enum) else value)
+        except ValueError as error:
+            raise WrongValue(f"{self.where} has an index, and {error}") from None
+
+    def bounds(self, value: Any) -> tuple[bytes, bytes]:
+        """Where the entries with this value start and end. It may lie between two integers, or be
+        a shorter tuple, which comes before all that begin with it."""
+        if self.kind is int and isinstance(value, float | Decimal):
+            if abs(value) == inf:
+                return (END, END) if value > 0 else (PRESENT, PRESENT)
+            return encode_integer(ceil(value)), encode_integer(floor(value) + 1)
+        encoded = self.encode(value)
+        if self.parts and value is not None and len(value) < len(self.parts):
+            return encoded, encoded
+        return encoded, prefix_end(encoded)
+
+    def prefix_bounds(self, prefix: Any) -> tuple[bytes, bytes]:
+        """The same for the values that begin with this text, or with these parts."""
+        if self.parts:
+            start = self._encode_parts(prefix)
+        elif self.kind in (str, bytes) and isinstance(prefix := comparable(prefix), self.kind):
+            start = ENCODERS[self.kind](prefix).removesuffix(TEXT_END)
+        else:
+            raise TypeError(NO_PREFIX)
+        return start, prefix_end(start)
+
+    def compares_exactly(self, value: Any) -> bool:
+        """The index converts a value to its own type, which may make unequal values equal."""
+        if self.parts and issubclass(value.__class__, tuple):
+            pairs = zip(self.parts, value, strict=False)
+            return all(type(comparable(given)) is part.kind for part, given in pairs)
+        return type(comparable(value)) in (self.kind, NoneType, *NUMBERS.get(self.kind, ()))
+
+    def _encode_parts(self, value: Any) -> bytes:
+        if not isinstance(value, tuple):
+            raise self._needs(tuple, value)
+        given = cast(tuple[Any, ...], value)
+        if len(given) > len(self.parts):
+            raise WrongValue(f"the tuples in {self.where} have a length of {len(self.parts)}")
+        return PRESENT + b"".join(map(IndexedField.encode, self.parts, given))
+
+    def _needs(self, cls: type, value: object) -> WrongValue:
+        return WrongValue(
+            f"{self.where} has an index, so it needs a {cls.__name__}, and does not convert "
+            f"a value of type {value.__class__.__name__}"
+        )
+
+
+def indexed_field(cls: type, name: str, info: inspect.Type) -> IndexedField:
+    """Raises DefinitionError for a type that no index takes."""
+    where = f"{cls.__qualname__}.{name}"
+    match _without_none(info):
+        case [inspect.VarTupleType(item_type=item)] if not _allows_none(item):
+            return attrs.evolve(_of_values(name, where, item), collection=tuple)
+        case [inspect.FrozenSetType(item_type=item)] if not _allows_none(item):
+            return attrs.evolve(_of_values(name, where, item), collection=frozenset)
+        case _:
+            return _of_values(name, where, info)
+
+
+def _of_values(name: str, where: str, info: inspect.Type) -> IndexedField:
+    match _without_none(info):
+        case [inspect.TupleType(item_types=types)]:
+            parts = tuple(_of_scalars(name, where, part) for part in types)
+            if not parts or any(map(_allows_none, types)):
+                raise _unsuitable(where)
+            if any(part.kind not in PARTS for part in parts):
+                raise _unsuitable(where)
+            return IndexedField(name, tuple, tuple, where, {id(None): ABSENT}, parts)
+        case _:
+            return _of_scalars(name, where, info)
+
+
+def _of_scalars(name: str, where: str, info: inspect.Type) -> IndexedField:
+    kinds = {kind for member in members(info) for kind in _kinds(member.info)} - {NoneType}
+    if len(kinds) != 1 or not kinds <= ENCODERS.keys():
+        raise _unsuitable(where)
+    convert = converter(hint_of(info), is_state=False)
+    field = IndexedField(name, kinds.pop(), convert, where, {id(None): ABSENT})
+    enums = [each.info.cls for each in members(info) if isinstance(each.info, inspect.EnumType)]
+    for member in chain.from_iterable(enums):
+        with suppress(TypeError):  # The command that stores it will fail.
+            field.constants[id(member)] = field.encode(member)
+    return field
+
+
+def _unsuitable(where: str) -> DefinitionError:
+    return DefinitionError(
+        f"{where}: an index needs a single type that has an order, such as int, str, datetime, an "
+        "enum or a tuple that could be a key, with or without `| None`. To find actors by the items "
+        "of a collection, declare it as tuple[X, ...] or frozenset[X], where X is such a type "
+        "without None"
+    )
+
+
+def _without_none(info: inspect.Type) -> list[inspect.Type]:
+    return [each.info for each in members(info) if not isinstance(each.info, inspect.NoneType)]
+
+
+def _allows_none(info: inspect.Type) -> bool:
+    return any(NoneType in _kinds(member.info) for member in members(info))
+
+
+def _kinds(info: inspect.Type) -> set[type]:
+    if isinstance(info, inspect.EnumType):
+        return {member.value.__class__ for member in info.cls}
+    if isinstance(info, inspect.LiteralType):
+        return set(map(type, info.values))
+    return {scalar_class(info) or object}
