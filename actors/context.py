@@ -28,6 +28,7 @@ from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits
 from .codec.message_codec import codec_for
+from .codec.subclasses import has_open_records
 from .determinism.secure_random import SecureRandom
 from .effect import Effect, named_key, patience_ns
 from .errors import (
@@ -38,7 +39,7 @@ from .errors import (
     NoTimersLeft,
     TargetQuarantined,
 )
-from .fields.constraints import checker
+from .fields.constraints import checker, checker_under
 from .fields.text_keys import Key, key_as_sent
 from .limit_warnings import (
     AUDIENCE_REMEDY,
@@ -671,9 +672,12 @@ class Context:
         body = self._encode_body(message)
         self._check_size(message, body, OUTSIDE_BYTES_MAX)
         try:
-            route.decode(body)
+            decoded = route.decode(body)
         except ValueError as error:
             raise Undecodable(f"{name} has a wrong value: {error}") from error
+        if self._rules.outgoing_values_declared:
+            body = self._encode_body(decoded)
+            self._check_size(message, body, OUTSIDE_BYTES_MAX)
         return route, body
 
     def _put_timer(self, deadline_ns: int, route: Route, message_id: int, message: object) -> int:
@@ -738,25 +742,26 @@ class Context:
     def _encode_readable(
         self, message: object, id: int, failure: type[TypeError] = Undecodable
     ) -> bytes:
-        """The body of an event, a timer or a reply. Raises if its receiver could not decode it."""
+        """The body of an event, a timer or a reply, as its receiver decodes it. Raises if that fails."""
         if not self._checks_outgoing:
             return self._encode_body(message)
         if (codec := codec_for(type(message))) and (body := codec.encode(message)):
             return body  # C writes no wrong value.
         body, shape = self._encode_body(message), self._message_shapes.get(type(message))
-        if shape is not None and shape.fits(message):
+        may_hold_more = self._rules.outgoing_values_declared and has_open_records(type(message))
+        if shape is not None and not may_hold_more and shape.fits(message):
             return body
         try:
-            self._app._decoders[id](body)  # pyright: ignore[reportPrivateUsage]
+            decoded = self._app._decoders[id](body)  # pyright: ignore[reportPrivateUsage]
         except MemoryError:
             raise
         except Exception as error:
             raise failure(f"{type(message).__qualname__} has a wrong value: {error}") from error
-        return body
+        return self._encode_body(decoded) if self._rules.outgoing_values_declared else body
 
     def _check_constraints(self, message: object) -> None:
-        check = checker(type(message))
-        if check and self._rules.constraints_checked and (problem := check(message)):
+        check = checker_under(self._rules, type(message))
+        if check and (problem := check(message)):
             raise WrongValue(f"{type(message).__qualname__}{problem}")
 
     def _check_size(

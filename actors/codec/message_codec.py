@@ -122,7 +122,8 @@ def _without_constraints(hint: Any) -> Any:
 
 def _is_constraint(note: Any) -> bool:
     if isinstance(note, msgspec.Meta):
-        return [*(note.extra or ())] == [CONSTRAINTS_KEY] and note == msgspec.Meta(extra=note.extra)
+        keys = [str(key).partition(" ")[0] for key in note.extra or ()]
+        return keys == [CONSTRAINTS_KEY] and note == msgspec.Meta(extra=note.extra)
     return note.__class__.__module__.partition(".")[0] in CONSTRAINT_LIBRARIES
 
 

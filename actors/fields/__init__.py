@@ -4,6 +4,7 @@ field_rules.py      the field types that messages and actors may have
 annotations.py      rewrites annotations into types that msgspec decodes
 collection_hints.py the same for a deque, a defaultdict and a Counter
 constraints.py      the constraints of annotated_types and pydantic
+wrapped_constraints.py  finds those inside a NewType
 aliases.py          what the alias of a `type` statement stands for
 default_values.py   gives each object its own copy of a default value
 required_fields.py  actors' fields without a default

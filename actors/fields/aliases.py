@@ -2,12 +2,13 @@
 
 import sys
 import typing
-from types import GenericAlias
-from typing import Any, get_args, get_origin
+from types import GenericAlias, UnionType
+from typing import Any, Union, cast, get_args, get_origin
 
 from ..class_scope import evaluated, type_parameters
 from ..errors import DefinitionError
 from ..protocol.rules import Definitions
+from ..table import Table
 
 ALIAS = getattr(typing, "TypeAliasType", ())
 
@@ -47,6 +48,16 @@ def without_alias(hint: Any) -> Any:
         seen.append(hint)
         hint = value_of(alias, get_args(hint))
     return hint
+
+
+def subscripted(origin: Any, parts: tuple[Any, ...]) -> Any:
+    """A container or a union of these types."""
+    is_union = origin in (Union, UnionType)
+    if is_union or origin is Table:
+        return cast(Any, Union if is_union else Table)[parts]
+    if getattr(origin, "_name", None) in ("Required", "NotRequired", "ReadOnly"):
+        return origin[parts[0]]
+    return GenericAlias(cast(type, origin), parts)
 
 
 def has_default(parameter: Any) -> bool:

@@ -14,7 +14,7 @@ import re
 import sys
 import typing
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime, time
 from functools import cache, partial
 from types import GenericAlias, UnionType
@@ -51,10 +51,11 @@ from ..codec.records import (
 from ..codec.unions import TaggedUnion, is_tagged_union
 from ..errors import DefinitionError
 from ..table import Table, dict_hint
-from .aliases import ALIAS, alias_in, value_of
+from .aliases import ALIAS, alias_in, subscripted, value_of
 from .collection_hints import Sample, collection_hint, default_of, item_of
-from .constraints import note_for
+from .constraints import annotated, note_for, shadowed_notes
 from .hooks import divert_hooks
+from .wrapped_constraints import WrappedConstraints
 
 AWARE, NAIVE = msgspec.Meta(tz=True), msgspec.Meta(tz=False)
 DATETIME = (datetime,)
@@ -153,13 +154,23 @@ def _prepare(cls: type) -> dict[str, Contents]:
         rewritten = _rewrite(_without_was(owner, name, hint), where, contents, (), sample)
         if rewritten is hint:
             continue
-        replace_annotation(owner, name, rewritten)
-        # For `_shows_set`, the first form is kept.
-        cast(Any, owner).__written__ = {name: hint, **vars(owner).get("__written__", {})}
+        _replace(owner, name, hint, rewritten)
         if any(map(alias_in, (hint, *get_args(hint)))):  # For `state_fields` in message_codec.py.
             cast(Any, owner).__aliased__ = {*vars(owner).get("__aliased__", ()), name}
     _check_former_names(cls, {*fields})
     return fields
+
+
+def _replace(owner: type, name: str, hint: Any, rewritten: Any) -> None:
+    replace_annotation(owner, name, rewritten)
+    # For `_shows_set`, the first form is kept.
+    cast(Any, owner).__written__ = {name: hint, **vars(owner).get("__written__", {})}
+
+
+def _rewrite_fields(cls: Any, rewrite: Callable[[Any], Any]) -> None:
+    for name, owner, hint in _hints(cls) if _has_fields(cls) else ():
+        if (rewritten := rewrite(hint)) is not hint:
+            _replace(owner, name, hint, rewritten)
 
 
 def _without_was(owner: type, name: str, hint: Any) -> Any:
@@ -290,6 +301,8 @@ def _rewrite(
     if _wrapped_by(hint) is not None and _leads_to_was(hint, set()):
         # Other such wrappers stay, since stored builds rely on how msgspec reads what is in them.
         return _rewrite(_wrapped_by(hint), where, contents, aliases, sample, notes)
+    if origin is None and _wrapped_by(hint) is not None:
+        return WrappedConstraints(_rewrite_fields).noted(hint)
     if isinstance(hint, typing.ForwardRef):
         # get_type_hints resolves every quoted name, except an alias that it is already expanding.
         name = hint.__forward_arg__
@@ -308,9 +321,8 @@ def _rewrite(
         note = note_for(arguments[1:])
         if note is None:
             return rewritten
-        # Types are looked up in dicts, and some predicates cannot be hashed.
         inner, *kept = get_args(rewritten) if get_origin(rewritten) is Annotated else (rewritten,)
-        return cast(Any, Annotated)[(inner, *filter(_is_hashable, kept), note)]
+        return annotated(inner, [*kept, *shadowed_notes(kept, arguments[1:]), note])
     contents.has_deque |= (hint.cls if is_collection(hint) else origin or hint) is deque
     if is_collection(hint):
         _rewrite(hint.plain, where, contents, aliases)
@@ -333,16 +345,7 @@ def _rewrite(
         return _union(parts, where)
     if all(part is argument for part, argument in zip(parts, arguments, strict=True)):
         return hint
-    return _subscripted(origin, parts)
-
-
-def _subscripted(origin: Any, parts: tuple[Any, ...]) -> Any:
-    is_union = origin in (Union, UnionType)
-    if is_union or origin is Table:
-        return cast(Any, Union if is_union else Table)[parts]
-    if getattr(origin, "_name", None) in ("Required", "NotRequired", "ReadOnly"):
-        return origin[parts[0]]
-    return GenericAlias(cast(type, origin), parts)
+    return subscripted(origin, parts)
 
 
 def _rewrite_annotated(
@@ -368,14 +371,6 @@ def _rewrite_annotated(
     if is_collection(rewritten):  # It has taken over the limits, which msgspec would refuse here.
         notes = [note for note in notes if not isinstance(note, msgspec.Meta)]
     return cast(Any, Annotated)[(rewritten, *notes)] if notes else rewritten
-
-
-def _is_hashable(note: object) -> bool:
-    try:
-        hash(note)
-    except TypeError:
-        return False
-    return True
 
 
 def _has_fields(cls: Any) -> bool:

@@ -3,34 +3,41 @@
 Neither library is imported: their objects are recognized by the names of their classes. msgspec never
 sees these constraints, so stored data that violates one still decodes, and only new values are
 checked: arguments and outgoing messages by `checker`, and writes to the state by `StateCheck`.
+
+A *nested* constraint is one that older cluster versions overlook (`nested_constraints_checked`).
 """
 
 import math
 import operator
 import re
+from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from decimal import Decimal
 from functools import lru_cache
-from itertools import repeat
-from typing import Any, ClassVar, NamedTuple, cast, get_args
+from itertools import count, repeat
+from typing import Annotated, Any, ClassVar, NamedTuple, cast, get_args
 
 import attrs
 import msgspec
 from msgspec import inspect
 
 from ..codec.containers import TypedDictType
-from ..codec.field_types import class_of_values, has_only_scalars
+from ..codec.field_types import BY_INFO, class_of_values, has_only_scalars
 from ..codec.message_codec import CLASSES_MAX, CONSTRAINT_LIBRARIES, CONSTRAINTS_KEY
-from ..codec.unions import expanded
+from ..codec.records import is_record
+from ..codec.unions import TAG, expanded, tag_of
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
+from ..protocol.rules import Rules
 from ..table import Table, table_hint
 
 KEY = CONSTRAINTS_KEY
 HARMLESS = ("strict", "unit", "documentation", "fail_fast", "union_mode")
 """Metadata that asks for nothing, or for what leftfold does anyway."""
 MAPPINGS = (dict, Table)
+ARRAYS = (list, tuple, set, frozenset, deque)
+_note_numbers = count()
 Check = Callable[[Any], str | None]
 """Returns the path to the first value that violates a constraint, and how; or None."""
 FieldChecks = list[tuple[str, Check]]
@@ -104,14 +111,15 @@ class Constraints:
     tests: tuple[Constraint, ...]
     ignored: tuple[str, ...]
     """The names of the metadata that has no translation."""
+    is_nested: bool = False
 
 
 def note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
     """The metadata to add to these; None if they have no constraints, or have it already."""
     start, before = 0, Constraints((), ())
     for at, note in enumerate(notes, 1):  # msgspec keeps only the last, so that holds them all.
-        if isinstance(note, msgspec.Meta) and note.extra and KEY in note.extra:
-            start, before = at, note.extra[KEY]
+        for constraints in constraints_in(note).values():
+            start, before = at, constraints
     options = list(_options(notes[start:]))
     tests, ignored = list(before.tests), list(before.ignored)
     for name, bound in options:
@@ -120,7 +128,48 @@ def note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
         elif name not in HARMLESS:
             ignored.append(name)
     found = Constraints(tuple(tests), tuple(ignored))
-    return msgspec.Meta(extra={KEY: found}) if options and (tests or ignored) else None
+    # A class may be met inside a wrapper first, and then outside.
+    is_new = bool(options) or before.is_nested
+    return msgspec.Meta(extra={KEY: found}) if is_new and (tests or ignored) else None
+
+
+def nested_note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
+    """As `note_for`, for metadata inside a wrapper."""
+    noted = (at for at, note in enumerate(notes, 1) if constraints_in(note))
+    note = note_for(notes[max(noted, default=0) :])
+    return note and _nested(constraints_in(note)[KEY])
+
+
+def shadowed_notes(notes: list[Any], outer: tuple[Any, ...]) -> list[msgspec.Meta]:
+    """Copies of the notes from inside an alias, which the note for the `outer` metadata replaces."""
+    inner = (constraints_in(note) for note in notes if not any(note is each for each in outer))
+    return [_nested(found[KEY]) for found in inner if KEY in found]
+
+
+def _nested(constraints: Constraints) -> msgspec.Meta:
+    """Its key is unique, so that msgspec keeps it beside the other notes of a type."""
+    key = f"{KEY} {next(_note_numbers)}"
+    return msgspec.Meta(extra={key: attrs.evolve(constraints, is_nested=True)})
+
+
+def constraints_in(note: Any) -> dict[str, Constraints]:
+    """Those that a note, or msgspec's description of a type, holds. By their keys."""
+    extra = extra_of(note) if isinstance(note, msgspec.Meta | inspect.Metadata) else {}
+    return {key: each for key, each in extra.items() if isinstance(each, Constraints)}
+
+
+def annotated(hint: Any, notes: list[Any]) -> Any:
+    """A type with metadata. Types are looked up in dicts, and some predicates cannot be hashed."""
+    kept = [*filter(_is_hashable, notes)]
+    return cast(Any, Annotated)[(hint, *kept)] if kept else hint
+
+
+def _is_hashable(note: object) -> bool:
+    try:
+        hash(note)
+    except TypeError:
+        return False
+    return True
 
 
 def _options(notes: Iterable[Any]) -> Iterator[tuple[str, Any]]:
@@ -151,15 +200,15 @@ class Member(NamedTuple):
     constraints: tuple[Constraints, ...]
 
 
-def extra_of(info: inspect.Type) -> dict[str, Any]:
+def extra_of(info: inspect.Type | msgspec.Meta) -> dict[str, Any]:
     """What the `msgspec.Meta` notes on a type hold as `extra`."""
     return getattr(info, "extra", None) or {}
 
 
 def members(info: inspect.Type, outer: tuple[Constraints, ...] = ()) -> list[Member]:
     """The alternatives of a union, or else just the type. None is exempt from constraints."""
-    if own := extra_of(info).get(KEY):
-        outer = (*outer, own)
+    if isinstance(info, inspect.Metadata):
+        outer = (*outer, *constraints_in(info).values())
     info = expanded(info)
     if isinstance(info, inspect.UnionType):
         return [member for inner in info.types for member in members(inner, outer)]
@@ -182,21 +231,24 @@ def _parts(info: inspect.Type) -> list[inspect.Type]:
             return []
 
 
-def all_members(info: inspect.Type) -> Iterator[Member]:
-    """Those of a type, and of every type inside it."""
+def all_members(
+    info: inspect.Type, is_opaque: Callable[[inspect.Type], bool] = lambda _: False
+) -> Iterator[Member]:
+    """Those of a type, and of every type inside it, except inside those that are opaque."""
     waiting, seen = [info], set[object]()
     while waiting:
         for member in members(waiting.pop()):
             yield member
             cls = member.info.cls if isinstance(member.info, inspect.DataclassType) else None
-            if cls is None or cls not in seen:
+            if (cls is None or cls not in seen) and not is_opaque(member.info):
                 seen.add(cls)
                 waiting += _parts(member.info)
 
 
-def _tests(member: Member, with_limits: bool = False) -> list[Constraint]:
+def _tests(member: Member, with_limits: bool, with_nested: bool) -> list[Constraint]:
     limits = (Constraint(name, getattr(member.info, name, None)) for name in TESTS if with_limits)
-    tests = [test for constraints in member.constraints for test in constraints.tests]
+    counted = (each for each in member.constraints if with_nested or not each.is_nested)
+    tests = [test for constraints in counted for test in constraints.tests]
     return tests + [limit for limit in limits if limit.bound is not None]
 
 
@@ -221,6 +273,42 @@ def _all_of(constraints: list[Constraint], check_parts: Check | None = None) -> 
 
 def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
     """Runs the check of the alternative that a value belongs to, or will be converted to."""
+    by_first_class = _by_first_class(choices, checks)
+    if sum(not isinstance(member.info, inspect.NoneType) for member in choices) == 1:
+        return by_first_class
+    literals: list[tuple[tuple[Any, ...], Check | None]] = []
+    by_class: dict[type, Check | None] = {}
+    by_tag: dict[object, Check | None] = {}
+    by_group: dict[object, Check | None] = {}
+    for (info, _), check in zip(choices, checks, strict=True):
+        if isinstance(info, inspect.LiteralType):
+            literals.append((info.values, check))
+            continue
+        cls = class_of_values(info)
+        by_class[cls] = by_tag[tag_of(cls)] = check
+        by_group["map" if cls is Table else BY_INFO[type(info)].group] = check
+
+    def check_member(value: Any) -> str | None:
+        cls = value.__class__
+        for constants, check in literals:
+            if any(each.__class__ is cls and each == value for each in constants):
+                return check and check(value)
+        base = cls if cls in by_class else next(filter(by_class.__contains__, cls.__mro__), None)
+        if base is not None:
+            check = by_class[base]
+        elif issubclass(cls, dict) and type(tag := value.get(TAG)) is str and tag in by_tag:
+            check = by_tag[tag]
+        elif issubclass(cls, MAPPINGS) or is_record(cls):
+            check = by_group.get("map")
+        else:
+            check = by_group.get("array") if issubclass(cls, ARRAYS) else by_first_class
+        return check and check(value)
+
+    return check_member
+
+
+def _by_first_class(choices: list[Member], checks: list[Check | None]) -> Check:
+    """Runs the check of the first alternative that a value is an instance of, or else a number's."""
     pairs = [
         (class_of_values(member.info), check)
         for member, check in zip(choices, checks, strict=True)
@@ -243,30 +331,34 @@ def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
 
 
 @lru_cache(CLASSES_MAX)
-def checker(cls: type, with_limits: bool = False) -> Check | None:
+def checker(cls: type, with_limits: bool = False, with_nested: bool = True) -> Check | None:
     """Checks an instance, at any depth; None if its class has no constraints. `with_limits`: also
     those of `msgspec.Meta`, for values that have not been decoded."""
     if has_only_scalars(cls):
         return None
-    return _Compiler(with_limits).check(inspect.type_info(cls))
+    return _Compiler(with_limits, with_nested).check(inspect.type_info(cls))
 
 
 @attrs.define
 class _Compiler:
     with_limits: bool
+    with_nested: bool
     _fields: dict[type, FieldChecks] = attrs.Factory(dict[type, FieldChecks])
 
     def check(self, info: inspect.Type) -> Check | None:
-        if not any(_tests(member, self.with_limits) for member in all_members(info)):
+        if not any(
+            _tests(member, self.with_limits, self.with_nested) for member in all_members(info)
+        ):
             return None
         choices = members(info)
         others = [member for member in choices if not isinstance(member.info, inspect.NoneType)]
         if len(others) == 1:
             return self._member(others[0])
-        return _by_member(choices, [self._member(member) for member in choices])
+        choose = _by_member if self.with_nested else _by_first_class
+        return choose(choices, [self._member(member) for member in choices])
 
     def _member(self, member: Member) -> Check | None:
-        info, tests = member.info, _tests(member, self.with_limits)
+        info, tests = member.info, _tests(member, self.with_limits, self.with_nested)
         if not isinstance(info, inspect.DataclassType):
             inner = [self.check(part) for part in _parts(info)]
             return _all_of(tests, _for_items(info, inner) if any(inner) else None)
@@ -274,12 +366,17 @@ class _Compiler:
             fields = self._fields[info.cls] = []  # The class may hold itself.
             checks = [(field.name, self.check(field.type)) for field in info.fields]
             fields += [(name, check) for name, check in checks if check]
-        return _all_of(tests, _for_fields(fields, may_be_dict=type(info) is TypedDictType))
+        return _all_of(tests, _for_fields(fields, self._dict_test(info)))
+
+    def _dict_test(self, info: inspect.Type) -> Callable[[object], bool] | None:
+        if type(info) is TypedDictType:
+            return lambda value: hasattr(value, "get")
+        return dict.__instancecheck__ if self.with_nested else None
 
 
-def _for_fields(fields: FieldChecks, *, may_be_dict: bool) -> Check:
+def _for_fields(fields: FieldChecks, dict_test: Callable[[object], bool] | None) -> Check:
     def check_fields(record: Any) -> str | None:
-        is_dict = may_be_dict and hasattr(record, "get")
+        is_dict = dict_test and dict_test(record)
         for name, check in fields:
             if problem := check(record.get(name) if is_dict else getattr(record, name, None)):
                 return f".{name}{problem}"
@@ -307,9 +404,19 @@ def _for_items(info: inspect.Type, checks: list[Check | None]) -> Check:
     return check_items
 
 
-def are_enforced() -> bool:
-    """Whether the running entry's cluster version has constraints."""
-    return RUNNING_ENTRY.rules.constraints_checked
+def checker_under(rules: Rules, cls: type, with_limits: bool = False) -> Check | None:
+    """The `checker` of a cluster version."""
+    return _checker_of_version(rules.version, cls, with_limits)
+
+
+@lru_cache(CLASSES_MAX)
+def _checker_of_version(version: int, cls: type, with_limits: bool) -> Check | None:
+    rules = Rules(version)
+    if not rules.constraints_checked:
+        return None
+    if with_limits or not rules.nested_constraints_checked:
+        return checker(cls, with_limits, rules.nested_constraints_checked)
+    return checker(cls)  # This one was compiled before its build took over.
 
 
 class StateCheck:
@@ -323,15 +430,23 @@ class StateCheck:
     _sought: ClassVar[Callable[["StateCheck"], bool] | None] = None
 
     def __init__(self, choices: list[Member]) -> None:
-        checks = [_all_of(tests) if (tests := _tests(member)) else None for member in choices]
-        self._check = _by_member(choices, checks)
+        def checks(with_nested: bool) -> list[Check | None]:
+            tests = (_tests(member, False, with_nested) for member in choices)
+            return [_all_of(each) if each else None for each in tests]
+
+        self._check = _by_member(choices, checks(with_nested=True))
+        self._former_check = _by_first_class(choices, checks(with_nested=False))
 
     def __call__(self, value: object, is_whole: bool) -> None:
-        if not RUNNING_ENTRY.rules.constraints_checked:
+        if RUNNING_ENTRY.rules.nested_constraints_checked:
+            check = self._check
+        elif RUNNING_ENTRY.rules.constraints_checked:
+            check = self._former_check
+        else:
             return
         if is_whole and not (StateCheck._sought and StateCheck._sought(self)):
             return
-        if problem := self._check(value):
+        if problem := check(value):
             StateCheck.violated = self
             raise ValueError(f"it{problem}")
 

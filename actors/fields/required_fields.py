@@ -3,6 +3,8 @@
 Until it does, such a field holds `UNSET`. That value fits no type, so it never outlives the command.
 """
 
+from collections.abc import Generator
+from contextlib import contextmanager
 from datetime import UTC, date, datetime
 from typing import Any, NoReturn, cast
 from uuid import UUID
@@ -44,6 +46,20 @@ UNSET = Unset()
 def required_fields(cls: type) -> list[str]:
     """The fields of an actor class that have no default."""
     return [field.name for field in attrs.fields(cls) if field.default is attrs.NOTHING]
+
+
+@contextmanager
+def without_unset_fields(actor: object) -> Generator[None]:
+    """Make reading a new actor's fields without a default raise AttributeError. No placeholder could
+    refuse a comparison with `is`."""
+    names = required_fields(type(actor))
+    for name in names:
+        object.__delattr__(actor, name)
+    try:
+        yield
+    finally:
+        for name in names:
+            object.__setattr__(actor, name, UNSET)
 
 
 def check_fields_get_values(cls: type, is_created_explicitly: bool) -> None:

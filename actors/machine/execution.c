@@ -454,6 +454,9 @@ static int run_creation(struct command_loop *self, const struct execution *execu
         return run_slowly(self, execution);
     if (target->leaves)
         return run_slowly(self, execution);
+    /* Python hides the fields without a default from the guard. */
+    if (target->guard == ALLOWS_LISTED_BY_ACTOR && target->route->actors->is_created_explicitly)
+        return run_slowly(self, execution);
     PyObject *new_refusal = PyObject_CallMethod(self->executor, "refusal_for", "OO", target->actor, self->context_key);
     if (!new_refusal)
         return 0;

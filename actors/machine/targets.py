@@ -17,7 +17,7 @@ from ..actor import Method
 from ..app import App
 from ..codec.message_codec import codec_for, state_codec, table_paths
 from ..errors import Rejected
-from ..fields.constraints import checker
+from ..fields.constraints import checker_under
 from ..fields.hooks import DataOrigin, decoding_from
 from ..machine_state.state import State
 from ..message import message_versions
@@ -159,7 +159,7 @@ class Targets:
     def _call(self, route: Route) -> Callable[[Any, Any, Any], Any]:
         """Timers and results were checked when they were made, and are stored data since."""
         call, is_request = route.call, route.method.kind in ("handler", "query")
-        check = checker(route.message) if is_request and self._rules.constraints_checked else None
+        check = checker_under(self._rules, route.message) if is_request else None
         if check is None:
             return call
 

@@ -33,7 +33,7 @@ from ..codec.records import field_names
 from ..context import CancelTimer, JobSteps, Lifetime, OnTimerSet, Output, SetTimer
 from ..errors import BuildRefused, NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..fields.constraints import checker
-from ..fields.required_fields import UNSET
+from ..fields.required_fields import UNSET, without_unset_fields
 from ..fields.text_keys import text_key_of
 from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
 from ..machine_state.pending_effects import FINISHED, Outcome, PendingEffect
@@ -231,6 +231,9 @@ class TransactionExecutor(Executor):
                 self._transaction.begin(is_query)
                 if guard.takes_actor and key not in target.instances:
                     _native.create_actor(actor.cls, key)
+                    if actor.is_created_explicitly and self._rules.unset_fields_hidden:
+                        with without_unset_fields(target.instances[key]):
+                            return self._transaction.read(lists_caller)
                 return self._transaction.read(lists_caller)
             finally:
                 self._transaction.roll_back()

@@ -36,7 +36,7 @@ from ..codec.records import field_names
 from ..context import Context
 from ..determinism.handler_code import check_method
 from ..errors import DefinitionError, Rejected
-from ..fields.constraints import are_enforced, checker
+from ..fields.constraints import checker, checker_under
 from ..fields.default_values import can_change
 from ..message import Command, former_names, is_boxed, make_message, note_key
 from ..protocol import wordings
@@ -366,8 +366,7 @@ def _with_constraints(
 
     @wraps(function)
     def call(*arguments: Any, **named: Any) -> Any:
-        check = checker(message, True)
-        if check and are_enforced():
+        if check := checker_under(RUNNING_ENTRY.rules, message, True):
             if _are_all_positional(arguments, named, positions):
                 given = zip(names, arguments[skipped:], strict=True)  # `bind` is slow.
             else:

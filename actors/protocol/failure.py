@@ -5,9 +5,11 @@ The message contains no traceback and no memory addresses, since both differ bet
 
 import re
 from enum import StrEnum
+from types import WrapperDescriptorType
 from typing import Any
 
 from ..limits import NOTE_BYTES_MAX
+from .entry_rules import RUNNING_ENTRY
 from .plain_text import str_of
 
 TEXT_MAX = 300
@@ -69,17 +71,31 @@ def describe_error(error: BaseException) -> str:
 
 def reason_of(rejected: Any) -> object:
     """The reason of a `Rejected`. A subclass with its own `__init__` may not have set one."""
+    reason = _given_reason(rejected)
+    return rejected.__class__.__name__ if reason is rejected and _hides_text(rejected) else reason
+
+
+def _given_reason(rejected: Any) -> object:
     try:
         return rejected.reason
     except Exception:  # noqa: BLE001 (it may be a property of the application)
         return rejected
 
 
+def _hides_text(rejected: object) -> bool:
+    """Python's own text for an exception shows the constructor's arguments, which may be private."""
+    cls: Any = type(rejected)
+    has_own_arguments = not isinstance(cls.__init__, WrapperDescriptorType)
+    has_own_text = not isinstance(cls.__str__, WrapperDescriptorType)
+    return has_own_arguments and not has_own_text and RUNNING_ENTRY.rules.error_arguments_hidden
+
+
 def supply_reason(rejected: BaseException) -> None:
-    """Give a `Rejected` whose `__init__` has set no reason, such as a dataclass, its text as the
-    reason, or else the name of its class."""
-    if reason_of(rejected) is rejected:
-        vars(rejected)["reason"] = str_of(rejected) or type(rejected).__name__
+    """Give a `Rejected` whose `__init__` has set no reason, such as a dataclass, the text of its
+    `__str__` as the reason, or else the name of its class."""
+    if _given_reason(rejected) is rejected:
+        text = "" if _hides_text(rejected) else str_of(rejected)
+        vars(rejected)["reason"] = text or type(rejected).__name__
 
 
 def encoded_text(text: object, bytes_max: int) -> bytes:

@@ -340,6 +340,20 @@ class Rules:
     timers_paced = Rule(12)
     """The body of a TIME entry may say how many timers it fires (timer_pace.py), and one with a sweep
     or entropy fires only a few. Before, each fired up to `timers_per_entry`, whatever they cost."""
+    outgoing_values_declared = Rule(12)
+    """An event, a timer, an effect, a post or a reply of a message class is stored as its receiver
+    decodes it. Before, it kept the further fields of a subclass, an actor or a dict, and lacked the
+    conversions and the defaults of its class."""
+    error_arguments_hidden = Rule(12)
+    """A subclass of `Rejected` whose `__init__` sets no reason, and which has no `__str__`, has its
+    name as the reason. Before, the reason showed the arguments of that `__init__`."""
+    nested_constraints_checked = Rule(12)
+    """A constraint counts inside a NewType or an alias, in each member of a union, and for a dict in
+    place of a record. Before, it was lost in a NewType, in an alias with further constraints around
+    it, and in a class that follows its base in a union."""
+    unset_fields_hidden = Rule(12)
+    """For a missing actor, an `allow` function that reads a field without a default refuses the
+    caller. Before, it could compare that field's placeholder, or list it among the callers."""
 
 
 def __getattr__(name: str) -> int:

@@ -27,7 +27,7 @@ from ..codec.message_codec import CLASSES_MAX, KINDS, MOMENT
 from ..codec.records import field_names, is_frozen
 from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
-from ..fields.constraints import KEY, Member, StateCheck, extra_of, members
+from ..fields.constraints import Member, StateCheck, constraints_in, extra_of, members
 from ..fields.default_values import DefaultValue, defaults_of
 from ..fields.hooks import hook_of
 from ..protocol.plain_text import shown
@@ -368,10 +368,10 @@ def hint_of(info: inspect.Type) -> Any:
     """The type hint that msgspec describes in this way."""
     if isinstance(info, inspect.CustomType) and info.cls in DATES:
         return info.cls
-    if isinstance(info, inspect.Metadata) and (own := extra_of(info).get(KEY)):
-        rest = {name: note for name, note in extra_of(info).items() if name != KEY}
+    if isinstance(info, inspect.Metadata) and (own := constraints_in(info)):
+        rest = {name: note for name, note in extra_of(info).items() if name not in own}
         inner = hint_of(inspect.Metadata(info.type, extra=rest))
-        return Annotated[inner, msgspec.Meta(extra={KEY: own})]
+        return Annotated[inner, msgspec.Meta(extra=own)]
     if isinstance(info, inspect.Metadata) and not table_hint(info):
         return hint_of(info.type)
     info = described(info)

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from functools import lru_cache
 from inspect import unwrap
+from itertools import islice
 from types import UnionType
 from typing import Annotated, Any, TypeVar, Union, cast, get_args, get_origin
 
@@ -16,18 +17,27 @@ from ...codec.message_codec import CLASSES_MAX
 from ...effect import GaveUp
 from ...fields.aliases import without_alias
 from ...fields.constraints import all_members, checker
+from ...fields.constructors import class_of, constructor_of, is_pydantic, needs_constructors
 from ...fields.field_rules import MERGED_KEYS_REMEDY, merged_keys
 from ...machine_state.state import State
 from ...protocol.rules import Rules
-from ...schema.routes import decode_key
+from ...schema.routes import ActorType, decode_key
+
+VIOLATIONS_LISTED_MAX = 5
+VIOLATION_REMEDY = "Correct the stored data, or widen the constraint"
 
 
 def analyze_declarations(app: App) -> None:
     """Find what `warn_about_declarations` will report about the classes, so that it only has to look
     that up."""
+    requests = _requests(app)
     for cls in (*(actor.cls for actor in app.actor_types.values()), *app.messages.values()):
-        _findings(cls)
+        _findings(cls, cls in requests)
         checker(cls)
+
+
+def _requests(app: App) -> set[type]:
+    return {route.message for route in (app.commands | app.queries).values()}
 
 
 def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
@@ -39,23 +49,40 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
     for route in (app.commands | app.queries | app.timers).values():
         if route.method.as_handler:
             written |= dict.fromkeys((route.message, *route.replies), route.method.function)
+    requests = _requests(app)
     for cls, at in written.items():
-        for code, problem, remedy in _findings(cls):
+        for code, problem, remedy in _findings(cls, cls in requests):
             warn(code, problem, remedy, at=at, about=problem)
     for method in (route.method for route in app.results.values()):
         if method.kind == "on_result" and _excludes_giving_up(method.function):
             problem = f"{method.name} also gets GaveUp, which the type of its result leaves out"
             warn("W304", problem, "Add `| GaveUp`, and handle it", at=method.function)
     for actor in app.actor_types.values() if rules.constraints_checked else ():
-        check = checker(actor.cls)
-        for key, instance in (
-            state.actors[actor.id].items() if check and actor.id in state.actors else ()
-        ):
-            if check and (problem := check(instance)):
-                name = f"{actor.name} {decode_key(actor.key, key)!r}"
-                remedy = "Correct the stored data, or widen the constraint"
-                warn("W303", f"{name}{problem}", remedy, at=actor.cls)
-                break
+        if violation := next(_violations(actor, state), None):
+            warn("W303", violation, VIOLATION_REMEDY, at=actor.cls)
+
+
+def stored_violations(app: App, state: State) -> Iterator[str]:
+    """For each class whose actors hold values that violate a constraint, a sentence that names some."""
+    for actor in app.actor_types.values():
+        violations = _violations(actor, state)
+        if listed := [*islice(violations, VIOLATIONS_LISTED_MAX)]:
+            if others := sum(1 for _ in violations):
+                listed.append(f"and {others:,} more")
+            yield (
+                "Stored values violate a constraint. They still load, but cannot be written again: "
+                f"{'; '.join(listed)}. {VIOLATION_REMEDY}."
+            )
+
+
+def _violations(actor: ActorType, state: State) -> Iterator[str]:
+    """The first of each actor."""
+    check = checker(actor.cls)
+    if check is None or actor.id not in state.actors:
+        return
+    for key, instance in state.actors[actor.id].items():
+        if problem := check(instance):
+            yield f"{actor.name} {decode_key(actor.key, key)!r}{problem}"
 
 
 @lru_cache(CLASSES_MAX)
@@ -80,7 +107,7 @@ def _admits_giving_up(hint: Any) -> bool:
 
 
 @lru_cache(CLASSES_MAX)
-def _findings(cls: type) -> list[tuple[str, str, str]]:
+def _findings(cls: type, is_request: bool) -> list[tuple[str, str, str]]:
     info = inspect.type_info(cls)
     fields: Any = getattr(info, "fields", ())
     method = cls.__qualname__.removesuffix(":reply")
@@ -88,7 +115,9 @@ def _findings(cls: type) -> list[tuple[str, str, str]]:
         finding
         for field in fields
         for finding in _in_field(
-            f"{method}.{field.name}" if method == cls.__qualname__ else method, field.type
+            f"{method}.{field.name}" if method == cls.__qualname__ else method,
+            field.type,
+            is_request,
         )
     ]
 
@@ -101,10 +130,29 @@ def _in_defaults(info: inspect.Type) -> Iterator[tuple[str, str, str]]:
             yield "W302", f"{where}: leftfold does not apply a Field() that is a default", remedy
 
 
-def _in_field(where: str, info: inspect.Type) -> Iterator[tuple[str, str, str]]:
+def _unapplied(where: str, info: inspect.Type, is_request: bool) -> Iterator[tuple[str, str, str]]:
+    def validates_itself(inner: inspect.Type) -> bool:
+        cls = class_of(inner)
+        return is_request and is_pydantic(cls) and constructor_of(cls) is not None
+
+    for member in all_members(info, is_opaque=validates_itself):
+        if not validates_itself(member.info):
+            yield from _in_defaults(member.info)
+        for name in (name for each in member.constraints for name in each.ignored):
+            remedy = "Check or convert the value in the handler, or use a Predicate"
+            yield "W302", f"{where}: leftfold does not apply {name}", remedy
+
+
+def _in_field(where: str, info: inspect.Type, is_request: bool) -> Iterator[tuple[str, str, str]]:
+    yield from _unapplied(where, info, is_request)
     for member in all_members(info):
-        cls = getattr(member.info, "cls", None)
-        yield from _in_defaults(member.info)
+        cls = class_of(member.info)
+        if is_request and cls and needs_constructors(cls) and constructor_of(cls) is None:
+            problem = (
+                f"{where}: {cls.__qualname__} cannot be called with its fields, so pages, HTTP and "
+                "imports skip its constructor, and can set every field"
+            )
+            yield "W306", problem, "Name its parameters after its fields"
         if _native.ActorBase in getattr(cls, "__mro__", ()):
             name = getattr(cls, "__qualname__", "")
             remedy = f"Use a dataclass that has the key, or a dict of {name}'s fields by key"
@@ -117,6 +165,3 @@ def _in_field(where: str, info: inspect.Type) -> Iterator[tuple[str, str, str]]:
             problem := merged_keys(member.info.key_type)
         ):
             yield "W305", f"{where}: {problem}", MERGED_KEYS_REMEDY
-        for name in (name for each in member.constraints for name in each.ignored):
-            remedy = "Check or convert the value in the handler, or use a Predicate"
-            yield "W302", f"{where}: leftfold does not apply {name}", remedy

@@ -1,0 +1,71 @@
+"""Notes the constraints inside a NewType, which annotations.py does not unwrap.
+
+Stored builds rely on how msgspec reads what is in such a wrapper, so this adds notes and changes
+nothing else. The notes are *nested* ones, which count from cluster version 12 on (constraints.py).
+"""
+
+from collections.abc import Callable
+from typing import Annotated, Any, Final, Literal, NewType, cast, get_args, get_origin
+
+import msgspec
+from attrs import Factory, define
+
+from ..table import dict_hint
+from .aliases import alias_in, subscripted
+from .constraints import annotated, nested_note_for
+
+
+@define
+class WrappedConstraints:
+    """Goes through one type."""
+
+    rewrite_fields: Callable[[Any, Callable[[Any], Any]], None]
+    """Applies a function to the annotations of a class, if it has fields."""
+    _open: list[object] = Factory(list[object])
+    """The classes so far, and the aliases that are being expanded. Either may hold itself."""
+
+    def noted(self, hint: Any) -> Any:
+        """The type with those notes; the same object if it needs none."""
+        origin, arguments = get_origin(hint), get_args(hint)
+        if origin is None and hasattr(hint, "__supertype__"):
+            inner = self.noted(hint.__supertype__)
+            return hint if inner is hint.__supertype__ else cast(Any, NewType)(hint.__name__, inner)
+        if alias_in(hint) is not None:
+            return self._in_alias(hint)
+        if origin is Annotated:
+            return self._in_annotated(hint)
+        if origin is None and hint not in self._open:
+            self._open.append(hint)
+            self.rewrite_fields(hint, self.noted)
+        parts = arguments if origin is Literal else tuple(map(self.noted, arguments))
+        is_same = all(part is argument for part, argument in zip(parts, arguments, strict=True))
+        if is_same:
+            return hint
+        return cast(Any, Final)[parts[0]] if origin is Final else subscripted(origin, parts)
+
+    def _in_alias(self, hint: Any) -> Any:
+        alias = alias_in(hint)
+        if alias in self._open:
+            return hint
+        given = tuple(map(self.noted, get_args(hint)))
+        self._open.append(alias)
+        inner = self.noted(alias.__value__)
+        self._open.remove(alias)
+        if inner is not alias.__value__:
+            alias = alias.__class__(alias.__name__, inner, type_params=alias.__type_params__)
+        elif given == get_args(hint):
+            return hint
+        return alias[given] if given else alias
+
+    def _in_annotated(self, hint: Any) -> Any:
+        written, *notes = get_args(hint)
+        inner, note = self.noted(written), nested_note_for(tuple(notes))
+        if inner is written and note is None:
+            return hint
+        if inner is not written and dict_hint(inner):  # It has a new note of its parameters.
+            notes = [each for each in notes if not _describes_table(each)]
+        return annotated(inner, [*notes, *filter(None, [note])])
+
+
+def _describes_table(note: object) -> bool:
+    return isinstance(note, msgspec.Meta) and "table" in (note.extra or ())

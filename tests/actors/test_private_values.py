@@ -1,0 +1,134 @@
+"""What cluster version 12 keeps from strangers, and version 11 still shows in a replay."""
+
+import pytest
+from samples.releases import release  # noqa: F401 (a fixture)
+
+from leftfold import Folded, Forbidden, Rejected
+
+# ruff: noqa: F811 (tests take that fixture)
+
+ERRORS = """
+class Private(Rejected):
+    def __init__(self, text):
+        self._text = text
+
+class Worded(Private):
+    def __str__(self):
+        return "too low"
+
+class Named(Private):
+    reason = "no"
+
+class Lookup(Private, KeyError): ...
+
+class Mixed(ValueError, Rejected): ...
+
+class Account(Actor[str]):
+    @command
+    def fail(self) -> None:
+        raise {error}("given")
+
+    @query
+    def read(self) -> None:
+        raise {error}("given")
+
+    @command
+    def open(self) -> None: ...
+"""
+
+
+@pytest.mark.parametrize(
+    ("error", "before", "now"),
+    [
+        ("Private", "given", "Private"),
+        ("Lookup", "'given'", "Lookup"),
+        ("Worded", "too low", "too low"),
+        ("Named", "no", "no"),
+        ("Mixed", "given", "given"),
+    ],
+)
+def test_the_arguments_of_an_error_are_not_its_reason(release, error, before, now):
+    module = release(ERRORS.format(error=error))
+    for rules, reason in (11, before), (12, now):
+        account = Folded(module.app, rules=rules, strict=False).at(module.Account, "a")
+        account.open()
+        for method in account.fail, account.read:
+            with pytest.raises(Rejected) as raised:
+                method()
+            assert raised.value.reason == reason
+
+
+GUARDED = """
+class Account(Actor[str], allow=lambda account: ["eve"] if {condition} else []):
+    status: str
+    is_open: bool = True
+
+    @command(creates=True)
+    def create(self) -> None:
+        self.status = "public"
+
+    @query
+    def read(self) -> None: ...
+"""
+
+
+@pytest.mark.parametrize("strict", [True, False])
+@pytest.mark.parametrize("comparison", ['!= "private"', 'not in {"private"}', "is not None"])
+def test_a_guard_that_compares_an_unset_field_refuses(release, comparison, strict):
+    module = release(GUARDED.format(condition=f"account.status {comparison}"))
+    fold = Folded(module.app, rules=11, strict=strict)
+    fold.at(module.Account, "old", caller="eve").create()
+    fold.upgrade(module.app)
+
+    fold.at(module.Account, "old", caller="eve").read()
+    missing = fold.at(module.Account, "new", caller="eve")
+    for method in missing.create, missing.read:
+        with pytest.raises(Forbidden):
+            method()
+    fold.check_replay()
+
+
+def test_a_guard_still_sees_the_defaults(release):
+    module = release(GUARDED.format(condition="account.is_open"))
+    fold = Folded(module.app)
+    fold.at(module.Account, "a", caller="eve").create()
+    assert fold.actor(module.Account, "a").status == "public"
+
+
+OUTGOING = """
+import attrs
+
+@attrs.define(slots=False)
+class Profile:
+    name: str
+
+@event
+class Joined:
+    who: Profile
+
+@effect
+class Mail(Effect[None]):
+    who: Profile
+
+class Account(Actor[str]):
+    @command
+    def join(self) -> None:
+        who = Profile("ann")
+        who.password = "SECRET"
+        self.context.emit(Joined(who))
+        self.context.start(Mail(who))
+        self.context.set_timer(Account.greet(who), after=timedelta(days=1))
+
+    @timer
+    def greet(self, who: Profile) -> None: ...
+"""
+
+
+@pytest.mark.parametrize("rules", [11, 12])
+def test_only_declared_fields_are_stored(release, rules):
+    module = release(OUTGOING)
+    fold = Folded(module.app, rules=rules, strict=False)
+    fold.at(module.Account, "a").join()
+    timers = fold.machine.state.timers.by_id.values()
+    stored = [fold.log[-1].egress, *(timer.body for timer in timers)]
+    assert [b"SECRET" in each for each in stored] == [rules == 11] * 3
