@@ -24,6 +24,7 @@ const struct shm_calls *shm_calls(void) {
         .used = ring_used,
         .want = ring_want,
         .yield_core = doorbell_yield,
+        .record_n = histogram_record_n,
     };
     return &calls;
 }

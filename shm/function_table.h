@@ -30,6 +30,7 @@ struct shm_calls {
     uint64_t (*used)(struct ring_end *end);
     void (*want)(struct ring_end *end, uint64_t bytes);
     int (*yield_core)(struct doorbell *bell);
+    void (*record_n)(uint64_t *histogram, uint64_t value, uint64_t count);
 };
 
 const struct shm_calls *shm_calls(void);

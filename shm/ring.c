@@ -28,6 +28,15 @@ _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "slots are little-endi
 _Static_assert(ATOMIC_LLONG_LOCK_FREE == 2, "positions must be lock-free between processes");
 _Static_assert(ATOMIC_INT_LOCK_FREE == 2, "flags must be lock-free between processes");
 
+/* With each STAMPS_PER_DOUBLING stamps that wait, a stamp stands for twice as many runs. */
+enum { STAMPS = 224, STAMPS_PER_DOUBLING = 16 };
+
+struct stamp {
+    uint32_t position; /* its low bits, which are enough for RING_CAPACITY_MAX */
+    uint32_t runs;
+    uint64_t at_ns;
+};
+
 /* No _Alignas: a ring also works over a bytearray, which is aligned to 16 only. */
 struct ring_shared {
     uint64_t magic, layout, capacity;
@@ -38,8 +47,9 @@ struct ring_shared {
     uint8_t pad_2[LINE_BYTES - 24];
     _Atomic uint32_t producer_waits;
     uint32_t unused;
-    _Atomic uint64_t stamp, stamped_ns; /* stamp: the stamped run's position | 1; 0: none yet */
-    uint8_t pad_3[LINE_BYTES - 24];
+    _Atomic uint64_t stamped;
+    uint8_t pad_3[LINE_BYTES - 16];
+    struct stamp stamps[STAMPS];
     uint8_t data[];
 };
 _Static_assert(offsetof(struct ring_shared, tail) == 128, "layout");
@@ -47,8 +57,8 @@ _Static_assert(offsetof(struct ring_shared, head) == 256, "layout");
 _Static_assert(offsetof(struct ring_shared, taken) == 264, "layout");
 _Static_assert(offsetof(struct ring_shared, wanted) == 272, "layout");
 _Static_assert(offsetof(struct ring_shared, producer_waits) == 384, "layout");
-_Static_assert(offsetof(struct ring_shared, stamp) == 392, "layout");
-_Static_assert(offsetof(struct ring_shared, stamped_ns) == 400, "layout");
+_Static_assert(offsetof(struct ring_shared, stamped) == 392, "layout");
+_Static_assert(offsetof(struct ring_shared, stamps) == 512, "layout");
 _Static_assert(offsetof(struct ring_shared, data) == RING_HEADER_BYTES, "layout");
 
 struct slot {
@@ -77,7 +87,8 @@ struct ring_end {
     struct doorbell *peer_bell;
     int records;
     struct ring_metrics metrics;
-    uint64_t stamp;    /* producer: the last stamp written; consumer: the last one taken */
+    uint64_t stamps;   /* producer: how many it has written; consumer: how many it has taken */
+    uint32_t runs;     /* producer: those since the last stamp */
     uint64_t since_ns; /* producer: start of the open claim; consumer: time of the last peek */
     uint64_t fill;     /* consumer: bytes in the ring at the last peek */
     uint64_t trail_number, trail_at; /* consumer: the number in the last row, and the next row */
@@ -92,8 +103,8 @@ uint64_t ring_layout(void) {
         offsetof(struct ring_shared, producer_waits),
         offsetof(struct ring_shared, taken),
         offsetof(struct ring_shared, wanted),
-        offsetof(struct ring_shared, stamp),
-        offsetof(struct ring_shared, stamped_ns),
+        offsetof(struct ring_shared, stamped),
+        offsetof(struct ring_shared, stamps),
         offsetof(struct ring_shared, data),
         sizeof(struct slot),
         DOORBELL_BYTES,
@@ -147,8 +158,8 @@ struct ring_end *ring_open(void *memory, uint64_t bytes, int role, struct doorbe
         end->wanted = head;
         atomic_store_explicit(&shared->wanted, head, memory_order_seq_cst);
     }
-    end->stamp = role == RING_PRODUCER
-                     ? atomic_load_explicit(&shared->stamp, memory_order_relaxed)
+    end->stamps = role == RING_PRODUCER
+                     ? atomic_load_explicit(&shared->stamped, memory_order_relaxed)
                      : atomic_load_explicit(&shared->taken, memory_order_relaxed);
     if (role == RING_PRODUCER) /* A producer that died while it waited left this set. */
         atomic_store_explicit(&shared->producer_waits, 0, memory_order_relaxed);
@@ -236,16 +247,35 @@ static void count(uint64_t *histogram, uint64_t value) {
     if (histogram) histogram_record(histogram, value);
 }
 
-/* Producer: stamp the run that is about to be published, if the consumer has taken the previous
- * stamped one. */
+/* Producer: stamp the run that is about to be published, or leave it to a later stamp. */
 static void stamp(struct ring_end *end) {
-    /* Acquire: pairs with the release in record_release(), after which the consumer no longer reads
-     * stamped_ns. */
-    if (atomic_load_explicit(&end->shared->taken, memory_order_acquire) != end->stamp) return;
-    end->stamp = (end->position + end->padding) | 1;
-    atomic_store_explicit(&end->shared->stamped_ns, now(), memory_order_relaxed);
-    /* Release: pairs with the acquire in record_release(). */
-    atomic_store_explicit(&end->shared->stamp, end->stamp, memory_order_release);
+    /* Acquire: pairs with the release in record_waits(), before which the consumer read them. */
+    uint64_t waiting = end->stamps - atomic_load_explicit(&end->shared->taken, memory_order_acquire);
+    end->runs++;
+    if (waiting >= STAMPS || end->runs < 1u << waiting / STAMPS_PER_DOUBLING) return;
+    end->shared->stamps[end->stamps++ % STAMPS] =
+        (struct stamp){(uint32_t)(end->position + end->padding), end->runs, now()};
+    end->runs = 0;
+    /* Release: pairs with the acquire in record_waits(). */
+    atomic_store_explicit(&end->shared->stamped, end->stamps, memory_order_release);
+}
+
+/* Consumer: record the waits of the runs that begin in the next `size` bytes. Returns the time of
+ * their first stamp, or 0. */
+static uint64_t record_waits(struct ring_end *end, uint64_t size, uint64_t taken_ns) {
+    /* Acquire: pairs with the release in stamp(). */
+    uint64_t stamped = atomic_load_explicit(&end->shared->stamped, memory_order_acquire);
+    uint64_t first_ns = 0;
+    for (int left = STAMPS; left && end->stamps != stamped; left--, end->stamps++) {
+        struct stamp next = end->shared->stamps[end->stamps % STAMPS];
+        if ((int32_t)((uint32_t)(end->position + size) - next.position) <= 0) break;
+        uint64_t wait_ns = taken_ns > next.at_ns ? taken_ns - next.at_ns : 0;
+        if (end->metrics.wait_ns) histogram_record_n(end->metrics.wait_ns, wait_ns, next.runs);
+        if (!first_ns) first_ns = next.at_ns;
+    }
+    /* Release: pairs with the acquire in stamp(). */
+    atomic_store_explicit(&end->shared->taken, end->stamps, memory_order_release);
+    return first_ns;
 }
 
 /* Consumer: write a row of the trail. Its number is 0 meanwhile. */
@@ -268,16 +298,7 @@ static void record_release(struct ring_end *end, uint64_t size) {
     count(end->metrics.fill_bytes, end->fill);
     end->since_ns = now_ns;
     end->fill -= size < end->fill ? size : end->fill;
-    /* Acquire: pairs with stamp(). The producer leaves stamped_ns alone until `taken` is stored. */
-    uint64_t stamp = atomic_load_explicit(&end->shared->stamp, memory_order_acquire);
-    int stamped = stamp != end->stamp && (int64_t)(end->position + size - (stamp & ~1ULL)) > 0;
-    uint64_t at_ns = atomic_load_explicit(&end->shared->stamped_ns, memory_order_relaxed);
-    add_to_trail(end, size, (uint64_t[]){stamped ? at_ns : 0, since_ns, now_ns});
-    if (!stamped) return;
-    count(end->metrics.wait_ns, since_ns > at_ns ? since_ns - at_ns : 0);
-    end->stamp = stamp;
-    /* Release: pairs with the acquire in stamp(). */
-    atomic_store_explicit(&end->shared->taken, stamp, memory_order_release);
+    add_to_trail(end, size, (uint64_t[]){record_waits(end, size, since_ns), since_ns, now_ns});
 }
 
 static int reaches(uint64_t tail, uint64_t wanted) { return (int64_t)(tail - wanted) >= 0; }

@@ -6,8 +6,9 @@
  *        0  magic u64 | layout u64 | capacity u64          written once, by ring_format
  *      128  tail u64                                       written by the producer only      (I1)
  *      256  head u64 | taken u64 | wanted u64              written by the consumer only
- *      384  producer_waits u32 | 0 u32 | stamp u64 | stamped_ns u64    written by the producer only
- *      512  data[capacity]                                 capacity is a power of two
+ *      384  producer_waits u32 | 0 u32 | stamped u64       written by the producer only
+ *      512  stamps[224]                                    written by the producer only
+ *     4096  data[capacity]                                 capacity is a power of two
  *
  * tail and head are positions in the stream of all bytes ever written, so they only grow. The offset in the data is
  * `position & (capacity - 1)`, and `tail - head` bytes are in use, even after a position has wrapped past 2^64.
@@ -32,10 +33,9 @@
  * ring_open allocates; "full" and "empty" are return values.
  *
  * ring_record makes an end fill histograms. For the waiting time, the producer puts a time stamp on
- * one run at a time: on the first that it publishes after the consumer has taken the previous
- * stamped one. So wait_ns tells how long the oldest data had waited when the consumer came, and is
- * not a mean over all runs. A run counts as taken at the last peek before its first slot is
- * released.
+ * each run, in a queue of its own: `stamped` and `taken` count the stamps. As that queue fills, a
+ * stamp stands for more and more of the runs before it, so wait_ns counts all runs that queue behind
+ * a stall. A run counts as taken at the last peek before its first slot is released.
  *
  * See runtime/replica/topology.py for which process opens which end, doorbell.h for sleeping and
  * waking, and segment.py for creating and removing the memory. Slot contents are opaque here.
@@ -45,7 +45,7 @@
 #include <stdint.h>
 #endif
 
-#define RING_HEADER_BYTES 512
+#define RING_HEADER_BYTES 4096
 #define RING_CAPACITY_MIN 64
 #define RING_CAPACITY_MAX 1073741824
 
@@ -122,7 +122,7 @@ void ring_want(struct ring_end *end, uint64_t bytes);
  * producer. */
 struct ring_metrics {
     uint64_t *claim_ns;    /* producer: from a claim to its commit */
-    uint64_t *wait_ns;     /* consumer: from the publication of the oldest run to its peek */
+    uint64_t *wait_ns;     /* consumer: from the publication of each run to its peek */
     uint64_t *service_ns;  /* consumer: from a peek to the release of those bytes */
     uint64_t *batch_bytes; /* consumer: bytes freed by one release */
     uint64_t *fill_bytes;  /* consumer: bytes in the ring at a peek */

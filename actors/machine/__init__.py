@@ -99,8 +99,11 @@ outputs.c          the buffer for an entry's replies and events
 prefetch.c         loads what the next commands will read into the CPU cache, and changes no result
                    test_message_reuse.py
 recording/handler_times.c
-                   counts and times the calls of each handler
+                   counts the calls of each handler, and times the nested ones
                    tests/actors/machine/recording/test_handler_times.py
+recording/stopwatch.c
+                   divides the thread's time among methods and other activities
+                   tests/actors/machine/recording/test_stopwatch.py
 recording/field_changes.c
                    finds the fields that a command has changed, for the console
                    tests/tools/console/test_console_api.py

@@ -71,6 +71,7 @@ static int apply_control(struct command_loop *self, const struct execution *exec
                          const uint8_t *slot)
 {
     self->sessions->table.current = NULL; /* its session may end */
+    stopwatch_enter(stopwatch_of(self), ACTIVITY_SYSTEM);
     size_t rest = command->length - COMMAND_BYTES;
     PyObject *new_none = PyObject_CallFunction(
         self->control, "Hy#Iy#", command->type, command->session, (Py_ssize_t)SESSION_ID_BYTES, execution->ordinal,
@@ -127,6 +128,7 @@ int apply_commands(struct command_loop *self, struct execution *execution, const
     *thread = begin_handlers();
     struct stack_limits limits = allow_stack(((struct handler_times *)self->handlers)->calls_max);
     int done = apply_slots(self, execution, slots, bytes, skips);
+    stopwatch_enter(stopwatch_of(self), ACTIVITY_OVERHEAD);
     end_allowance(limits);
     end_handlers(thread);
     self->sessions->table.current = NULL;

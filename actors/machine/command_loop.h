@@ -212,3 +212,11 @@ int answer(struct command_loop *self, const struct execution *execution, enum st
 int answer_fixed(struct command_loop *self, const struct execution *execution, enum status status);
 /* Send the reply to a request that changes nothing, without keeping it. */
 int refuse(struct command_loop *self, const struct execution *execution, enum status status);
+
+static inline struct stopwatch *stopwatch_of(const struct command_loop *self) { return ((struct handler_times *)self->handlers)->stopwatch; }
+
+static inline void begin_timing(const struct command_loop *self, const struct target *target, const struct execution *execution, int is_live)
+{
+    stopwatch_begin(stopwatch_of(self), target->row, execution->key, execution->command->key_length, execution->caller.text,
+                    execution->caller.length, is_live);
+}

@@ -11,6 +11,7 @@ from ..protocol.rules import Rules
 from ..protocol.slot_layout import Status
 from ..protocol.timer_pace import UNLISTED_COUNT, Pace
 from .execution import SKIPPED_TEXT, Executor
+from .recording.activities import Activity
 from .requests.effects import Effects
 from .warnings.missed_runs import warn_of_missed_runs
 
@@ -70,6 +71,7 @@ class DueTimers:
         is_skipped = executor.is_skipped(position)
         if timer.message_id == EFFECT and not is_skipped:
             executor.begin(ordinal, EFFECT)
+            executor.stopwatch.enter(Activity.TIMERS)
             Effects(self.app, state, executor).fire(timer)
             return
         executor.observers.witness.timer(position, timer, timer.id in state.timers.schedules)

@@ -133,10 +133,13 @@ PyObject *apply_entries(PyObject *self, PyObject *arguments)
         return NULL;
     loop.source = (struct entry_source *)(uintptr_t)address;
     loop.source->digest = digest;
-    for (int taken = 1; taken && apply_entry(&loop) && !is_done(&loop);) {
+    struct stopwatch *stopwatch = stopwatch_of(loop.commands);
+    for (int taken = 1; taken && apply_entry(&loop) && !is_done(&loop) && !stopwatch->slow_count;) {
+        stopwatch_enter(stopwatch, ACTIVITY_IDLE);
         Py_BEGIN_ALLOW_THREADS
         taken = loop.source->take(loop.source);
         Py_END_ALLOW_THREADS
+        stopwatch_enter(stopwatch, ACTIVITY_OVERHEAD);
     }
     return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }

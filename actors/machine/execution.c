@@ -475,6 +475,7 @@ int run(struct command_loop *self, const struct execution *execution)
     uint64_t *position = self->position.buf;
     position[1] = execution->ordinal;
     position[2] = command->tag;
+    begin_timing(self, target, execution, 0);
     PyObject *instance;
     if (!set_context(self, target, execution, &instance))
         return 0;
@@ -555,6 +556,7 @@ PyObject *answer_execution(struct command_loop *self, const struct execution *ex
     struct target *target = reach_for_query(self, execution, &instance);
     if (!target)
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    begin_timing(self, target, execution, 0);
     if (target->allow != Py_None) {
         PyObject *new_refusal = run_guard(self, target, execution, instance);
         if (new_refusal != Py_None)

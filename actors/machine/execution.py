@@ -70,6 +70,7 @@ from .cursor import Cursor
 from .explanations import explanation_of
 from .failures import Failure, frames_of_the_app, stack_of
 from .program import Program
+from .recording.activities import Activity
 from .recording.change_log import ChangeLog
 from .recording.observers import Observers
 from .recording.read_log import ReadLog
@@ -130,8 +131,9 @@ class Executor(ABC):
             check_interpreter(with_sets=app.has_sets)
             handler_calls.install(actor.cls for actor in app.actor_types.values())
         metrics, calls_max = observers.metrics, program.calls_max
-        self.handlers = _native.HandlerTimes(metrics, self._call_mode, calls_max)
-        self._query_handlers = _native.HandlerTimes(metrics, program.query_mode, calls_max)
+        self.stopwatch = observers.stopwatch
+        self.handlers = _native.HandlerTimes(self.stopwatch, self._call_mode, calls_max)
+        self._query_handlers = _native.HandlerTimes(self.stopwatch, program.query_mode, calls_max)
         self._with_stack = partial(_native.call_with_stack, calls_max)
         """Decodes or encodes a message, which may be nested as deeply as in execution.c."""
         self.indirect = deque[tuple[tuple[int, int], Route, bytes]](maxlen=INDIRECT_MAX)
@@ -241,12 +243,14 @@ class Executor(ABC):
         """Run any client command. execution.c does the same for the common case."""
         if id == SYSTEM and version and self._system is not None:
             self.begin(ordinal, id)
+            self.stopwatch.enter(Activity.SYSTEM)
             return self._system(self._app, self._state, self, version, body)
         if id == SYSTEM and (self._state.index, ordinal) in self._skips:
             return Status.SKIPPED, 0, SKIPPED_TEXT
         target = self.commands.get(id)
         if target is not None:
             self.begin(ordinal, id)
+            self.stopwatch.begin(target.row, key, self.context.caller)
         if id in self.guarded and (refusal := self.check_access(id, key, self.context.caller)):
             return refusal
         return self._run_command(target, id, version, key, body)
@@ -321,6 +325,7 @@ class Executor(ABC):
         try:
             target = targets.get(id)
             if target is not None:
+                self.stopwatch.begin(target.row, command.key, self.context.caller)
                 self.note_actor(target.route, command.key)
                 if is_trusted:
                     self.measure_request(id, len(command.body), OUTSIDE_BYTES_MAX)
@@ -431,6 +436,7 @@ class Executor(ABC):
     def _run_without_reply(
         self, target: Target, key: bytes, message: Any, cause: object
     ) -> Failure | None:
+        self.stopwatch.begin(target.row, key)
         self.context._cause = cause
         try:
             failure = self._execute_without_reply(target, key, message)
@@ -464,6 +470,8 @@ class Executor(ABC):
         target = self._queries.get(id)
         if target is None:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes message %d as a query" % id
+        if not is_admitted:
+            self.stopwatch.begin(target.row, key, caller)
         needs_check = id in self.guarded and not is_admitted
         if needs_check and (forbidden := self.check_query_access(id, key, caller)):
             return forbidden
@@ -493,6 +501,13 @@ class Executor(ABC):
             return self._answer_query(target, key, message)
         finally:
             self.context._asking = nobody
+
+    def time_live_query(self, id: int, key: bytes, caller: str) -> None:
+        """Give the time from now on to this query, which includes the guards of all its callers."""
+        if target := self._queries.get(id):
+            self.stopwatch.begin(target.row, key, caller, True)
+        else:
+            self.stopwatch.enter(Activity.SYSTEM)
 
     @cached_property
     def read_log(self) -> ReadLog:

@@ -175,6 +175,7 @@ static PyObject *track(struct command_loop *self, const struct execution *execut
     struct target *target = unwrap_query(live, request, &query, &command) ? reach_for_query(self, &query, &instance) : NULL;
     if (!target)
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    begin_timing(self, target, &query, 1);
 
     PyTypeObject *context_class = Py_TYPE(self->context); /* the base of `noting_class`, which keeps it */
     set_class(self->context, live->noting_class);

@@ -101,7 +101,7 @@ class Machine:
     ) -> None:
         """`position`: three words that name what runs: index, ordinal, message id.
 
-        `figures`: rows of four words, in which calls of handlers are counted (handler_times.c).
+        `figures`: the rows in which calls are counted and timed (recording/stopwatch.h).
 
         `watch` is called with the ordinal before each command, timer or query.
 
@@ -140,7 +140,10 @@ class Machine:
         self.has_failed_reply = False
         """Whether the outputs of the last entry need `failures.explain` on their way to clients."""
         self._cursor = Cursor(position)
-        self._observers = Observers(figures, watch, self.limits.reason_bytes_max)
+        self._observers = Observers(
+            figures, self._cursor.position, watch, self.limits.reason_bytes_max
+        )
+        self.stopwatch = self._observers.stopwatch
         self.failures, self.drops = self._observers.failures, self._observers.drops
         self._counts = SharedCounts()
         self._job_steps = RecentSteps()

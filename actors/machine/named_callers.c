@@ -81,6 +81,7 @@ int run_system_request(struct command_loop *self, const struct execution *execut
     PyObject *new_caller = NULL;
     uint16_t number = execution->command->version;
     if ((number == LEASE_EFFECT || number == FINISH_EFFECT) && may_run_inner(self, has_skips) && !self->slow) {
+        stopwatch_enter(stopwatch_of(self), ACTIVITY_SYSTEM);
         int done = run_worker_request(self, execution);
         if (done != LEFT_TO_PYTHON)
             return done;

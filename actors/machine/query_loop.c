@@ -75,6 +75,7 @@ PyObject *answer_queries(PyObject *object, PyObject *arguments)
         *thread = begin_handlers();
         struct stack_limits limits = allow_stack(((struct handler_times *)self->handlers)->calls_max);
         answer_all(self, &loop);
+        stopwatch_enter(stopwatch_of(self), ACTIVITY_OVERHEAD);
         end_allowance(limits);
         end_handlers(thread);
     }

@@ -293,6 +293,7 @@ static int commit_outputs(struct transaction *self, PyObject *commit)
 
 PyObject *prepare_without_reply(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
 {
+    stopwatch_begin(self->command_times->stopwatch, route->row, PyBytes_AsString(key), (size_t)Py_SIZE(key), NULL, 0, 0);
     if (!begin_transaction(self, 0))
         return NULL;
     struct stack_limits limits = allow_stack(self->times->calls_max);

@@ -10,7 +10,8 @@
  *   Shape           transaction/                      the undo log, tracked containers, and declared types
  *   ActorBase, Method, Index  plain/                  actors as plain classes
  *   Reader          indexes/reader.c                  the lookups of one plan
- *   HandlerTimes    machine/recording/handler_times.c           how often each handler was called, and how long it took
+ *   Stopwatch       machine/recording/stopwatch.c               where the thread's time goes
+ *   HandlerTimes    machine/recording/handler_times.c           how often each handler was called
  *   intercept       determinism/handler_calls.c       the clock, files, `**` and `sum`, when a handler reaches them
  *                   determinism/sorted_sets.c         the order of sets
  *   call_with_stack determinism/stack_allowance.c     how deep a handler may recurse
@@ -88,6 +89,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &timer_table_spec, &timer_table_type) &&
         add_type(module, &command_loop_spec, &command_loop_type) &&
         add_type(module, &message_codec_spec, &message_codec_type) &&
+        add_type(module, &stopwatch_spec, &stopwatch_type) &&
         add_type(module, &handler_times_spec, &handler_times_type) && add_type(module, &message_spec, &message_type) &&
         add_type(module, &shape_spec, &shape_type) && add_type(module, &transaction_spec, &transaction_type) &&
         add_type(module, &actor_base_spec, &actor_base_type) && add_type(module, &method_spec, &method_type) &&

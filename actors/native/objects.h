@@ -6,6 +6,7 @@
 #pragma once
 #include "conversions.h"
 #include "handler_calls.h"
+#include "stopwatch.h"
 
 struct slots {
     PyObject_HEAD
@@ -21,9 +22,8 @@ struct sessions_object {
 
 struct handler_times {
     PyObject_HEAD
-    Py_buffer words;
-    size_t rows;     /* 0: nothing is counted */
-    uint32_t until;  /* calls until one is timed again */
+    struct stopwatch *stopwatch; /* a reference */
+    uint32_t until;  /* nested calls of quick methods until one is timed again */
     uint32_t random;
     int mode;        /* in which handlers are called: see call_in_mode */
     int calls_max;   /* how many calls they may nest: see allow_stack */

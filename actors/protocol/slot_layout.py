@@ -10,9 +10,8 @@ from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple
 
-HANDLER_WORDS: Final = 4
-"""Words in a handler's row of metrics: message id, calls, those until the last timed one, their
-nanoseconds (machine/recording/handler_times.c)."""
+HANDLER_WORDS: Final = 8
+"""Words in a row of metrics: `TimeRow` in machine/recording/activities.py."""
 
 
 class SlotType(IntEnum):

@@ -96,6 +96,7 @@ static void begin_answer(struct gateway *gateway, const uint8_t *answer)
     struct route *route = routes_find(&gateway->routes, answer + WIRE_SESSION_OFFSET);
     struct connection *connection = route ? &gateway->connections[route->connection] : NULL;
     gateway->parts_receiver = NULL;
+    gateway_time_answer(gateway, answer);
     if (!connection) {
         gateway->report.unrouted++;
     } else if (!connection->reads_parts) {

@@ -32,8 +32,6 @@ static const char *const REASONS[] = {
     [WIRE_FORBIDDEN] = "the token's role does not permit this subscription: it needs the role gateway",
 };
 
-static const uint64_t SAMPLE_LOST_NS = UINT64_C(10000000000);
-
 /* --- queues of connection numbers; none overflows, since it has each connection at most once */
 
 void queue_push(struct queue *queue, uint32_t number)
@@ -398,21 +396,11 @@ void gateway_expire(struct gateway *gateway, uint64_t now_ns)
             connection_done(gateway, connection);
     }
     gateway_expire_roster(gateway);
+    gateway_expire_request_times(gateway);
     gateway_send_due_progress(gateway);
 }
 
 /* --- input */
-
-void connection_start_sample(struct gateway *gateway, struct connection *connection,
-                             const uint8_t *frame)
-{
-    if (connection->sample_request &&
-        !has_elapsed(gateway->now_ns, connection->sample_ns, SAMPLE_LOST_NS))
-        return;
-    connection->sample_request = wire_u64(frame + WIRE_REQUEST_OFFSET);
-    connection->sample_ns = gateway->now_ns;
-    memcpy(connection->sample_session, frame + WIRE_SESSION_OFFSET, 16);
-}
 
 /* Keep the bytes of scratch that the protocol has not taken. */
 static void keep_leftover(struct gateway *gateway, struct connection *connection, uint64_t at,

@@ -60,6 +60,14 @@ struct challenge {
     uint8_t bytes[57];          /* the mark, the key's id, the nonce and the signature */
 };
 
+#define TIMED_REQUESTS_MAX 8192
+
+/* From the arrival of `count` requests to their answers (request_times.c). */
+struct latency {
+    uint64_t took_ns;
+    uint32_t count, is_query;
+};
+
 struct gateway_limits {
     uint32_t connections_max;
     uint32_t sessions_max;
@@ -77,6 +85,7 @@ struct gateway_limits {
     uint8_t open_secret[48];    /* the SECRET frame if no token is needed */
     uint8_t system_command_needs[256], system_query_needs[256];  /* rights, by request number */
     uint16_t denial_number;     /* of the system request `Denied` */
+    uint16_t query_as_number, live_query_number;  /* of those that hold a query of the app */
 };
 
 /* The state of the gateway, for its caller to read between calls. */
@@ -108,10 +117,9 @@ struct gateway_report {
     uint64_t bytes_out;
     uint64_t events_out;
     uint64_t unrouted;  /* answers for sessions that have no connection now */
-    /* Latencies from the receipt of a COMMAND to its REPLY, measured for one command per connection
-     * at a time. The caller consumes them by setting `samples` to 0. */
-    uint64_t samples;
-    uint64_t sample_ns[1024];
+    /* The caller consumes them by setting `measured` to 0. */
+    uint64_t measured;
+    struct latency latencies[TIMED_REQUESTS_MAX];
     /* For the audit log; the caller consumes them by setting both counts to 0. */
     uint64_t audited, unaudited;
     struct audited_request audit[512];
@@ -227,13 +235,20 @@ struct connection {
     uint64_t received_ns;
     uint64_t event_serial;               /* the last event that was sent on it */
     struct event_position progress;      /* of the last PROGRESS that was sent on it */
-    uint64_t sample_request, sample_ns;
-    uint8_t sample_session[16];
     const struct client_protocol *protocol;
     void *client;                        /* the protocol's data */
 };
 
 struct queue { uint32_t *numbers; uint32_t head, count, capacity; };
+
+/* The requests that are being timed. Pairs have the commands first, and then the queries. */
+struct request_times {
+    uint64_t ids[TIMED_REQUESTS_MAX];  /* 0: the place is free */
+    struct timed_request { uint64_t arrived_ns; uint32_t count; } requests[TIMED_REQUESTS_MAX];
+    struct timed_request *latest[2];   /* NULL once it is answered */
+    uint32_t unplaced[2];              /* their places were taken, so they share the next one's time */
+    uint32_t waiting;
+};
 
 struct gateway {
     struct gateway_limits limits;
@@ -264,6 +279,7 @@ struct gateway {
     uint8_t led_last;         /* the last leader that a roster named was this replica */
     uint64_t dismiss_ns;      /* when to dismiss a former leader's clients once more; 0: never */
     int epoll;
+    struct request_times request_times;
 };
 
 /* Memory for slots to the replica. */
@@ -285,9 +301,8 @@ void connection_fail(struct gateway *gateway, struct connection *connection, int
 void connection_hang_up(struct gateway *gateway, struct connection *connection);
 /* Mark the connection as having bytes to read, or a leftover to take again. */
 void connection_make_ready(struct gateway *gateway, struct connection *connection);
-/* Start measuring this COMMAND's latency, unless the connection already has a sample running. */
-void connection_start_sample(struct gateway *gateway, struct connection *connection,
-                             const uint8_t *frame);
+/* Start measuring the latency of this COMMAND or QUERY. */
+void gateway_time_request(struct gateway *gateway, const uint8_t *slot);
 
 /* Between connections.c, sockets.c and delivery.c */
 
@@ -317,6 +332,12 @@ void gateway_expire_roster(struct gateway *gateway);
 void gateway_send_progress(struct gateway *gateway);
 /* The same, if enough time or enough events have passed. */
 void gateway_send_due_progress(struct gateway *gateway);
+
+/* request_times.c */
+
+/* End the measurement that this REPLY, ANSWER or REFUSED belongs to, if there is one. */
+void gateway_time_answer(struct gateway *gateway, const uint8_t *slot);
+void gateway_expire_request_times(struct gateway *gateway);
 
 /* read_ahead.c */
 

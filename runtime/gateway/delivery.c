@@ -12,18 +12,6 @@ static const uint64_t PROXY_LAG_NS = 10000000000;
 static const uint64_t PROGRESS_NS = 5000000000, PROGRESS_BYTES = 256 * 1024;
 enum { EVENT_POSITION_AT = 8, SUBSCRIBED_INDEX_AT = 32 };
 
-static void sample_end(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
-{
-    struct gateway_report *report = &gateway->report;
-    if (connection->sample_request != wire_u64(slot + WIRE_REQUEST_OFFSET) ||
-        memcmp(connection->sample_session, slot + WIRE_SESSION_OFFSET, 16) != 0)
-        return;
-    connection->sample_request = 0;
-    if (report->samples < sizeof report->sample_ns / sizeof *report->sample_ns &&
-        gateway->now_ns >= connection->sample_ns)
-        report->sample_ns[report->samples++] = gateway->now_ns - connection->sample_ns;
-}
-
 /* Deliver a REPLY, ANSWER, REFUSED, SUBSCRIBED or EVENTS_LOST to the connection of its session. */
 static void route_answer(struct gateway *gateway, const uint8_t *slot)
 {
@@ -32,6 +20,8 @@ static void route_answer(struct gateway *gateway, const uint8_t *slot)
     if (type == WIRE_SUBSCRIBED) {
         gateway->retained_bytes = wire_padded(wire_u32(slot + 40));
         gateway->retained_number = UINT32_MAX;
+    } else if (type != WIRE_EVENTS_LOST) {
+        gateway_time_answer(gateway, slot);
     }
     if (!route) {
         gateway->report.unrouted++;
@@ -39,8 +29,6 @@ static void route_answer(struct gateway *gateway, const uint8_t *slot)
     }
     struct connection *connection = &gateway->connections[route->connection];
     uint64_t request = wire_u64(slot + WIRE_REQUEST_OFFSET);
-    if (type == WIRE_REPLY && connection->sample_request)
-        sample_end(gateway, connection, slot);
     if (type == WIRE_SUBSCRIBED) {
         struct subscription *subscription = subscriptions_find(
             &gateway->subscriptions, route->connection, slot + WIRE_SESSION_OFFSET, request);

@@ -155,12 +155,16 @@ static int64_t receive(struct gateway *gateway, struct loop *loop)
     return calls->commit(loop->ingress, (uint64_t)bytes) < 0 ? LOOP_BROKEN : 0;
 }
 
-static void record_samples(struct gateway *gateway, struct loop *loop)
+static void record_latencies(struct gateway *gateway, struct loop *loop)
 {
     struct gateway_report *report = &gateway->report;
-    for (uint64_t at = 0; loop->latency_ns && at < report->samples; at++)
-        loop->calls->record(loop->latency_ns, report->sample_ns[at]);
-    report->samples = 0;
+    for (uint64_t at = 0; at < report->measured; at++) {
+        const struct latency *latency = &report->latencies[at];
+        uint64_t *histogram = latency->is_query ? loop->query_latency_ns : loop->latency_ns;
+        if (histogram)
+            loop->calls->record_n(histogram, latency->took_ns, latency->count);
+    }
+    report->measured = 0;
 }
 
 static int64_t turn(struct gateway *gateway, struct loop *loop)
@@ -176,8 +180,8 @@ static int64_t turn(struct gateway *gateway, struct loop *loop)
     reasons |= receive(gateway, loop);
     if (gateway->report.dirty)
         gateway_flush(gateway);
-    if (gateway->report.samples)
-        record_samples(gateway, loop);
+    if (gateway->report.measured)
+        record_latencies(gateway, loop);
     if (gateway->report.python_sockets)
         reasons |= LOOP_PYTHON_SOCKETS;
     if (loop->bulk && loop->calls->ready_of(&loop->bulk, 1))

@@ -30,7 +30,7 @@ struct loop {
     struct ring_end *bulk;              /* `bulk_send`; NULL: there are no other replicas */
     struct ring_end *receive;           /* messages from other replicas; NULL: there are none */
     struct message_layout layouts[21];  /* by the tag of the message */
-    uint64_t *latency_ns;               /* the histogram for gateway_report's samples, or NULL */
+    uint64_t *latency_ns, *query_latency_ns;  /* histograms of commands and of queries, or NULL */
     uint64_t frame_bytes;            /* the longest frame, padded: the minimum room for reading clients */
     uint64_t claim_bytes_max, deliver_bytes_max;
     uint64_t spin_ns;                   /* how long to poll after the last work before sleeping, */

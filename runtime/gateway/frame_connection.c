@@ -106,8 +106,8 @@ static int forward(struct gateway *gateway, struct connection *connection, const
     struct route *route = routes_bind(&gateway->routes, frame + WIRE_SESSION_OFFSET, number);
     if (!route)
         return WIRE_TOO_MANY_SESSIONS;
-    if (type == WIRE_COMMAND)
-        connection_start_sample(gateway, connection, frame);
+    if (type == WIRE_COMMAND || type == WIRE_QUERY)
+        gateway_time_request(gateway, frame);
     else if (type == WIRE_SUBSCRIBE &&
              subscriptions_add(&gateway->subscriptions, number, frame) != 0)
         return WIRE_TOO_MANY_SUBSCRIPTIONS;

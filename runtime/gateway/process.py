@@ -133,7 +133,7 @@ class Gateway:
     _native: "CData" = field(init=False, repr=False)
     _report: "CData" = field(init=False, repr=False)
     _loop: "CData" = field(init=False, repr=False)
-    _latency: Histogram | None = field(init=False, default=None)
+    _latencies: list[Histogram] = field(init=False, factory=list[Histogram])
     """The C loop writes to this histogram; the reference keeps it mapped."""
     _drain_requested: bool = field(init=False, default=False)
     _drain_sent: bool = field(init=False, default=False)
@@ -207,8 +207,10 @@ class Gateway:
         if self.peers is not None:
             loop.bulk = ffi.cast("struct ring_end *", self.peers.bulk_send.handle)
         if self.counters is not None:
-            self._latency = self.counters.histograms["latency_ns"]
-            loop.latency_ns = ffi.cast("uint64_t *", self._latency.words)
+            for name in ("latency_ns", "query_latency_ns"):
+                histogram = self.counters.histograms[name]
+                self._latencies.append(histogram)  # This keeps it mapped.
+                setattr(loop, name, ffi.cast("uint64_t *", histogram.words))
         loop.frame_bytes = frame_bytes
         loop.claim_bytes_max = min(CLAIM_BYTES_MAX, self.ingress.run_bytes_max)
         loop.deliver_bytes_max = DELIVER_BYTES_MAX

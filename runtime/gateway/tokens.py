@@ -19,6 +19,8 @@ from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND, SlotType
 from ...actors.system_messages import effect_requests, job_requests, operator_requests
 from ...actors.system_messages import system_requests as requests
+from ...actors.system_messages.operator_requests import QueryAs
+from ...actors.system_messages.web_requests import TrackQuery
 from .._native import ffi, lib
 from ..errors import OperatorError
 from ..protocol import slots
@@ -91,6 +93,8 @@ def write_tokens(limits: "CData", tokens: Sequence[Token], keys: MemberKeys) -> 
         native.secret = secret_frame(keys.secret_for(token.secret))
     limits.open_secret = secret_frame(keys.secret_for(NO_TOKEN))
     limits.denial_number = message_version(requests.Denied)
+    limits.query_as_number = message_version(QueryAs)
+    limits.live_query_number = message_version(TrackQuery)
     for number in range(1, len(limits.system_command_needs)):
         limits.system_command_needs[number] = NEEDS[requests.ROLES.get(number, "operator")]
         limits.system_query_needs[number] = NEEDS[requests.ROLES.get(number, "read")]

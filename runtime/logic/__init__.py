@@ -18,6 +18,7 @@ recent_outputs.py     the last outputs, kept for comparison with other replicas
 culprits.py           finds the actor that caused a difference between replicas
 upgrade_reports.py    what a change of the build has done to the data and to older clients
 failure_reports.py    tells operators which handlers fail
+slow_calls.py         names the calls and pauses that go into the slow log
 backlogs.py           tells operators how many effects, held events and dead letters wait
 jobs.py               chooses the next batch of jobs, and reports their progress
 timer_pacing.py       chooses how many timers the next entry fires

@@ -23,7 +23,8 @@ TAKE_SNAPSHOT forks a child that writes the state as it is after that entry, whi
 
 import gc
 from array import array
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from attrs import Factory, define, evolve, field
@@ -31,6 +32,7 @@ from attrs import Factory, define, evolve, field
 from ...actors.errors import ActorsError
 from ...actors.machine.machine import Machine
 from ...actors.machine.quarantines import QuarantineRecord
+from ...actors.machine.recording.activities import Activity
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
@@ -91,6 +93,7 @@ from .replay_check import check_readable
 from .replay_diagnosis import diagnosed
 from .replay_digests import ReplayDigests
 from .reusable_memory import reusable_bytes
+from .slow_calls import SlowCalls
 from .snapshots import Snapshots
 from .timer_pacing import TimerPacer
 from .upgrade_reports import describe_withdrawn_build, report_upgrade
@@ -108,6 +111,11 @@ generation is also collected this often, while there is work."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
 SLEEP_NS = 100_000_000
+ENTRY_ACTIVITIES: dict[int, Activity] = {
+    EntryKind.TIME: Activity.TIMERS,
+    EntryKind.TERM_START: Activity.RELEASE,
+    EntryKind.UPGRADE: Activity.RELEASE,
+}
 
 
 @define(eq=False)
@@ -152,6 +160,7 @@ class Logic:
     """Returns a message that names the libraries that have changed since a build first ran."""
     clock_ns: Callable[[], int] = field(default=monotonic_ns, kw_only=True)
     """Paces jobs and timers, by way of the log."""
+    slow_calls: SlowCalls = field(factory=SlowCalls, kw_only=True)
     verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
     """The last verdict on the replay that was sent to consensus."""
     swept: int = field(default=0, init=False)
@@ -211,6 +220,7 @@ class Logic:
 
     def work(self) -> int:
         """Apply one run of the ring, offer the next batch of jobs, and do a slice of an upgrade."""
+        self.machine.stopwatch.enter(Activity.OVERHEAD)
         done = self._apply_run()
         if self.long_polls.count and self.long_polls.has_due(self.machine.state):
             self._answer_held(self.long_polls.take_due(self.machine.state))
@@ -219,7 +229,19 @@ class Logic:
         if self._progress:
             self._write(self.applied, bytes(self._progress))
             self._progress.clear()
-        return done + self._preparer.work(self.machine)
+        if not self.replaying:
+            self.slow_calls.poll(self.machine, self.report)
+        if self._preparer.has_work:
+            self.machine.stopwatch.enter(Activity.RELEASE)
+        done += self._preparer.work(self.machine)
+        self.machine.stopwatch.enter(Activity.IDLE)
+        return done
+
+    @contextmanager
+    def _timed(self, activity: Activity) -> Generator[None]:
+        self.machine.stopwatch.enter(activity)
+        yield
+        self.machine.stopwatch.enter(Activity.OVERHEAD)
 
     def _apply_run(self) -> int:
         if self.snapshots.has_children or self.digest_child.pid:
@@ -268,8 +290,7 @@ class Logic:
                 asked_ns = monotonic_ns()
                 self._write(self.applied, pack_memory(reusable_bytes(), monotonic_ns() - asked_ns))
             elif kind == slots.BUILD:
-                progress = self._preparer.answer(self.machine, *unpack_request(slot))
-                self._write(self.applied, pack_progress(progress))
+                self._report_preparation(slot)
             elif kind == slots.ASK_CULPRIT:
                 self._identify_culprit(unpack_ask_culprit(slot))
             else:
@@ -292,6 +313,11 @@ class Logic:
             deadline_ns = machine.next_deadline_ns
             self._progress += slots.pack_applied(last_index, machine.digest, deadline_ns)
         return 1
+
+    def _report_preparation(self, request: memoryview) -> None:
+        with self._timed(Activity.RELEASE):
+            progress = self._preparer.answer(self.machine, *unpack_request(request))
+        self._write(self.applied, pack_progress(progress))
 
     def _apply_fast_path(self) -> None:
         """Apply the entry that was taken, and those that follow while C can (entry_io.h)."""
@@ -353,6 +379,7 @@ class Logic:
         if entry.kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             words[BUILD_ENTRY] = entry.index
             self.machine.on_migrations = lambda names: self.report({"migrations": names})
+        self.machine.stopwatch.enter(ENTRY_ACTIVITIES.get(entry.kind, Activity.OVERHEAD))
         try:
             egress = self.machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
         except BuildUnavailable as error:
@@ -363,6 +390,7 @@ class Logic:
             self._report_verdict()
             return 0
         words[RUNNING] = IDLE
+        self.machine.stopwatch.enter(Activity.OVERHEAD)
         self.snapshots.applied(self.clock_ns() - began_ns)
         if batch:
             may_lead = not tag & slots.SILENT
@@ -395,11 +423,7 @@ class Logic:
             if self.replaying:
                 self._end_replay()
             if entry.kind == EntryKind.CHECK:
-                group = Group.read(bytes(body))
-                self._collect_young()  # The fork freezes all objects.
-                self.digest_child.begin(self.machine, group)
-                if not self.digest_child.pid:
-                    self._write(self.applied, NO_STATE_DIGEST)
+                self._digest_state(Group.read(bytes(body)))
         if egress and not tag & (slots.REPLAY | slots.SILENT):
             has_failures = self.machine.has_failed_reply
             self._write(
@@ -572,9 +596,18 @@ class Logic:
         self._collect_children()
         self._collect_young()  # Frozen garbage would stay for good.
         gc.freeze()  # A collection would write to the pages shared with the child, and copy them.
-        if reason := self.snapshots.begin(self.machine, request, self._write_to_journal):
+        with self._timed(Activity.FORK):
+            reason = self.snapshots.begin(self.machine, request, self._write_to_journal)
+        if reason:
             state = slots.SnapshotState(request.index, 0, 0, reason, slots.NOT_TAKEN)
             self._write(self.applied, slots.pack_snapshot_state(state))
+
+    def _digest_state(self, group: Group | None) -> None:
+        self._collect_young()  # The fork freezes all objects.
+        with self._timed(Activity.FORK):
+            self.digest_child.begin(self.machine, group)
+        if not self.digest_child.pid:
+            self._write(self.applied, NO_STATE_DIGEST)
 
     def _write_to_journal(self, slot: bytes) -> None:
         self._write(self.snapshot, slot)
@@ -609,7 +642,8 @@ class Logic:
         self.build_check.build = Build.read(build)
         began_ns = self.clock_ns()
         try:
-            machine = self.rebuild(self._content(index, content_bytes))
+            with self._timed(Activity.RESTORE):
+                machine = self.rebuild(self._content(index, content_bytes))
         except ActorsError as error:
             raise OperatorError(
                 f"This code cannot load the snapshot of entry {index}: {error}. Nothing was "
@@ -622,6 +656,7 @@ class Logic:
         else:
             machine.note_sole_writer(build.encode())
         self.failure_reports.collect(self.machine)
+        self.machine.stopwatch.enter(Activity.IDLE)  # The new machine has its own.
         self.machine, self.build_since = machine, 0
         self.on_build(machine)
         if machine.state.build:
@@ -697,12 +732,14 @@ class Logic:
         if self.uncollected_bytes >= COLLECT_EVERY_BYTES:
             self._collect_young()
         elif monotonic_ns() - self.collected_ns >= COLLECT_EVERY_NS:
-            self.machine.collect_garbage(0)
+            with self._timed(Activity.GARBAGE):
+                self.machine.collect_garbage(0)
             self.collected_ns = monotonic_ns()
 
     def _collect_young(self) -> None:
         """The oldest generation is never collected, since that would scan the whole state."""
-        self.machine.collect_garbage(1)
+        with self._timed(Activity.GARBAGE):
+            self.machine.collect_garbage(1)
         self.uncollected_bytes, self.collected_ns = 0, monotonic_ns()
 
     def _write(self, producer: Producer, run: bytes | bytearray) -> None:
@@ -714,4 +751,5 @@ class Logic:
         for piece in pieces(memoryview(run), bytes_max):
             while not producer.write(piece):
                 self.counters.counters["waits_for_space"].add()
-                self.doorbell.wait((producer,), 0, SLEEP_NS)
+                with self._timed(Activity.OUTPUT):
+                    self.doorbell.wait((producer,), 0, SLEEP_NS)

@@ -13,6 +13,7 @@ from types import FrameType
 from attrs import define
 
 from ...actors.machine.machine import Machine
+from ...actors.machine.recording.activities import Activity
 from ...actors.machine_state.state import State
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND
@@ -116,11 +117,13 @@ class QueryGuard:
             return failed_answer(query, index, CRASHED)
         running.query[: len(query)] = query
         running.words[RUNNING] = QUERYING
+        machine.stopwatch.enter(Activity.SYSTEM)  # Until it turns out to be a method's.
         try:
             answer = machine.query(query, index)
         except QueryInterrupted:
             answer = self._interrupted(query, index)
         running.words[RUNNING] = IDLE  # Not after another exception: the supervisor must see it.
+        machine.stopwatch.enter(Activity.OVERHEAD)
         return answer
 
     def _interrupted(self, query: memoryview, index: int) -> bytes:

@@ -45,7 +45,7 @@ def start_logic(
     config, identity, report = wiring.config, wiring.identity, wiring.report
     app, build = loader.app, Build.read(loader.offered.names)
     limits, seed = Limits(**identity.limits), identity.hash_seed
-    figures = wiring.counters.words["handlers"] if recording.is_recording() else None
+    figures = wiring.counters.words["times"] if recording.is_recording() else None
     check = BuildCheck(build, Build(), config.accept_build)
 
     def on_build(machine: Machine) -> None:

@@ -3,6 +3,7 @@
 definitions.py  the counters and histograms of each process
 recording.py    metrics of every process: its rings, its waits, its garbage collections
 handler_names.py  the names of the handlers whose calls are counted
+slow_events.py  the records of the slow log, and their wording
 member_rows.py  each member's round trip and sync time
 entry_times.py  when each of the last entries was sequenced, durable and applied
 hop_times.[ch], .py  when each of them passed each ring
@@ -10,7 +11,7 @@ hop_times.[ch], .py  when each of them passed each ring
 The processes map the file and write to it. Tools can read it at any time, even after the replica
 has died: `leftfold stat`, `top`, `profile`, `trace` and `metrics`.
 
-    <ring>_wait_ns                how long the oldest data in the ring had waited for the consumer
+    <ring>_wait_ns                how long each run in the ring has waited for the consumer
     <ring>_service_ns             from a peek of the consumer to its release
     <ring>_batch_bytes            bytes freed by one release
     <ring>_fill_bytes             bytes in the ring at a peek
@@ -20,7 +21,7 @@ has died: `leftfold stat`, `top`, `profile`, `trace` and `metrics`.
     gc_ns                         duration of each garbage collection, of all generations
     sequenced_to_durable_ns,      per entry; for the last 2,048 entries also by index
     sequenced_to_applied_ns
-    handlers                      calls of each handler; one call in 32 is timed
+    times                         logic's time, by method and by other activity
 
 The time between two rings is in no histogram: what consensus does after a release (Raft, writing to
 `persist`), and the time to wake a process.

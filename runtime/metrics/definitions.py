@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Mapping
 
+from ...actors.machine.recording.activities import Activity
 from ...actors.protocol.slot_layout import HANDLER_WORDS
 from ...shm import Consumer, Counters, Histogram, Schema
 from ..protocol.kept_slots import KEPT_INDEXES_MAX
@@ -46,8 +47,6 @@ PEER_COUNTERS = (
 """The gateway's counters for its connections to other replicas."""
 
 _SCHEMAS = {
-    # latency_ns: from a command's arrival to its reply. The gateway times at most one command of a
-    # connection at a time.
     GATEWAY: Schema(
         counters=(
             *GATEWAY_COUNTERS,
@@ -60,7 +59,7 @@ _SCHEMAS = {
             "pauses",
             "turns",
         ),
-        histograms=("latency_ns",),
+        histograms=("latency_ns", "query_latency_ns"),
     ),
     CONSENSUS: Schema(
         counters=(
@@ -101,7 +100,10 @@ _SCHEMAS = {
             *("jobs_running", "jobs_with_failures", "job_debts", "job_visits_left"),
         ),
         histograms=("apply_ns", "fork_ns"),
-        words={"handlers": HANDLER_WORDS * HANDLERS_MAX, "recovery_costs": COST_WORDS},
+        words={
+            "times": HANDLER_WORDS * (len(Activity) + HANDLERS_MAX),
+            "recovery_costs": COST_WORDS,
+        },
     ),
 }
 

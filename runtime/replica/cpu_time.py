@@ -1,6 +1,7 @@
-"""Tells from a process's CPU time whether it hangs, without its help."""
+"""Tells from a process's CPU time whether it hangs or lacks a core, without its help."""
 
 import time
+from pathlib import Path
 
 from attrs import define, field
 
@@ -12,6 +13,14 @@ def cpu_time_ns(pid: int) -> int:
     """The CPU time of a process. The kernel derives the number of its clock from the process id, as
     clock_getcpuclockid(3) does."""
     return time.clock_gettime_ns(~pid << 3 | 2)
+
+
+def core_wait_ns(pid: int) -> int:
+    """How long a process has been ready to run, but had no core; 0 if the kernel does not say."""
+    try:
+        return int(Path(f"/proc/{pid}/schedstat").read_bytes().split()[1])
+    except (OSError, IndexError):
+        return 0
 
 
 @define(eq=False)

@@ -375,7 +375,7 @@ def test_memory_that_cannot_be_written_is_refused() -> None:
 def test_an_invalid_header_is_reported_as_corruption(header: bytes) -> None:
     producer, consumer, memory = ring(256)
     producer.write(slot(24))
-    memory[512:520] = header
+    memory[4096:4104] = header
 
     with pytest.raises(RingCorrupt):
         consumer.peek()

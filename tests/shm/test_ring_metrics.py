@@ -6,6 +6,7 @@ needed.
 
 import gc
 import os
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -90,25 +91,25 @@ def test_service_time_runs_from_peek_to_release(
     assert before_release_ns - peeked_ns <= histogram.sum <= released_ns - before_ns
 
 
-def test_only_the_oldest_run_is_timed(counters: Counters, ends: tuple[Producer, Consumer]) -> None:
+@pytest.mark.parametrize("runs", [5, 250])
+def test_the_runs_that_arrive_while_the_consumer_works_are_all_timed(
+    counters: Counters, ends: tuple[Producer, Consumer], runs: int
+) -> None:
     producer, consumer = ends
-    before_ns = monotonic_ns()
-    for _ in range(5):
-        assert producer.write(SLOT)
-    first_ns = monotonic_ns() - before_ns
-    consumer.peek()
-    consumer.release(len(SLOT))
-
-    waits = counters.histograms["wait_ns"].snapshot
-    assert waits().count == 1
-    assert waits().sum <= first_ns + monotonic_ns() - before_ns
-    consumer.peek()
-    consumer.release(4 * len(SLOT))
-    assert waits().count == 1, "the four after the first were not stamped"
     assert producer.write(SLOT)
     consumer.peek()
+    for _ in range(runs):
+        assert producer.write(SLOT)
+    time.sleep(0.01)  # The planted stall.
     consumer.release(len(SLOT))
-    assert waits().count == 2
+    waits = counters.histograms["wait_ns"].snapshot
+    assert waits().count == 1
+
+    consumer.release(len(consumer.peek()))
+    assert sum(count for ns, count in waits().counted() if ns >= 10_000_000) >= 0.93 * runs
+    assert producer.write(SLOT)
+    consumer.release(len(consumer.peek()))
+    assert waits().count == runs + 2
 
 
 def test_batch_bytes_are_the_released_bytes_and_fill_bytes_the_available_ones(

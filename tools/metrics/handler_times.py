@@ -1,19 +1,17 @@
-"""How often each handler was called in a window, and how long it took.
+"""Where logic's time went in a window: to which methods, and to which other activities.
 
-Logic counts every call. It times the first calls of each handler, and then about one in 32
-(actors/machine/recording/handler_times.c). A timed call stands for those before it, so the total is an
-estimate with sampling error. It is the handler's self time, which excludes decoding, encoding,
-storing the reply, and the handlers that it calls, which have their own rows. The names come from
-the replica's status.
+The rows add up to the whole (actors/machine/recording/stopwatch.h). The names come from the
+replica's status.
 """
 
 from collections.abc import Mapping
 from typing import Any
 
 import msgspec
-from attrs import frozen
+from attrs import evolve, frozen
 
 from ...actors.errors import DefinitionError
+from ...actors.machine.recording.activities import ACTIVITY_NAMES, Activity, TimeRow
 from ...actors.protocol.slot_layout import HANDLER_WORDS
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
@@ -21,13 +19,12 @@ from ...runtime.metrics.handler_names import HandlerName, handler_names
 from ...runtime.replica.topology import LOGIC
 from .sample import Reading, Window
 
-WORDS = "handlers"
 OTHERS = "(all others)"
 
 
 @frozen
 class HandlerTime:
-    """One handler in a window."""
+    """One handler or other activity in a window."""
 
     message: str
     actor: str
@@ -36,8 +33,21 @@ class HandlerTime:
     each_ns: float | None
     """None: no call was timed yet."""
     share: float
-    """The fraction of the window, or of all handlers' time if there is no window."""
+    """The fraction of the window, or of logic's busy time if there is no window."""
     calls_per_s: float | None
+    max_ns: int = 0
+    """The longest call since the replica started."""
+    slow_calls: int = 0
+    """How many passed the threshold of the slow log."""
+    is_live: bool = False
+    """Whether most of its time was for live queries."""
+    is_activity: bool = False
+
+    @property
+    def label(self) -> str:
+        """Its name in a display."""
+        name = self.message if self.handler == "-" else self.handler
+        return f"({name})" if self.is_activity else name + " (live)" * self.is_live
 
 
 @frozen
@@ -69,54 +79,95 @@ class HandlerNames:
 
     def of_message(self, id: int) -> tuple[str, str, str]:
         """(message, actor type, method)."""
+        if id in ACTIVITY_NAMES:
+            return ACTIVITY_NAMES[id], "-", "-"
         if id not in self.by_id:
             return f"message {id}" if id else OTHERS, "-", "-"
         name = self.by_id[id][-1]
         return name.message, name.actor, name.method
 
 
-def measure_handlers(window: Window) -> list[HandlerTime]:
-    """The handlers that were called, sorted by total time, longest first."""
+def measure_logic(window: Window) -> list[HandlerTime]:
+    """All that logic has done, sorted by total time, longest first. The rest was idle."""
     names = HandlerNames.of(window.after.status)
-    totals = handler_counts(window.after)
-    before = {} if window.before is window.after else handler_counts(window.before)
-    rows: list[tuple[int, int, float | None]] = []
-    for id, (calls, timed, timed_ns) in totals.items():
-        previous = before.get(id, (0, 0, 0))
-        if calls < previous[0]:  # The replica has restarted.
-            previous = (0, 0, 0)
-        if calls == previous[0]:
-            continue
-        # Too few calls were timed in the window: take the average since the start.
-        mean_ns = timed_ns / timed if timed else None
-        if timed > previous[1]:
-            mean_ns = (timed_ns - previous[2]) / (timed - previous[1])
-        rows.append((id, calls - previous[0], mean_ns))
-    total_ns = sum(calls * (mean_ns or 0.0) for _, calls, mean_ns in rows)
-    span_ns = window.seconds * 1e9 or total_ns
+    rows = _rows_in(window)
+    idle_ns = rows.pop(Activity.IDLE.id, TimeRow()).spent_ns
+    span_ns: float = sum(row.spent_ns for row in rows.values())
+    if window.seconds:
+        span_ns = max(span_ns + idle_ns, window.seconds * 1e9)
     times = [
         HandlerTime(
             *names.of_message(id),
-            calls,
-            mean_ns,
-            calls * (mean_ns or 0.0) / span_ns if span_ns else 0.0,
-            calls / window.seconds if window.seconds else None,
+            calls=row.calls,
+            each_ns=row.spent_ns / max(1, row.calls) or None,
+            share=row.spent_ns / span_ns if span_ns else 0.0,
+            calls_per_s=row.calls / window.seconds if window.seconds else None,
+            max_ns=row.max_ns,
+            slow_calls=row.slow_calls,
+            is_live=2 * row.live_ns > row.spent_ns,
+            is_activity=id in ACTIVITY_NAMES,
         )
-        for id, calls, mean_ns in rows
+        for id, row in rows.items()
+        if row.calls or row.spent_ns
     ]
     return sorted(times, key=lambda time: (-time.share, -time.calls, time.message))
 
 
-def handler_counts(reading: Reading) -> dict[int, tuple[int, int, int]]:
-    """By message id: (calls, calls up to the last timed one, their time in ns).
+def measure_handlers(window: Window) -> list[HandlerTime]:
+    """As `measure_logic`, but only the app's methods. Without a window, their shares add up to 1."""
+    times = [time for time in measure_logic(window) if not time.is_activity]
+    whole = 1.0 if window.seconds else sum(time.share for time in times) or 1.0
+    return [evolve(time, share=time.share / whole) for time in times]
 
-    Id 0 stands for all handlers without their own row.
-    """
+
+def _rows_in(window: Window) -> dict[int, TimeRow]:
+    earlier = {} if window.before is window.after else _with_running_call(window.before)
+    rows: dict[int, TimeRow] = {}
+    for id, row in _with_running_call(window.after).items():
+        before = earlier.get(id, TimeRow())
+        if row.calls < before.calls:  # The replica has restarted.
+            before = TimeRow()
+        rows[id] = row._replace(
+            calls=row.calls - before.calls,
+            spent_ns=max(0, row.spent_ns - before.spent_ns),
+            live_ns=max(0, row.live_ns - before.live_ns),
+            slow_calls=max(0, row.slow_calls - before.slow_calls),
+        )
+    return rows
+
+
+def _with_running_call(reading: Reading) -> dict[int, TimeRow]:
+    """So a stall shows while it lasts, and not all at once when it ends."""
+    rows = time_rows(reading)
+    for id, row in rows.items():
+        if row.running_since_ns and LOGIC in reading.cpu_ns:
+            running_ns = max(0, reading.at_ns - row.running_since_ns)
+            rows[id] = row._replace(
+                spent_ns=row.spent_ns + running_ns,
+                max_ns=max(row.max_ns, running_ns),
+                live_ns=row.live_ns + running_ns * (2 * row.live_ns > row.spent_ns),
+            )
+    return rows
+
+
+def time_rows(reading: Reading) -> dict[int, TimeRow]:
+    """The rows that were used, by id. Id 0 stands for all handlers without their own row."""
     logic = reading.roles.get(LOGIC)
-    words = () if logic is None else logic.words.get(WORDS, ())
-    counts: dict[int, tuple[int, int, int]] = {}
-    for offset in range(0, len(words), HANDLER_WORDS):
-        id, calls, timed, timed_ns = (words[offset + word] for word in range(HANDLER_WORDS))
-        if calls:
-            counts[id] = (calls, timed, timed_ns)
-    return counts
+    if logic is None:
+        return {}
+    words = logic.words.get("times", ())
+    rows = [TimeRow(*words[at : at + HANDLER_WORDS]) for at in range(0, len(words), HANDLER_WORDS)]
+    # Up to 0.6.0, a row had the id, the calls, the timed calls and their time.
+    former = logic.words.get("handlers", ())
+    rows += map(TimeRow, former[0::4], former[1::4], former[3::4])
+    return {row.id: row for row in rows if row.calls or row.spent_ns or row.running_since_ns}
+
+
+def handler_counts(reading: Reading) -> dict[int, TimeRow]:
+    """As `time_rows`, but only the app's methods."""
+    return {id: row for id, row in time_rows(reading).items() if id not in ACTIVITY_NAMES}
+
+
+def busy_ns(reading: Reading) -> int:
+    """The time that logic has not been idle since the replica started."""
+    return sum(row.spent_ns for id, row in time_rows(reading).items() if id != Activity.IDLE.id)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define
 
+from ...actors.machine.recording.activities import ACTIVITY_NAMES
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.recording import DOORBELL
 from ...runtime.protocol.oldest_copy import Keeper
@@ -26,7 +27,7 @@ from ..replicas.fix_record import fix_status
 from ..replicas.health import LEADER
 from ..replicas.servers import listening_servers
 from .backlogs import backlog_metrics
-from .handler_times import HandlerNames, handler_counts
+from .handler_times import HandlerNames, busy_ns, handler_counts, time_rows
 from .sample import Reading, take_reading
 
 if TYPE_CHECKING:
@@ -70,7 +71,8 @@ HELP = {
         "half of their limit.",
         "pauses": "How often clients had to wait because the replica was busy.",
         "turns": "Iterations of the event loop.",
-        "latency_ns": "Time from a command's arrival to its reply.",
+        "latency_ns": "Time from reading a command to its reply. It excludes the network and the client.",
+        "query_latency_ns": "The same for the app's queries.",
     },
     CONSENSUS: {
         "commands": "Commands appended to the log.",
@@ -148,7 +150,7 @@ COMMON_HELP = {
     "ingress_claim_ns": "How long it took to write a batch into the ingress ring.",
 }
 RING_HELP = {
-    "wait_ns": "How long the oldest bytes in the ring had waited.",
+    "wait_ns": "How long each write to the ring waited to be read.",
     "service_ns": "How long a batch from the ring took to process.",
     "batch_bytes": "Bytes read from the ring in one batch.",
     "fill_bytes": "Bytes in the ring when it was polled.",
@@ -221,6 +223,12 @@ class Collector:
         for name, spent_ns in reading.cpu_ns.items():
             cpu.add_metric([name], spent_ns / NS_PER_S)
         yield cpu
+        waits = CounterMetricFamily(
+            "leftfold_core_wait_seconds", "Time that they waited for a core.", labels=["process"]
+        )
+        for name, waited_ns in reading.core_wait_ns.items():
+            waits.add_metric([name], waited_ns / NS_PER_S)
+        yield waits
         yield from _state(reading)
         yield from _members(reading)
         yield from _backups(self.directory)
@@ -232,6 +240,7 @@ class Collector:
         yield from _rings(reading)
         yield from _doorbells(reading)
         yield from _handlers(reading)
+        yield from _logic_time(reading)
         yield from _histograms(reading)
 
 
@@ -408,23 +417,45 @@ def _doorbells(reading: Reading) -> "Iterator[Metric]":
 
 
 def _handlers(reading: Reading) -> "Iterator[Metric]":
-    from prometheus_client.core import CounterMetricFamily
+    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
     labels = ["actor", "handler", "message"]
     calls = CounterMetricFamily("leftfold_handler_calls", "Handler calls.", labels=labels)
     seconds = CounterMetricFamily(
         "leftfold_handler_seconds",
-        "Time spent in handlers, estimated by sampling one call in 32.",
+        "Time spent in each method, including its guard, hooks and encoding.",
         labels=labels,
     )
+    longest = GaugeMetricFamily(
+        "leftfold_handler_max_seconds", "The longest call since the start.", labels=labels
+    )
     names = HandlerNames.of(reading.status)
-    for id, (count, _, estimated_ns) in handler_counts(reading).items():
+    for id, row in handler_counts(reading).items():
         message, actor, handler = names.of_message(id)
-        calls.add_metric([actor, handler, message], count)
-        seconds.add_metric([actor, handler, message], estimated_ns / NS_PER_S)
-    yield calls
-    yield seconds
+        calls.add_metric([actor, handler, message], row.calls)
+        seconds.add_metric([actor, handler, message], row.spent_ns / NS_PER_S)
+        longest.add_metric([actor, handler, message], row.max_ns / NS_PER_S)
+    yield from (calls, seconds, longest)
     yield from _failures(reading, names)
+
+
+def _logic_time(reading: Reading) -> "Iterator[Metric]":
+    from prometheus_client.core import CounterMetricFamily
+
+    yield CounterMetricFamily(
+        "leftfold_logic_busy_seconds",
+        "Time that the handlers' thread was not idle.",
+        busy_ns(reading) / NS_PER_S,
+    )
+    activities = CounterMetricFamily(
+        "leftfold_logic_activity_seconds",
+        "That thread's time outside of the app's methods.",
+        labels=["activity"],
+    )
+    for id, row in time_rows(reading).items():
+        if id in ACTIVITY_NAMES:
+            activities.add_metric([ACTIVITY_NAMES[id]], row.spent_ns / NS_PER_S)
+    yield activities
 
 
 def _failures(reading: Reading, names: HandlerNames) -> "Iterator[Metric]":

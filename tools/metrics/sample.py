@@ -14,6 +14,7 @@ from attrs import field, frozen
 from ...runtime.metrics.member_rows import MemberRow, read_rows
 from ...runtime.metrics.recording import DOORBELL
 from ...runtime.replica.config import TransportLimits
+from ...runtime.replica.cpu_time import core_wait_ns
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot, Snapshot
@@ -46,6 +47,7 @@ HOPS = (
 
 END_TO_END = (
     ("in to out", GATEWAY, "latency_ns"),
+    ("query in to out", GATEWAY, "query_latency_ns"),
     ("sequenced to durable", CONSENSUS, "sequenced_to_durable_ns"),
     ("sequenced to applied", CONSENSUS, "sequenced_to_applied_ns"),
 )
@@ -62,6 +64,8 @@ class Reading:
     roles: dict[str, Snapshot]
     cpu_ns: dict[str, int] = field(factory=dict[str, int])
     """The CPU time of each process that is alive."""
+    core_wait_ns: dict[str, int] = field(factory=dict[str, int])
+    """How long each of them has waited for a core."""
 
     @property
     def alive(self) -> bool:
@@ -98,11 +102,13 @@ class Reading:
 def take_reading(directory: Path) -> Reading:
     """Read everything now. Raises OperatorError if there is no replica."""
     status = read_status(directory)
+    at_ns = time.monotonic_ns()  # Taken first, so that a running call is never overstated.
     roles = read_counters(directory)
     cpu_ns = {
         name: spent for name, pid in status["pids"].items() if (spent := cpu_of(pid)) is not None
     }
-    return Reading(directory, time.monotonic_ns(), status, roles, cpu_ns)
+    waits_ns = {name: core_wait_ns(status["pids"][name]) for name in cpu_ns}
+    return Reading(directory, at_ns, status, roles, cpu_ns, waits_ns)
 
 
 def cpu_of(pid: int) -> int | None:
@@ -147,7 +153,15 @@ class Window:
 
     def cpu_percent(self, process: str) -> float | None:
         """CPU time as a percentage of one core; None if the process is gone."""
-        spent, before = self.after.cpu_ns.get(process), self.before.cpu_ns.get(process)
+        return self._percent(self.before.cpu_ns.get(process), self.after.cpu_ns.get(process))
+
+    def core_wait_percent(self, process: str) -> float | None:
+        """The percentage of time that the process was ready to run, but had no core."""
+        before, after = self.before.core_wait_ns, self.after.core_wait_ns
+        percent = self._percent(before.get(process), after.get(process))
+        return percent and min(100.0, percent)  # The kernel counts a wait when it ends.
+
+    def _percent(self, before: int | None, spent: int | None) -> float | None:
         if spent is None or before is None or not self.seconds:
             return None
         return max(0, spent - before) / (self.after.at_ns - self.before.at_ns) * 100
@@ -223,6 +237,7 @@ def _process(window: Window, name: str) -> dict[str, Any]:
         "pid": window.after.status["pids"].get(name),
         "alive": name in window.after.cpu_ns,
         "cpu_percent": _rounded(window.cpu_percent(name)),
+        "core_wait_percent": _rounded(window.core_wait_percent(name)),
         "awake_percent": _rounded(window.awake_percent(name)),
         "counters": dict(snapshot.counters),
         "rates_per_s": {

@@ -120,6 +120,7 @@ static PyObject *visit_from(struct command_loop *self, struct execution *executi
         position[2] = job->message_id;
         uint32_t length;
         const uint8_t *key = key_at(job, *at, &length);
+        stopwatch_begin(stopwatch_of(self), job->route->row, key, length, NULL, 0, 0);
         PyObject *instance = table_object(job->route->actors->instances, key, length);
         PyObject *new_message = instance ? next_message(job) : NULL;
         if (!new_message)

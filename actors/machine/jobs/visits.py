@@ -221,6 +221,7 @@ class Visits:
             return DELETED
         executor = self.executor
         executor.begin(self.next_ordinal, call.message_id)
+        executor.stopwatch.begin(target.row, key)
         position = self.state.index, self.next_ordinal
         executor.observers.witness.job_step(position, job.id, target.route, key, call.body)
         if executor.is_skipped(position):

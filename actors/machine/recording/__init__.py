@@ -5,6 +5,8 @@ change_log.py    which actors recent entries have changed
 creation_log.py  how many actors recent handlers have created, by caller
 read_log.py      what the running live query has read
 witness.py       tells tools about timers, results and commands inside system requests
-handler_times.c  how often each handler ran, and how long
+stopwatch.[ch]   divides the thread's time among methods and other activities, and keeps the slow ones
+activities.py    those activities, and the stopwatch's records
+handler_times.c  counts the calls of each handler, and times the nested ones
 slot_columns.c, field_changes.c  what SQL and the console do for each message (recording.h)
 """

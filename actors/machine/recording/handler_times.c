@@ -1,30 +1,12 @@
-/* Counts the calls of each handler, and measures how long some of them take.
+/* Calls handlers, and counts each call in the handler's row of the stopwatch (stopwatch.h).
  *
- * Each handler has a row of four words, usually in memory that other processes map and read meanwhile:
- *
- *     message id | calls | calls until the last timed one | their nanoseconds
- *
- * Every call is counted. The first calls of each handler are timed, and later about one in 32, at random intervals, so
- * that a periodic workload cannot bias the mean. The time of a call also counts for those before it that were not
- * timed: so the nanoseconds are an estimate for all calls, which never decreases. This is the only clock in the
- * machine, and what it reads reaches no actor and no state (I3, I7). Without memory for the rows nothing is counted.
+ * The stopwatch is already running for the method that a request has named. If that calls or sends to another one, the time of
+ * this nested call moves to its own row. For a quick method, only about one nested call in 32 is timed, at random intervals,
+ * and the others are taken to last as long. If one is slow after all, its time stays with the outer method.
  */
 #include "objects.h"
 
-#include <time.h>
-
-enum { MESSAGE, CALLS, TIMED, TIMED_NS, ROW_WORDS };
-enum { FIRST_TIMED = 32, DISTANCES = 64 };
-
-static int64_t now_ns(void)
-{
-    struct timespec now;
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    return now.tv_sec * INT64_C(1000000000) + now.tv_nsec;
-}
-
-/* One writer, and readers who must not see half a word (I1). */
-static void add(uint64_t *word, uint64_t amount) { __atomic_store_n(word, *word + amount, __ATOMIC_RELAXED); }
+enum { DISTANCES = 64 };
 
 /* xorshift: any generator without a short period will do. */
 static uint32_t distance(struct handler_times *self)
@@ -46,21 +28,36 @@ static inline PyObject *call_untimed(struct handler_times *self, PyObject *call,
     return call_in_mode(self->mode, call, arguments, count, names);
 }
 
+static void move_recent_time(struct stopwatch *stopwatch, struct time_row *to)
+{
+    publish_word(&to->spent_ns, to->spent_ns + to->recent_ns);
+    stopwatch->nested_ns += to->recent_ns;
+    /* Readers add the running lap to its row, and must not count this part twice. */
+    publish_word(&stopwatch->rows[stopwatch->running.row].running_since_ns, stopwatch->lap_began_ns + stopwatch->nested_ns);
+}
+
 PyObject *call_handler(struct handler_times *self, size_t row, PyObject *call, PyObject *const *arguments,
                        size_t count, PyObject *names)
 {
-    if (!self->rows)
+    struct stopwatch *stopwatch = self->stopwatch;
+    if (!stopwatch->rows)
         return call_untimed(self, call, arguments, count, names);
-    uint64_t *words = (uint64_t *)self->words.buf + row * ROW_WORDS;
-    add(&words[CALLS], 1);
-    if (words[CALLS] > FIRST_TIMED && --self->until)
+    struct time_row *totals = &stopwatch->rows[row];
+    publish_word(&totals->calls, totals->calls + 1);
+    if (row == stopwatch->running.row)
         return call_untimed(self, call, arguments, count, names);
+    if (is_quick(totals) && --self->until) {
+        move_recent_time(stopwatch, totals);
+        return call_untimed(self, call, arguments, count, names);
+    }
     self->until = distance(self);
-    uint64_t untimed = words[CALLS] - words[TIMED];
-    int64_t began_ns = now_ns();
+    uint64_t began_ns = stopwatch_now_ns(), nested_before_ns = stopwatch->nested_ns;
     PyObject *new_result = call_untimed(self, call, arguments, count, names);
-    add(&words[TIMED_NS], (uint64_t)(now_ns() - began_ns) * untimed);
-    add(&words[TIMED], untimed);
+    uint64_t took_ns = stopwatch_now_ns() - began_ns, nested_ns = stopwatch->nested_ns - nested_before_ns;
+    publish_word(&totals->recent_ns, took_ns > nested_ns ? took_ns - nested_ns : 0);
+    if (took_ns > totals->max_ns)
+        publish_word(&totals->max_ns, took_ns);
+    move_recent_time(stopwatch, totals);
     return new_result;
 }
 
@@ -81,14 +78,14 @@ static PyObject *call_from_python(PyObject *object, PyObject *arguments)
     return new_result;
 }
 
-int has_handler_row(const struct handler_times *self, size_t row) { return !self->rows || row < self->rows; }
+int has_handler_row(const struct handler_times *self, size_t row) { return !self->stopwatch->rows || row < self->stopwatch->rows_count; }
 
 static PyObject *handlers_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     (void)names;
-    PyObject *words;
+    PyObject *stopwatch;
     int mode = 0, calls_max = 0;
-    if (!PyArg_ParseTuple(arguments, "O|ii", &words, &mode, &calls_max))
+    if (!PyArg_ParseTuple(arguments, "O!|ii", stopwatch_type, &stopwatch, &mode, &calls_max))
         return NULL;
     struct handler_times *self = new_instance(type);
     if (!self)
@@ -97,27 +94,13 @@ static PyObject *handlers_new(PyTypeObject *type, PyObject *arguments, PyObject 
     self->calls_max = calls_max;
     self->until = 1;
     self->random = 2463534242;
-    if (words == Py_None)
-        return (PyObject *)self;
-    if (PyObject_GetBuffer(words, &self->words, PyBUF_WRITABLE | PyBUF_C_CONTIGUOUS) < 0) {
-        Py_DECREF((PyObject *)self);
-        return NULL;
-    }
-    self->rows = (size_t)self->words.len / (ROW_WORDS * sizeof(uint64_t));
-    if (!self->rows || self->words.len % (ROW_WORDS * sizeof(uint64_t)) ||
-        (uintptr_t)self->words.buf % sizeof(uint64_t)) {
-        PyErr_SetString(PyExc_ValueError, "rows are four aligned words each, and at least one");
-        Py_DECREF((PyObject *)self);
-        return NULL;
-    }
+    self->stopwatch = (struct stopwatch *)Py_NewRef(stopwatch);
     return (PyObject *)self;
 }
 
 static void handlers_end(PyObject *object)
 {
-    struct handler_times *self = (struct handler_times *)object;
-    if (self->words.obj)
-        PyBuffer_Release(&self->words);
+    Py_XDECREF((PyObject *)((struct handler_times *)object)->stopwatch);
     end_instance(object);
 }
 
@@ -127,7 +110,7 @@ static PyMethodDef methods[] = {
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "(words or None[, mode, calls_max]): calls of handlers, counted in rows of four words."},
+    {Py_tp_doc, "(stopwatch[, mode, calls_max]): calls of handlers, counted in its rows."},
     {Py_tp_new, handlers_new},
     {Py_tp_dealloc, handlers_end},
     {Py_tp_methods, methods},

@@ -7,6 +7,7 @@ the build changes.
 from collections.abc import Callable
 from typing import Any
 
+from ... import _native
 from ...protocol.rules import Rules
 from ..failures import Failures
 from .witness import Witness
@@ -18,10 +19,15 @@ class Observers:
     """Those of one machine. The methods of `Machine` that attach them say what each is told."""
 
     def __init__(
-        self, metrics: memoryview | None, watch: Watch | None, reason_bytes_max: int
+        self,
+        metrics: memoryview | None,
+        position: memoryview,
+        watch: Watch | None,
+        reason_bytes_max: int,
     ) -> None:
         self.metrics = metrics
-        """Rows of four words, in which calls of handlers are counted (handler_times.c)."""
+        """The rows of the stopwatch."""
+        self.stopwatch = _native.Stopwatch(metrics, position)
         self.failures = Failures(reason_bytes_max)
         self.drops = Failures(reason_bytes_max)
         """The timers, results and returned posts whose methods have raised `Rejected`."""

@@ -31,6 +31,7 @@ class TrackedQueries:
     def track(self, request: TrackQuery) -> Tracked:
         """Answer a query for all of its callers."""
         executor, reads = self.executor, self.executor.live_reads
+        executor.time_live_query(request.message_id, request.key, request.caller)
         original = type(executor.context)
         executor.context.__class__, has_read = noting_reads(original)
         has_read.time_ns = False

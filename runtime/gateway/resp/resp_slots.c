@@ -174,9 +174,7 @@ int resp_ask(struct gateway *gateway, struct connection *connection, struct dest
             connection->stalled = client->in_flight == 0;
             return -1;
         }
-        const uint8_t *slot = write_slot(gateway, client, part, to);
-        if (wire_type(slot) == WIRE_COMMAND)
-            connection_start_sample(gateway, connection, slot);
+        gateway_time_request(gateway, write_slot(gateway, client, part, to));
     }
     return 0;
 }

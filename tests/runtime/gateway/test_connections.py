@@ -402,15 +402,43 @@ def test_a_connection_over_the_limit_gets_an_error() -> None:
     assert connections.report.connections == 2
 
 
-def test_latency_is_measured_for_one_request_at_a_time_per_connection() -> None:
+def latencies(connections: SocketlessConnections) -> list[tuple[int, bool]]:
+    """The time of each request that was counted, and whether it was a query."""
+    measured = connections.report.latencies[0 : connections.report.measured]
+    return [(each.took_ns, bool(each.is_query)) for each in measured for _ in range(each.count)]
+
+
+def test_each_request_is_timed_in_any_order_of_answers_unless_it_is_refused() -> None:
     connections = SocketlessConnections()
     number = connections.open()
-    connections.now_ns = 1000
-    connections.feed(number, request(3, session_id(1), 1) + request(3, session_id(1), 2))
-    connections.now_ns = 1500
-    connections.deliver(reply(session_id(1), 1), reply(session_id(1), 2))
+    command, query = lib.WIRE_COMMAND, lib.WIRE_QUERY
+    for kind, session in (command, 1), (command, 2), (query, 1), (command, 3), (command, 1):
+        connections.feed(number, request(kind, session_id(session), 1))
+        connections.now_ns += 100
 
-    assert list(connections.report.sample_ns)[: connections.report.samples] == [500]
+    def answer(kind: int, session: int, tag: int = 0) -> bytes:
+        slot = reply(session_id(session), 1)
+        return slot[:4] + struct.pack("<HH", kind, tag) + slot[8:]
+
+    connections.deliver(answer(lib.WIRE_ANSWER, 1), answer(lib.WIRE_REFUSED, 3, command << 8 | 1))
+    connections.deliver(*(answer(lib.WIRE_REPLY, session) for session in (3, 2, 1, 1)))
+
+    assert latencies(connections) == [(300, True), (400, False), (500, False)]
+
+
+@pytest.mark.parametrize("sessions", [1, 5])
+def test_all_requests_behind_a_stall_are_counted_with_their_waits(sessions: int) -> None:
+    connections = SocketlessConnections()
+    number = connections.open()
+    sent = [(session_id(1 + at % sessions), 1 + at // sessions) for at in range(10_000)]
+    for each in sent:
+        connections.feed(number, request(lib.WIRE_COMMAND, *each))
+        connections.now_ns += 1
+    connections.deliver(*(reply(*each) for each in sent))
+
+    took_ns = sorted(took_ns for took_ns, _ in latencies(connections))
+    assert len(took_ns) == pytest.approx(10_000, abs=10)
+    assert [took_ns[5_000], took_ns[9_900]] == pytest.approx([5_000, 9_900], rel=0.01)
 
 
 def test_random_bytes_from_a_client_affect_only_its_connection(rng: random.Random) -> None:

@@ -133,10 +133,8 @@ def test_counters_never_decrease(directory: Path) -> None:
                 for counter in counters.counters.values():
                     counter.add(step)
                 if process == LOGIC:
-                    counters.words["handlers"][:4] = memoryview(
-                        bytearray(
-                            b"".join(n.to_bytes(8, "little") for n in (1, step, 1, 10 * step))
-                        )
+                    counters.words["times"][:3] = memoryview(
+                        bytearray(b"".join(n.to_bytes(8, "little") for n in (1, step, 10 * step)))
                     ).cast("Q")
         for family in Collector(directory).collect():
             if family.type == "counter":

@@ -2,17 +2,17 @@
 Python. Also covers how the tools display them."""
 
 import random
-import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 import sample_bank
-from sample_bank import Account, command_slot, control_slot, query_slot, random_log
+from sample_bank import command_slot, control_slot, query_slot, random_log
 
 from leftfold.actors import App, Command, Context, _native, actor, handler, message
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.machine import Machine, Outputs
+from leftfold.actors.machine.recording.activities import Activity
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import COMMAND, HANDLER_WORDS, EntryKind, SlotType
 from leftfold.runtime.replica.topology import LOGIC
@@ -33,11 +33,11 @@ BANK = HandlerNames.of(STATUS)
 
 
 def new_metrics(rows: int = 32) -> memoryview:
-    return memoryview(bytearray(8 * HANDLER_WORDS * rows)).cast("Q")
+    return memoryview(bytearray(8 * HANDLER_WORDS * (len(Activity) + rows))).cast("Q")
 
 
-def reading(metrics: memoryview | list[int], at_ns: int = 0) -> Reading:
-    roles = {LOGIC: Snapshot({}, {}, {"handlers": tuple(metrics)})}
+def reading(metrics: memoryview | list[int], at_ns: int = 0, table: str = "times") -> Reading:
+    roles = {LOGIC: Snapshot({}, {}, {table: tuple(metrics)})}
     return Reading(Path("nowhere"), at_ns, STATUS, roles)
 
 
@@ -45,7 +45,7 @@ def calls_of(metrics: memoryview) -> dict[str, int]:
     """Calls by message."""
     return {
         BANK.of_message(id)[0]: calls
-        for id, (calls, *_) in handler_counts(reading(metrics)).items()
+        for id, (_, calls, *_) in handler_counts(reading(metrics)).items()
     }
 
 
@@ -112,8 +112,8 @@ def test_messages_without_a_row_share_the_last_row() -> None:
 
     assert set(rows) == {1, 0}, "the second row is a query's"
     assert BANK.of_message(0)[0] == OTHERS
-    assert sum(calls for calls, *_ in rows.values()) == sum(calls_of(full).values())
-    assert rows[0][0] > 0
+    assert sum(row.calls for row in rows.values()) == sum(calls_of(full).values())
+    assert rows[0].calls > 0
 
 
 def app_with(*ids: int) -> App:
@@ -147,7 +147,7 @@ def ticks(builds: dict[str, tuple[int, ...]], metrics: memoryview) -> dict[int, 
             entries.append((EntryKind.COMMANDS, head + b"a clock" + b"\x80"))
     for index, (kind, body) in enumerate(entries, 1):
         machine.apply(index, 0, kind, body, outputs=Outputs())
-    return {id: calls for id, (calls, *_) in handler_counts(reading(metrics)).items()}
+    return {id: calls for id, (_, calls, *_) in handler_counts(reading(metrics)).items()}
 
 
 def test_counts_continue_across_an_upgrade() -> None:
@@ -163,60 +163,35 @@ def test_the_last_row_is_shared_when_all_builds_together_have_too_many_messages(
     assert counts[1] == 3 and counts[2] == 2 and sum(counts.values()) == 9
 
 
-def test_the_first_calls_are_all_timed_and_later_ones_are_sampled() -> None:
-    metrics = new_metrics(2)
-    handlers = _native.HandlerTimes(metrics)
-    account = Account()
-    for number in range(1, 10_001):
-        handlers.call(1, lambda *args: args, account, "message", None)
-        if number == 20:
-            assert list(metrics)[4:7] == [0, 20, 20]
-
-    _, calls, timed, timed_ns = list(metrics)[4:]
-    assert calls == 10_000 and 10_000 - 64 <= timed <= calls and timed_ns > 0
-    assert list(metrics)[:4] == [0] * 4
-
-
-def test_a_timed_call_stands_for_the_untimed_calls_before_it() -> None:
-    """Prometheus therefore gets the total time of all calls, which never decreases."""
-    metrics = new_metrics(1)
-    handlers = _native.HandlerTimes(metrics)
-    weights = []
-    while len(weights) < 40:
-        _, calls, timed, timed_ns = list(metrics)
-        handlers.call(0, lambda *args: time.sleep(0.0002), 1, 2, 3)
-        if metrics[2] != timed:
-            weights.append(metrics[2] - timed)
-            assert metrics[2] == calls + 1
-            assert metrics[3] - timed_ns >= 200_000 * weights[-1]
-
-    assert weights[:32] == [1] * 32 and max(weights) > 1
+def handlers_of(metrics: Any) -> _native.HandlerTimes:
+    return _native.HandlerTimes(_native.Stopwatch(metrics, memoryview(bytearray(24))))
 
 
 def test_a_handler_exception_propagates_and_the_call_is_counted() -> None:
     metrics = new_metrics(1)
     with pytest.raises(ZeroDivisionError):
-        _native.HandlerTimes(metrics).call(0, lambda *args: 1 / 0, None, None, None)
+        handlers_of(metrics).call(len(Activity), lambda *args: 1 / 0, None, None, None)
 
-    assert metrics[1] == metrics[2] == 1
+    assert handler_counts(reading(metrics))[0].calls == 1
 
 
-@pytest.mark.parametrize("buffer", [b"x" * 64, bytearray(31), bytearray(0), 7])
+@pytest.mark.parametrize("buffer", [b"x" * 6400, bytearray(6401), bytearray(64), 7])
 def test_invalid_buffers_are_refused(buffer: object) -> None:
     with pytest.raises((TypeError, ValueError, BufferError)):
-        _native.HandlerTimes(buffer)  # type: ignore[arg-type]
+        handlers_of(buffer)
 
 
 def test_a_row_out_of_range_is_refused() -> None:
-    for row in (1, -1):
+    for row in (len(Activity) + 1, -1):
         with pytest.raises(ValueError, match="no such row"):
-            _native.HandlerTimes(new_metrics(1)).call(row, print, None, None, None)
-    assert _native.HandlerTimes(None).call(9, lambda *args: args, 1, 2, 3) == (1, 2, 3)
+            handlers_of(new_metrics(1)).call(row, print, None, None, None)
+    assert handlers_of(None).call(99, lambda *args: args, 1, 2, 3) == (1, 2, 3)
 
 
-def test_a_window_reports_only_its_own_calls() -> None:
-    before = reading([1, 100, 40, 4_000, 4, 8, 8, 800], 1_000_000_000)
-    after = reading([1, 300, 50, 5_000, 4, 12, 8, 800, 5, 0, 0, 0, 99, 2, 0, 0], 1_000_100_000)
+def test_a_window_reports_only_its_own_calls_also_from_the_rows_of_older_replicas() -> None:
+    before = reading([1, 100, 100, 4_000, 4, 8, 8, 800], 1_000_000_000, "handlers")
+    words = [1, 300, 300, 24_000, 4, 12, 12, 1_200, 5, 0, 0, 0, 99, 2, 0, 0]
+    after = reading(words, 1_000_100_000, "handlers")
 
     assert measure_handlers(Window(before, after)) == [
         HandlerTime("Deposit", "Account", "Account.deposit", 200, 100.0, 0.2, 2_000_000.0),

@@ -1,0 +1,81 @@
+"""What the machine's thread does besides calling methods, and the records of its stopwatch.
+
+stopwatch.h has the same definitions for C, and says how the time is measured.
+"""
+
+from enum import IntEnum
+from typing import NamedTuple
+
+FIRST_ACTIVITY_ID = 1 << 16
+"""The id of the first activity's row. Those of methods are message ids, which are lower."""
+
+
+class Activity(IntEnum):
+    """The first rows of the stopwatch."""
+
+    IDLE = 0
+    OVERHEAD = 1
+    """Taking entries and queries, passing on their outputs, and reports."""
+    SYSTEM = 2
+    """Sessions, and the requests of workers, web servers and operators."""
+    TIMERS = 3
+    """Finding the timers and the steps of jobs that are due. Their methods have their own rows."""
+    GARBAGE = 4
+    FORK = 5
+    RELEASE = 6
+    RESTORE = 7
+    OUTPUT = 8
+    """Waiting for room in a ring."""
+
+    @property
+    def id(self) -> int:
+        """The id of its row."""
+        return FIRST_ACTIVITY_ID + self
+
+
+ACTIVITY_NAMES = {
+    Activity.IDLE.id: "idle",
+    Activity.OVERHEAD.id: "entries and replies",
+    Activity.SYSTEM.id: "system requests",
+    Activity.TIMERS.id: "timer scheduling",
+    Activity.GARBAGE.id: "garbage collection",
+    Activity.FORK.id: "snapshot fork",
+    Activity.RELEASE.id: "release",
+    Activity.RESTORE.id: "snapshot loading",
+    Activity.OUTPUT.id: "blocked output",
+}
+
+
+class TimeRow(NamedTuple):
+    """The totals of one method or activity."""
+
+    id: int = 0
+    calls: int = 0
+    spent_ns: int = 0
+    """Without the methods that it has called, which have their own rows."""
+    max_ns: int = 0
+    """The longest call, including those methods."""
+    live_ns: int = 0
+    """The part of `spent_ns` that was for live queries."""
+    slow_calls: int = 0
+    running_since_ns: int = 0
+    """By the monotonic clock; 0 unless it is running."""
+    recent_ns: int = 0
+    """What a recent call took."""
+
+
+class SlowLap(NamedTuple):
+    """A slow call or activity; or a burst, with a call of the row that took most of its time."""
+
+    id: int
+    is_live: bool
+    key: bytes
+    caller: bytes
+    entry: int
+    ordinal: int
+    began_ns: int
+    took_ns: int
+    cpu_ns: int
+    burst_calls: int
+    """That row's calls in the burst; 0 if this is no burst."""
+    burst_calls_ns: int

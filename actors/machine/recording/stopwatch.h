@@ -1,0 +1,75 @@
+/* stopwatch: divides the time of the machine's thread among its methods and its other activities.
+ *
+ * It is always running for exactly one row, so the rows add up to the time that has passed. A call lasts until the next call
+ * or activity begins, which includes its guard, its hooks, its commit and the encoding of its reply.
+ *
+ * The precise clock costs a tenth of a quick command. So consecutive calls of one quick method share a lap, and only the
+ * coarse clock is read between them. Its next tick ends the lap, so a call of several milliseconds is always the last of its
+ * lap, and gets its time.
+ *
+ * What the clocks say reaches no actor and no state (I3, I7). Without memory for the rows, nothing is measured.
+ */
+#pragma once
+#include "conversions.h"
+
+/* The first rows. Keep them in the order of `Activity` in activities.py, which describes them. */
+enum activity {
+    ACTIVITY_IDLE, ACTIVITY_OVERHEAD, ACTIVITY_SYSTEM, ACTIVITY_TIMERS, ACTIVITY_GARBAGE, ACTIVITY_FORK, ACTIVITY_RELEASE,
+    ACTIVITY_RESTORE, ACTIVITY_OUTPUT, ACTIVITIES
+};
+
+/* `TimeRow` of activities.py. Other processes may read it at any time. */
+struct time_row {
+    uint64_t id, calls, spent_ns, max_ns, live_ns, slow_calls, running_since_ns, recent_ns;
+};
+
+enum { NAME_BYTES_MAX = 96, SLOW_LAPS_MAX = 32, QUICK_NS = 2000 };
+
+struct timed_call {
+    size_t row, key_bytes, caller_bytes;
+    int is_live;
+    uint64_t index, ordinal;
+    char key[NAME_BYTES_MAX], caller[NAME_BYTES_MAX];
+};
+
+/* `SlowLap` of activities.py. */
+struct slow_lap {
+    struct timed_call call;
+    uint64_t began_ns, took_ns, cpu_ns, burst_calls, burst_calls_ns;
+};
+
+/* A time in which the thread has hardly been idle. It holds up clients as one slow call does. */
+struct burst {
+    struct slow_lap so_far; /* with a long call of the row that has taken the most time */
+    uint64_t number, idle_ns, example_ns, cpu_before_ns;
+    struct burst_share { uint64_t number, calls, spent_ns; } *shares; /* by row */
+};
+
+struct stopwatch {
+    PyObject_HEAD
+    Py_buffer words, position;
+    struct time_row *rows; /* NULL: nothing is measured */
+    size_t rows_count;
+    struct timed_call running;
+    uint64_t lap_began_ns, lap_tick_ns, lap_calls;
+    uint64_t nested_ns; /* the part of the lap that handler_times.c has given to other rows */
+    uint64_t cpu_ns, cpu_read_ns;
+    uint64_t slow_ns; /* 0: no slow laps are kept */
+    struct burst burst;
+    size_t slow_count;
+    struct slow_lap slow[SLOW_LAPS_MAX];
+};
+
+extern PyTypeObject *stopwatch_type;
+extern PyType_Spec stopwatch_spec;
+
+uint64_t stopwatch_now_ns(void);
+/* Begin a call, at the position that the machine's cursor has. */
+void stopwatch_begin(struct stopwatch *self, size_t row, const void *key, size_t key_bytes, const char *caller,
+                     size_t caller_bytes, int is_live);
+void stopwatch_enter(struct stopwatch *self, enum activity activity);
+
+/* One writer, and readers who must not see half a word (I1). */
+static inline void publish_word(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }
+
+static inline int is_quick(const struct time_row *row) { return row->recent_ns && row->recent_ns < QUICK_NS; }

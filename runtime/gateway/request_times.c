@@ -1,0 +1,87 @@
+/* request_times: measures the time from a request's arrival to its answer, in any order of answers.
+ *
+ * Every answered request counts, so those that queue behind a stall weigh as much as they do for their clients. While few
+ * are waiting, each is timed. The more there are, the more of those that arrive next share the time of one: this bounds the
+ * memory and the cost. Whether a request is timed never depends on how long it takes.
+ *
+ * A refused request is not counted. One that is sent again while it waits keeps its first arrival.
+ */
+#include "connections.h"
+
+/* With each this many timed requests that wait, one more request shares each time. */
+enum { THINNING = 32 };
+/* After this long, the answer is taken to be lost, as in a change of the leader. */
+static const uint64_t LOST_NS = UINT64_C(600000000000);
+
+/* Never 0. Consecutive requests of a session get neighboring places in the table. */
+static uint64_t id_of(const uint8_t *slot, int is_query)
+{
+    const uint64_t odd = UINT64_C(0x9e3779b97f4a7c15);
+    uint64_t hash = (wire_u64(slot + WIRE_SESSION_OFFSET) + (uint64_t)is_query * odd) * odd;
+    hash = (hash ^ hash >> 32 ^ wire_u64(slot + WIRE_SESSION_OFFSET + 8)) * odd;
+    return ((hash ^ hash >> 32) + wire_u64(slot + WIRE_REQUEST_OFFSET)) | UINT64_C(1) << 63;
+}
+
+/* The machine's own queries are left out, since workers and exporters ask to be kept waiting. */
+static int is_query_of_the_app(const struct gateway *gateway, const uint8_t *slot)
+{
+    uint16_t number = wire_u16(slot + WIRE_COMMAND_BYTES - sizeof number);
+    const struct gateway_limits *limits = &gateway->limits;
+    return wire_u16(slot + WIRE_TAG_AT) || number == limits->query_as_number || number == limits->live_query_number;
+}
+
+void gateway_time_request(struct gateway *gateway, const uint8_t *slot)
+{
+    struct request_times *times = &gateway->request_times;
+    int is_query = wire_type(slot) == WIRE_QUERY;
+    if (is_query && !is_query_of_the_app(gateway, slot))
+        return;
+    struct timed_request *latest = times->latest[is_query];
+    if (latest && latest->count <= times->waiting / THINNING) {
+        latest->count++;
+        return;
+    }
+    uint64_t id = id_of(slot, is_query), place = id % TIMED_REQUESTS_MAX;
+    if (times->ids[place]) {
+        times->unplaced[is_query] += times->ids[place] != id;
+        return;
+    }
+    times->ids[place] = id;
+    times->requests[place] = (struct timed_request){gateway->now_ns, 1 + times->unplaced[is_query]};
+    times->latest[is_query] = &times->requests[place];
+    times->unplaced[is_query] = 0;
+    times->waiting++;
+}
+
+static void forget(struct request_times *times, uint64_t place)
+{
+    times->ids[place] = 0;
+    times->waiting--;
+    for (int is_query = 0; is_query < 2; is_query++)
+        if (times->latest[is_query] == &times->requests[place])
+            times->latest[is_query] = NULL;
+}
+
+void gateway_time_answer(struct gateway *gateway, const uint8_t *slot)
+{
+    struct request_times *times = &gateway->request_times;
+    struct gateway_report *report = &gateway->report;
+    int is_refused = wire_type(slot) == WIRE_REFUSED;
+    int is_query = is_refused ? wire_u16(slot + WIRE_TAG_AT) >> 8 == WIRE_QUERY : wire_type(slot) == WIRE_ANSWER;
+    uint64_t id = id_of(slot, is_query), place = id % TIMED_REQUESTS_MAX;
+    if (times->ids[place] != id)
+        return;
+    const struct timed_request *request = &times->requests[place];
+    if (!is_refused && report->measured < TIMED_REQUESTS_MAX && gateway->now_ns >= request->arrived_ns)
+        report->latencies[report->measured++] =
+            (struct latency){gateway->now_ns - request->arrived_ns, request->count, (uint32_t)is_query};
+    forget(times, place);
+}
+
+void gateway_expire_request_times(struct gateway *gateway)
+{
+    struct request_times *times = &gateway->request_times;
+    for (uint64_t place = 0; times->waiting && place < TIMED_REQUESTS_MAX; place++)
+        if (times->ids[place] && gateway->now_ns >= times->requests[place].arrived_ns + LOST_NS)
+            forget(times, place);
+}

@@ -1,0 +1,84 @@
+"""The records of the slow log, and their wording. None of this is replicated.
+
+Logic makes those for its own thread (runtime/logic/slow_calls.py), and the supervisor makes the
+others and keeps them all (runtime/supervisor/slow_log.py).
+"""
+
+import time
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from ...actors.protocol.plain_text import one_line
+
+SLOW_MS = 100
+"""The default threshold."""
+CORE_WAIT = "wait for a core"
+
+
+class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Something that has held up a process for longer than the threshold."""
+
+    began_s: float
+    """By the wall clock."""
+    process: str
+    kind: str
+    """Such as "command", "live query", "sync" or "garbage collection"."""
+    took_ms: float
+    cpu_ms: float | None = None
+    method: str | None = None
+    key: str | None = None
+    """As Python writes it."""
+    caller: str | None = None
+    position: str | None = None
+    """INDEX.ORDINAL; for a query, the index of the last entry before it."""
+    burst_calls: int = 0
+    """If no single call was slow: how often the method ran that took the most time. The key, the
+    caller and the position are those of one of its calls."""
+    burst_calls_ms: float = 0.0
+    omitted: int = 0
+    """How many events before this one were left out, to limit the rate."""
+
+    @property
+    def is_replayable(self) -> bool:
+        """Whether the log has this call."""
+        return "." in (self.position or "")
+
+    def line(self) -> str:
+        """The time and the sentence."""
+        began = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(self.began_s))
+        return f"{began} UTC {self.sentence()}"
+
+    def sentence(self) -> str:
+        """What took how long."""
+        took = f"{self.took_ms:,.0f} ms"
+        if self.cpu_ms is not None:
+            took += f" (CPU {self.cpu_ms:,.0f} ms)"
+        if self.kind == CORE_WAIT:
+            text = f"{self.process} waited {took} for a core"
+        elif self.burst_calls:
+            what = f"{self.burst_calls:,} calls of {self.method}" if self.method else self.kind
+            text = f"a burst kept logic busy for {took}, {self.burst_calls_ms:,.0f} ms in {what}"
+            if self.method:
+                text += f", such as the {self.kind} {self._call()}"
+        elif self.method:
+            text = f"{self.kind} {self.method} took {took} {self._call()}"
+        else:
+            text = f"{self.kind} took {took} in {self.process}"
+        if self.omitted:
+            text += f" ({self.omitted:,} earlier lines omitted)"
+        return one_line(text)
+
+    def _call(self) -> str:
+        parts = [f"at {self.position}" if self.is_replayable else f"after entry {self.position}"]
+        if self.key is not None:
+            parts.append(f"key {self.key}")
+        if self.caller:
+            parts.append(f"caller {self.caller!r}")
+        return ", ".join(parts)
+
+
+def slow_events(status: Mapping[str, Any]) -> list[SlowEvent]:
+    """The latest events in a replica's status, the oldest first."""
+    return msgspec.convert(status.get("slow") or (), list[SlowEvent])
