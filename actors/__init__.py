@@ -23,7 +23,8 @@ ledger.py, tickets.py, cache/, cards/, exchange/, fx/ and game/ only lead type c
 
 runtime/public/names.py says which names are public. The modules at this level never move, since the
 sources that logs store may import them: limits.py, errors.py, base_error.py and float_functions.py,
-besides those above. lazy_imports.py carries out an app's lazy imports, class_scope.py reads its
+besides those above. lazy_imports.py carries out an app's lazy imports, own_packages.py marks
+its further packages, class_scope.py reads its
 annotations, app_warnings.py and limit_warnings.py warn its author, and rejections.py carries its errors
 to clients. The rest of the implementation is in the folders:
 

@@ -34,8 +34,10 @@ from .limit_warnings import RESULT_REMEDY
 from .limits import OUTSIDE_BYTES_MAX, RAISED_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
+from .own_packages import declare_own
 from .plain.contents import Contents
 from .plain.mentions import classes_named_by
+from .plain.migration_order import check_predecessors_exist, migrations_among
 from .plain.stray_migrations import mark_picked_up, stray_migrations
 from .post import KEY_TYPES, Returned, decode_post
 from .protocol import wordings
@@ -98,6 +100,7 @@ class App:
         strict_releases: bool = False,
         removed: str | Iterable[str] = (),
         past_migrations: str | Iterable[str] = (),
+        packages: str | Iterable[str] = (),
     ) -> None:
         """Check the actor types and build their routes. Besides `actors` and `name`, it accepts:
 
@@ -115,6 +118,8 @@ class App:
         - `removed`: what the app no longer has, so that its stored values may be dropped: actor
           classes, and parts of any class, as in `["PickWave", "Parcel.scans"]`.
         - `past_migrations`: the names of the migrations that a cluster with data must already have run.
+        - `packages`: your other top-level packages that handlers use, as in a workspace. Their modules
+          become part of the build.
         """
         if build is not None and not (build.isprintable() and 0 < len(build) <= BUILD_MAX):
             raise DefinitionError(
@@ -131,6 +136,8 @@ class App:
         self.name = name
         self.build = build
         self.corrections = corrections
+        self.packages = listed_names(packages, "App(packages=...)")
+        declare_own(self.packages)
         self._contents = Contents(actors, functions, self.namespace)
         if not self._contents.actors:
             raise DefinitionError(f"App {name!r} has no actors")
@@ -170,6 +177,7 @@ class App:
             return
         if self.past_migrations and not is_strict:
             raise DefinitionError("App(past_migrations=...) needs strict_releases=True")
+        check_predecessors_exist(self.migrations, self.past_migrations)
         if self.removed:
             check_are_gone(self.removed, self.shared_schema())
         if is_strict and (strays := self.stray_migrations()):
@@ -213,6 +221,7 @@ class App:
         self._renumbered: App | None = None  # The last copy that `numbered` has made.
         for cls, declared in self._contents.actors:
             self._add_actor(cls, declared)
+        self._share_effects_of_functions()
         self._boxed_ids = {id for id, cls in self.messages.items() if is_boxed(cls)}
         effects = [route for route in self.results.values() if route.method.kind == "on_result"]
         # The results that each effect may have: classes by its class, and ids by its id.
@@ -221,11 +230,7 @@ class App:
             route.message_id: [self.id_of(cls) or 0 for cls in self._result_classes[route.message]]
             for route in effects
         }
-        self.migrations = {
-            route.method.name: route
-            for route in self.commands.values()
-            if "__migration__" in vars(route.message)
-        }
+        self.migrations = migrations_among(self.commands.values())
         """By name, in the order in which they run."""
         # By upper-case name.
         self.resp_commands: dict[str, RespCommand] = resp_commands_of(self._resp, self.route_for)
@@ -381,7 +386,8 @@ class App:
         """All classes as plain values (schema/schema.py), and `also` these message classes."""
         messages = {**self.messages, **also}
         routes = self.commands | self.queries | self.timers
-        schema = schema_of(self.name, messages, self.actor_types, routes, self.results, self.ids)
+        results = self.results.keys() - self.shared_results
+        schema = schema_of(self.name, messages, self.actor_types, routes, results, self.ids)
         for route in self.migrations.values():
             schema["messages"][str(route.message_id)]["migration"] = True
         return schema
@@ -499,6 +505,17 @@ class App:
         self.results[actor.id, id] = Route(
             method.message, id, actor, method, self._decoders[id], {NoneType: 0}, versions
         )
+
+    def _share_effects_of_functions(self) -> None:
+        """A function may start its effects through the context of any plain actor."""
+        self.shared_results = set[tuple[int, int]]()
+        """The keys that this adds to `results`. In the schema, they would rename existing builds."""
+        plain = [self._types[cls] for cls, declared in self._contents.actors if declared.names]
+        for route in [each for each in self.results.values() if each.actor.is_keyless]:
+            for actor in plain:
+                if (actor.id, route.message_id) not in self.results:
+                    self._add_result(actor, route.method)
+                    self.shared_results.add((actor.id, route.message_id))
 
     def _add_route(self, actor: ActorType, method: Method) -> None:
         existing = self._routes.get(method.message)

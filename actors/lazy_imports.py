@@ -15,6 +15,7 @@ from typing import Any, cast
 
 from .class_scope import PLACEHOLDER
 from .errors import DefinitionError
+from .own_packages import is_declared_own
 from .protocol.file_paths import is_installed
 from .protocol.rules import Definitions
 
@@ -107,7 +108,7 @@ def _is_own(module: str, packages: set[str]) -> bool:
     top = _top(module)
     if top == OWN or top in sys.stdlib_module_names:
         return False
-    if top in packages:
+    if top in packages or is_declared_own(top):
         return True
     with suppress(ImportError, ValueError):
         if (spec := find_spec(top)) is not None:

@@ -33,6 +33,12 @@ class MigrationMark:
     repeatable: bool
     overtakes: tuple[str, ...]
     after_rollback: str | None
+    after: tuple[str, ...]
+
+    @property
+    def on_return(self) -> str | None:
+        """`after_rollback`, which `repeatable` also sets in a strict app."""
+        return self.after_rollback or ("run" if self.repeatable else None)
 
 
 @overload
@@ -45,6 +51,7 @@ def migration(
     repeatable: bool = False,
     overtakes: str | Iterable[str] = (),
     after_rollback: Literal["run", "skip"] | None = None,
+    after: str | Iterable[str] = (),
 ) -> Callable[[F], F]: ...
 def migration(
     function: Any = None,
@@ -55,6 +62,7 @@ def migration(
     repeatable: bool = False,
     overtakes: str | Iterable[str] = (),
     after_rollback: Literal["run", "skip"] | None = None,
+    after: str | Iterable[str] = (),
 ) -> Any:
     """Mark a function that runs once, as a transaction, when an upgrade activates its build.
 
@@ -71,17 +79,20 @@ def migration(
     active. The log knows it by its name, and a new cluster does not run it. It gets the context if
     it has a parameter of type `Context`.
 
+    `after`: the names of the migrations that run first, if a cluster gets them in the same release.
+
     `was`: its former name, after a rename. `again`: it is meant to run although a migration with
     the same code has run before. Without one of these, such a build is refused.
 
     With `App(strict_releases=True)`, two more options each overrule a refusal. `overtakes`: the
     migrations whose unfinished backfills it need not wait for. `after_rollback`: whether to "run" it
-    again or to "skip" it, if it returns after a rollback.
+    again or to "skip" it, if it returns after a rollback or a revert.
 
     `repeatable` is superseded by `after_rollback="run"`, and means the same in a strict app. In any
     other app, it lets the migration run once more if a rollback has dropped what it wrote.
     """
     overtaken = listed_names(overtakes, "@migration(overtakes=...)")
+    earlier = listed_names(after, "@migration(after=...)")
     if after_rollback not in ("run", "skip", None):
         raise DefinitionError(
             f'@migration(after_rollback={after_rollback!r}): write "run" or "skip"'
@@ -94,16 +105,22 @@ def migration(
                 f"{function.__qualname__}: a @migration is a function outside of any class, whose only "
                 "parameter may be a Context"
             )
+        # By the time of an upgrade, its file may hold other code.
         cast(Any, method.message).__migration__ = MigrationMark(
-            _source_of(inspect.unwrap(function)), again, repeatable, overtaken, after_rollback
+            source_of(inspect.unwrap(function)),
+            again,
+            repeatable,
+            overtaken,
+            after_rollback,
+            earlier,
         )
         return method
 
     return decorate if function is None else decorate(function)
 
 
-def _source_of(function: FunctionType) -> str:
-    """It is read during the import: by the time of an upgrade, the file may hold other code."""
+def source_of(function: FunctionType) -> str:
+    """The definition of a function; empty if its module has no source."""
     code, module, lines = function.__code__, function.__globals__, list[str]()
     with suppress(KeyError, AttributeError, ImportError):
         spec = module["__spec__"]

@@ -277,7 +277,9 @@ def versions_of(cls: type, version: int, oldest: int) -> Versions:
             )
         if step in steps:
             raise DefinitionError(
-                f"{where} and {owner}.{steps[step][0]} both upcast from version {step}; keep one"
+                f"{where} and {owner}.{steps[step][0]} both upcast from version {step}. If they come "
+                "from two branches, leave the one that a cluster has run as it is, give the other "
+                f"from_version={version}, and raise the version of {owner} to {version + 1}"
             )
         steps[step] = name, lift
     missing = next((step for step in range(oldest, version) if step not in steps), None)

@@ -169,9 +169,10 @@ def _fill_in_app(arguments: ArgumentCollection) -> None:
 
 
 def _with_checked_app(arguments: list[str]) -> list[str]:
-    """Give a bare `upgrade --check` the configured app, since the parser requires a value."""
-    if arguments[:1] == ["upgrade"] and "--check" in arguments:
-        at = arguments.index("--check") + 1
+    """Give a bare `upgrade --check` or `--wait` the configured app: the parser requires a value."""
+    option = next((each for each in arguments if each in ("--check", "--wait")), None)
+    if arguments[:1] == ["upgrade"] and option:
+        at = arguments.index(option) + 1
         if (at == len(arguments) or arguments[at].startswith("-")) and (app := _configured_app()):
             return [*arguments[:at], app.value, *arguments[at:]]
     return arguments

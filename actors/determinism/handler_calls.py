@@ -34,6 +34,7 @@ from typing import Any
 from .. import _native
 from .._native import CHECKED_CALLS, PORTABLE_FLOATS
 from ..app_warnings import Place, running_line, warn
+from ..own_packages import is_declared_own
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import RefusedCall
 from ..protocol.file_paths import is_installed
@@ -281,7 +282,8 @@ def _is_library(frames: list[FrameType]) -> bool:
     """
     if not frames or not is_installed(frames[0].f_code.co_filename):
         return False
-    return _package(frames[0]) not in _application_packages
+    package = _package(frames[0])
+    return package not in _application_packages and not is_declared_own(package)
 
 
 def _may_cache(frame: FrameType) -> bool:

@@ -18,6 +18,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, NoReturn, Self
 
 from ..errors import ContextMisuse
+from ..own_packages import is_declared_own
 from ..protocol.file_paths import is_installed
 
 KEY_BYTES = 32
@@ -90,7 +91,7 @@ def uses_secure_rng(actors: Iterable[type]) -> bool:
         if top == OWN:  # A bundled app.
             return name in roots and name.count(".") > 1 and not name.endswith(".actor")
         file = getattr(sys.modules.get(name), "__file__", None) or ""
-        return top in packages or not is_installed(file)
+        return top in packages or is_declared_own(top) or not is_installed(file)
 
     while pending:
         candidate = pending.pop()

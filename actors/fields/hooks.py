@@ -18,6 +18,7 @@ import attrs
 
 from .. import _native
 from ..app_warnings import warn
+from ..codec.former_names import former_names_of
 from ..codec.integers import decoder, encode
 from ..codec.records import HOOKS, field_names
 from ..protocol.entry_rules import RUNNING_ENTRY
@@ -44,8 +45,8 @@ class Decoding:
     """Class variables are safe: one thread runs all handlers of a process."""
 
     source: ClassVar[DataOrigin] = DataOrigin.OTHER
-    stored: ClassVar[Mapping[str, Collection[str]]] = {}
-    """By name of class, the fields that another build has written. Any others are new."""
+    stored: ClassVar[Mapping[str, Mapping[str, Collection[str]]]] = {}
+    """By name of class, the fields that another build has written, with their former names."""
 
 
 @contextmanager
@@ -54,7 +55,8 @@ def decoding_other_build(schema: Mapping[str, Any]) -> Generator[None]:
     before, classes = (Decoding.source, Decoding.stored), schema.get("classes", {})
     Decoding.source = DataOrigin.OTHER_BUILD
     Decoding.stored = {
-        name: {field["name"] for field in body["fields"]} for name, body in classes.items()
+        name: {field["name"]: field.get("was", ()) for field in body["fields"]}
+        for name, body in classes.items()
     }
     try:
         yield
@@ -174,7 +176,17 @@ class Hook:
                 if sent is not UNSET and self.computed.get(name, sent) != sent:
                     self.warn_of_overwriting(instance, name, sent, "a client sent")
         else:
-            self.run(instance, Decoding.stored.get(self.cls.__name__, self.names).__contains__)
+            self.run(instance, self._is_stored)
+
+    def _is_stored(self, name: str) -> bool:
+        """Whether the build that wrote the object had this field, under any name."""
+        stored = Decoding.stored.get(self.cls.__name__)
+        if stored is None or name in stored:
+            return True
+        if not RUNNING_ENTRY.rules.hooks_follow_renames:
+            return False
+        is_renamed = any(former in stored for former in former_names_of(self.cls).get(name, ()))
+        return is_renamed or any(name in former_names for former_names in stored.values())
 
     def warn_of_overwriting(self, instance: object, name: str, old: object, origin: str) -> None:
         """It has replaced a value that somebody chose."""

@@ -25,7 +25,9 @@ NO_DEADLINE = -1
 
 def describe_effects(app: App, index: EffectIndex, numbers: Mapping[Route, int]) -> dict[str, Any]:
     """A `struct effect_calls`. `numbers` are those by which C knows the routes."""
-    routes = filter(_is_simple, app.results.values())
+    # Python asks the rules whether a shared effect may be started.
+    own = (route for ids, route in app.results.items() if ids not in app.shared_results)
+    routes = filter(_is_simple, own)
     return {
         "simple": tuple(_describe(app, route, numbers[route]) for route in routes),
         "index": index,

@@ -7,6 +7,7 @@ pickling.py      lets `pickle` find those classes
 mentions.py      finds the events and effects that an actor's code names
 unsent.py        refuses statements that build a message and drop it
 missing_actor.py what `at` returns for an actor that has to be created explicitly
+migration_order.py  the order in which migrations run
 stray_migrations.py finds the migrations that no App has picked up
 proxy.py         what a client's `at` returns
 

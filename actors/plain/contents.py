@@ -52,6 +52,8 @@ class Contents:
         self.messages = dict.fromkeys(
             message for _, declared in self.actors for message in _messages(declared)
         )
+        _check_names_differ({cls: declared.names for cls, declared in self.actors})
+        _check_names_differ({cls: message_names(cls) for cls in self.messages})
         self.claims = [
             *(
                 Claim(
@@ -82,6 +84,18 @@ class Contents:
             declaration(cls), methods=tuple(function.declared for function in functions)
         )
         self.actors.append((cls, _with_mentions(declared, functions)))
+
+
+def _check_names_differ(names_by_class: dict[type, tuple[str, ...]]) -> None:
+    """Refuse namesakes from two modules. The table of ids would too, but it knows no modules."""
+    owners: dict[str, type] = {}
+    for cls, names in names_by_class.items():
+        other = owners.setdefault(names[0], cls) if names else cls
+        if other.__module__ != cls.__module__:
+            raise DefinitionError(
+                f"{other.__module__}.{other.__qualname__} and {cls.__module__}.{cls.__qualname__} "
+                "have the same name: give the newer one a name that was never used"
+            )
 
 
 def _is_function(thing: object) -> bool:

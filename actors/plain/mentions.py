@@ -15,6 +15,7 @@ from typing import Any, cast
 from .. import _native
 from ..lazy_imports import names_in, values_named
 from ..message import is_message
+from ..own_packages import is_declared_own
 from ..protocol.file_paths import is_installed
 from ..protocol.rules import Definitions
 
@@ -72,7 +73,7 @@ def _package(thing: object) -> str:
 
 def is_library(thing: object, packages: set[str]) -> bool:
     """An installed application has its own package; any other may have modules next to it."""
-    if _package(thing) in packages:
+    if _package(thing) in packages or is_declared_own(_package(thing)):
         return False
     file = getattr(sys.modules.get(_module(thing)), "__file__", None)
     package = _package(thing).partition(".")[0]

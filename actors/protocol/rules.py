@@ -354,6 +354,16 @@ class Rules:
     unset_fields_hidden = Rule(12)
     """For a missing actor, an `allow` function that reads a field without a default refuses the
     caller. Before, it could compare that field's placeholder, or list it among the callers."""
+    past_migrations_return = Rule(12)
+    """A migration that the active build lists in `past_migrations`, and that a release brings back,
+    obeys `after_rollback`, and needs it if that release also takes a name off `removed`
+    (machine/upgrade/judging/migration_rules.py). Before, it was skipped."""
+    hooks_follow_renames = Rule(12)
+    """A field that a hook initializes keeps its stored value when `Was` renames it. Before, it
+    counted as new, so the hook overwrote it."""
+    function_effects_shared = Rule(12)
+    """A function may start an effect through the context of any plain actor. Before, that failed
+    unless the actor's own code named the effect."""
 
 
 def __getattr__(name: str) -> int:

@@ -6,6 +6,7 @@ later_imports.py      keeps the modules that a long-running client has not impor
 environment_reads.py  finds the environment variables that it reads
 app_build.py          which version of the application's code this is
 code_hash.py          the hash of that code, which names the build
+source_warnings.py    the mistakes that only the source files show
 first_release/        recognizes and replays builds of the first release, whose logs have no sources
 source_archive.py     the sources of a build, as the log keeps them
 data_files.py         finds the data files that are kept with them
@@ -13,4 +14,5 @@ libraries.py          records the versions of a build's libraries, and names tho
 archive_finder.py     imports a build's modules from the log, in a directory of their own
 import_effects.py     keeps the side effects of that import away from the running build
 build_loader.py       loads the application of a build that the log names
+other_release.py      imports another release beside the current one, for tests
 """

@@ -39,7 +39,7 @@ def _build_by_name(app: App, module: str | None, code: Code) -> Build:
     if named is not None:
         return Build((named,))
     name = code_hash(app, module, code)
-    if code.has_schedules or not matches_first_release(app):
+    if code.has_schedules or app.packages or not matches_first_release(app):
         return Build((name,))
     try:
         return Build((name, first_name(app, module)))

@@ -77,6 +77,8 @@ class BuildLoader:
 
     omitted: list[str] = field(factory=list[str], init=False)
     """The data files for which the log has no room."""
+    code: Code = field(factory=Code, kw_only=True)
+    """The modules of the offered build."""
     scratch: Path | None = field(default=None, kw_only=True)
     """Where builds from the log get their directories; by default a temporary one."""
     code_name: str = field(default="", init=False)
@@ -112,7 +114,9 @@ class BuildLoader:
         """
         code = Code()
         build = build_of(app, name.partition(":")[0], code)
-        loader = cls(app, BuildRecord(build.text, NEWEST), directory, name, scratch=scratch)
+        loader = cls(
+            app, BuildRecord(build.text, NEWEST), directory, name, scratch=scratch, code=code
+        )
         loader.code_name = str(build)
         bytes_max = min(BYTES_MAX, parts_max * part_bytes_for(entry_bytes_max))
         try:
@@ -125,7 +129,7 @@ class BuildLoader:
         except OperatorError as error:
             loader.unkept = str(error)
             return loader
-        _resolve_annotations(app, archive.modules)
+        resolve_annotations(app, archive.modules)
         if tried:
             inputs = packed + ascii((build.text, import_of(app).files)).encode()
             loader.unkept = _unless_passed(
@@ -241,7 +245,7 @@ class BuildLoader:
         except Exception as error:
             reason = " ".join(traceback.format_exception_only(error)[-1].split())
             raise ImportError(reason) from error
-        _resolve_annotations(app, finder.imported)
+        resolve_annotations(app, finder.imported)
         if archive.extras.decimal is not None:
             setcontext(archive.extras.decimal.make())
         self._unkept_reads = []
@@ -349,7 +353,7 @@ def _unless_passed(trial: Callable[[], str], inputs: bytes, note: Path | None) -
     return failure
 
 
-def _resolve_annotations(app: App, names: Collection[str]) -> None:
+def resolve_annotations(app: App, names: Collection[str]) -> None:
     """Resolve the string annotations of all classes in these modules. Resolving them later would
     look in `sys.modules`, which may hold another build by then."""
     # Functions may have made the classes that the App knows.

@@ -3,7 +3,8 @@
 The hash covers the classes that the app lists (its schema), and the statements of each module that
 the app uses. These are the modules that define its classes, its own module, and all modules that
 they import from the same directory, at any depth, including `import` within functions and modules
-that were imported by computed names while the app was loaded.
+that were imported by computed names while the app was loaded. The packages in `App(packages=...)`
+count as part of that directory.
 
 The hash does not depend on comments, docstrings, formatting, file names and locations, the order of
 adjacent imports, leftfold's own code, or the version of Python. A module is identified by its position
@@ -25,6 +26,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
+from importlib.util import find_spec
 from operator import itemgetter
 from pathlib import Path
 from types import ModuleType
@@ -73,6 +75,8 @@ def code_hash(app: App, module: str | None = None, code: "Code | None" = None) -
             digest.update(f"{_number(shipped)}\n".encode())
         else:
             code.add_loaded(sys.modules[name])
+    for package in app.packages:
+        code.add_package(package)
     for word in code.words():
         digest.update(word.encode() + b"\n")
     if code.has_schedules:
@@ -167,6 +171,20 @@ def _root_of(name: str, file: Path) -> ImportRoot:
     return ImportRoot([module, *module.parents][len(parts) - 1], parts[0])
 
 
+def roots_of(package: str) -> list[ImportRoot]:
+    """Where the sources of a top-level package or module are. It is not imported."""
+    try:
+        spec = find_spec(package)
+    except (ImportError, ValueError):
+        return []
+    if spec is None:
+        return []
+    if spec.submodule_search_locations is not None:
+        return [ImportRoot(Path(folder), package) for folder in spec.submodule_search_locations]
+    file = Path(spec.origin or "")
+    return [ImportRoot(file.with_suffix(""), package)] if file.suffix == ".py" else []
+
+
 @frozen
 class AppModule:
     """A module of the app."""
@@ -197,6 +215,9 @@ class Code:
     sources: list[AppModule] = field(factory=list[AppModule], init=False)
     has_schedules: bool = field(default=False, init=False)
     """Whether `words` has found `context.schedule`."""
+    other_imports: set[str] = field(factory=set[str], init=False)
+    """The top-level names of the imports that `words` has not followed."""
+    _declared: list[ImportRoot] = field(factory=list[ImportRoot], init=False)
     _numbers: dict[Path, int] = field(factory=dict[Path, int], init=False)
 
     def add_loaded(self, module: ModuleType) -> None:
@@ -210,6 +231,20 @@ class Code:
         name = file.stem if module.__name__ == "__main__" else module.__name__
         self._number(AppModule(name, file, _root_of(name, file)))
 
+    def add_package(self, name: str) -> None:
+        """Follow the imports of this package too."""
+        for root in roots_of(name):
+            self._declared.append(root)
+            if file := root.find(name):
+                self._number(AppModule(name, file, root))
+
+    def _find(self, source: AppModule, name: str) -> AppModule | None:
+        """The module that `source` imports by that name, if it belongs to the app."""
+        for root in self._declared:
+            if file := root.find(name):
+                return AppModule(name, file, root)
+        return source.sibling(name)
+
     def words(self) -> Iterator[str]:
         """The statements of all modules as words, one module after another; each is followed by
         those that it imports."""
@@ -219,7 +254,7 @@ class Code:
             done += 1
             yield f"module {done}"
             self._add_packages(source)
-            yield from self._words(source, _statements(source.file))
+            yield from self._words(source, statements_in(source.file))
             if done == len(self.sources):
                 self._add_computed()
 
@@ -240,7 +275,7 @@ class Code:
         parts = source.name.split(".")
         for end in range(1, len(parts)):
             package = source.sibling(".".join(parts[:end]))
-            if package is not None and _statements(package.file):
+            if package is not None and statements_in(package.file):
                 self._number(package)
 
     def _add_computed(self) -> None:
@@ -254,7 +289,7 @@ class Code:
             # Most modules are elsewhere, which shows without a look at the disk.
             for root in (root for root in roots if root.directory.name in path):
                 file = Path(path)
-                if file not in self._numbers and root.find(name) == file and _statements(file):
+                if file not in self._numbers and root.find(name) == file and statements_in(file):
                     self._number(AppModule(name, file, root))
 
     def _words(self, source: AppModule, statements: list[ast.stmt]) -> Iterator[str]:
@@ -281,15 +316,17 @@ class Code:
 
     def _target(self, source: AppModule, origin: str, name: str) -> str:
         """What an import refers to: `name` in the module `origin`, or the whole module."""
-        module = source.sibling(f"{origin}.{name}") if name else None
+        module = self._find(source, f"{origin}.{name}") if name else None
         if module is not None:
             return f"module {self._number(module)}"
-        module = source.sibling(origin)
+        module = self._find(source, origin)
         if module is not None:
             origin = f"module {self._number(module)}"
         elif origin.partition(".")[0] == OWN:
             shipped = _shipped(f"{origin}.{name}")
             origin = _number(shipped) if shipped else OWN
+        else:
+            self.other_imports.add(origin.partition(".")[0])
         return f"{origin}.{name}" if name else origin
 
 
@@ -299,7 +336,7 @@ def _is_schedule(node: ast.AST) -> bool:
     return getattr(node.value, "id", getattr(node.value, "attr", "")) in ("context", "ctx")
 
 
-def _statements(file: Path) -> list[ast.stmt]:
+def statements_in(file: Path) -> list[ast.stmt]:
     """The statements of a source file; its whole text if this version of Python cannot parse it."""
     source = file.read_bytes()
     try:

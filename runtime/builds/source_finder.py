@@ -9,7 +9,7 @@ import sys
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib.machinery import ModuleSpec, SourceFileLoader
-from importlib.util import spec_from_file_location
+from importlib.util import decode_source, spec_from_file_location
 from pathlib import Path
 from types import CodeType, ModuleType
 
@@ -26,6 +26,10 @@ class SourceLoader(SourceFileLoader):
     def __init__(self, fullname: str, path: str) -> None:
         super().__init__(fullname, path)
         self.source = self.get_data(path)
+
+    def get_source(self, fullname: str) -> str:
+        """The text that it runs."""
+        return decode_source(self.source)
 
     def get_code(self, fullname: str) -> CodeType:
         """Compile the module."""

@@ -8,6 +8,7 @@ from ...actors.machine.legacy.releases.migration_history import MigrationHistory
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.activation import ABORTED
 from ...actors.machine.upgrade.predicting import advice
+from ...actors.machine.upgrade.predicting.conversion_check import release_findings
 from ..replica.reporting import reporting
 
 
@@ -35,6 +36,9 @@ def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]]
             warnings = list(_of_rollback(old, machine))
         else:
             warnings = advice.warnings_in(machine.release) + advice.advice_for(machine.app)
+            warnings += (
+                each.sentence for each in release_findings(old, machine.app, machine.migrated)
+            )
         for warning in warnings:
             report({"warning": warning})
 

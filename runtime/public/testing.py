@@ -5,6 +5,7 @@ from leftfold.actors.errors import StrictViolation
 from leftfold.actors.invariants import BrokenInvariant
 from leftfold.actors.simulation.scenario import Scenario
 from leftfold.actors.testing import CommandFailed, Folded, UpgradeRefused, carry
+from leftfold.runtime.builds.other_release import import_release
 from leftfold.runtime.fix.testing import FixMember
 from leftfold.tools.simulation.replayers import Nondeterminism, check_determinism
 from leftfold.tools.simulation.simulate import Simulation, SimulationFailed, simulate
@@ -24,5 +25,6 @@ __all__ = [
     "UpgradeRefused",
     "carry",
     "check_determinism",
+    "import_release",
     "simulate",
 ]

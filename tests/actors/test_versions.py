@@ -70,7 +70,7 @@ REFUSED = {
     ),
     "two": (
         "@message(id=1, version=1)\nclass M:\n    a: int\n" + GOOD + GOOD.replace("lift", "other"),
-        "M.other and M.lift both upcast from version 0; keep one",
+        "M.other and M.lift both upcast from version 0. If they come from two branches",
     ),
     "not static": (
         "@message(id=1, version=1)\nclass M:\n    a: int\n"

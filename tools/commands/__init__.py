@@ -26,7 +26,8 @@ bench.py  doctor.py                          measure and check this machine
 Some files are parts of a command: run_membership.py bootstraps or joins a cluster, run_display.py
 shows a replica's events, dev_files.py and dev_processes.py are what `leftfold dev` watches and runs,
 dev_ports.py finds its port clashes, dev_check.py checks a save, dev_replica.py serves it,
-upgrade_report.py prints the result of `leftfold upgrade --check`, log_stat.py is `leftfold log stat`,
+upgrade_report.py prints the result of `leftfold upgrade --check`, upgrade_wait.py is its `--wait`,
+log_stat.py is `leftfold log stat`,
 demo_cluster.py is the three-replica demo, demo_web.py and demo_fx.py are the browser demos, which
 share demo.css and demo.js, and profile.html is the page that `leftfold profile` fills in.
 

@@ -23,6 +23,7 @@ from cyclopts import Parameter
 from ...actors import App
 from ...actors.errors import DefinitionError
 from ...actors.machine.upgrade.predicting.advice import advice_for
+from ...actors.machine.upgrade.predicting.older_clients import client_warnings
 from ...actors.machine.upgrade.predicting.rollback_conditions import (
     Condition,
     full_schema,
@@ -31,12 +32,13 @@ from ...actors.machine.upgrade.predicting.rollback_conditions import (
 from ...actors.machine.upgrade.predicting.schema_check import (
     check_saved,
     findings_for,
-    refused_arguments,
+    is_frozen,
     to_freeze,
 )
-from ...actors.schema.compatibility import Incompatibility, decode_schema, is_named
+from ...actors.schema.compatibility import Incompatibility, compare, decode_schema, is_named
 from ...actors.schema.schema import reply_text, text_of
 from ...runtime.builds.load_app import load_app
+from ...runtime.builds.source_warnings import code_of, source_warnings, unused_functions
 from ...runtime.errors import OperatorError
 from ..terminal.plurals import counted
 
@@ -67,14 +69,14 @@ def freeze(
         Print one JSON object.
     """
     loaded = load_app(app)
-    old = _read(file) if file.exists() else None
+    old = read_schema(file) if file.exists() else None
     try:
         loaded = loaded if old is None else _numbered(loaded, old, file)
     except OperatorError:
         if not accept:
             raise
         old = None
-    findings = [] if old is None else findings_for(old, loaded)
+    findings = [] if old is None else _findings(old, loaded, app)
     breaks = any(item.breaks for item in findings)
     if breaks and not accept:
         _report(findings, json, compatible=False, frozen=False)
@@ -100,7 +102,8 @@ def freeze(
 def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     """Compare the app with the frozen schema; exit code 1 if the app would misread or drop stored data.
 
-    It also says what could prevent a rollback. It has no data, so it judges the types, and tries
+    It also warns of what would break older clients or prevent a rollback, and of upcasters and
+    migrations that would be skipped or reordered. It has no data, so it judges the types, and tries
     upcasters on samples; `leftfold upgrade --check` judges the stored values.
 
     Parameters
@@ -118,21 +121,20 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
             f"There is no {file}: write it with `leftfold schema freeze {app} --file {file}`, and "
             "commit it."
         )
-    old = _read(file)
+    old = read_schema(file)
     loaded = _numbered(loaded, old, file)
-    findings = findings_for(old, loaded)
-    findings += refused_arguments(old, loaded)
+    findings = _findings(old, loaded, app)
     findings += (Incompatibility("app", 0, False, advice) for advice in advice_for(loaded))
     breaks = any(finding.breaks for finding in findings)
-    is_frozen = to_freeze(old, loaded) == old
+    is_current = is_frozen(old, loaded)
     conditions = rollback_conditions(old, full_schema(loaded))
     listed = [asdict(condition) for condition in conditions]
     way_back = {} if breaks else {"rollback_conditions": listed}
-    _report(findings, json, compatible=not breaks, frozen=is_frozen, **way_back)
+    _report(findings, json, compatible=not breaks, frozen=is_current, **way_back)
     if not json and not breaks:
-        if not is_frozen:
+        if not is_current:
             _print_way_back(conditions)
-        rest = "" if is_frozen else f"; {file} is out of date: run `leftfold schema freeze {app}`"
+        rest = "" if is_current else f"; {file} is out of date: run `leftfold schema freeze {app}`"
         print(f"App {loaded.name!r} can read all stored data{rest}.")
     return 1 if breaks else 0
 
@@ -152,6 +154,20 @@ def show(app: str, /, *, json: bool = False) -> None:
         _text(to_freeze(None, loaded)) if json else "\n".join(_lines(loaded)),
         end="" if json else "\n",
     )
+
+
+def _findings(old: Schema, app: App, name: str) -> list[Incompatibility]:
+    new, code = app.shared_schema(), code_of(app.written, name)
+    findings = [*findings_for(old, app), *client_warnings(old, new)]
+    findings += (
+        Incompatibility("app", 0, False, each) for each in source_warnings(app.written, code)
+    )
+    for unused in unused_functions(app, code):
+        # It was probably written to move the values that this release drops.
+        is_new = unused.kind == "migration" and unused.name not in old.get("ids", ())
+        drops = any(each.kind == "actor" and each.lost_field for each in compare(old, new))
+        findings.append(Incompatibility("app", 0, is_new and drops, str(unused)))
+    return findings
 
 
 def _numbered(app: App, frozen: Schema, file: Path) -> App:
@@ -183,11 +199,20 @@ def _report(problems: list[Incompatibility], json: bool, **verdicts: object) -> 
 # The file
 
 
-def _read(file: Path) -> Schema:
+def read_schema(file: Path) -> Schema:
+    """The saved schema in a file. Raises OperatorError."""
     try:
         if file.stat().st_size > SCHEMA_BYTES_MAX:
             raise ValueError(f"it has more than {SCHEMA_BYTES_MAX} bytes")
-        schema = decode_schema(file.read_bytes())
+        text = file.read_bytes()
+        if b"\n<<<<<<< " in b"\n" + text:
+            raise OperatorError(
+                f"{file} cannot be read as a schema: it has a merge conflict. Do not edit or delete "
+                "it. Take the version of the branch that is released first, as with "
+                f"`git checkout origin/main -- {file}`, and "
+                "run `leftfold schema freeze` on the merged code."
+            )
+        schema = decode_schema(text)
         check_saved(schema)
         return schema
     except (OSError, ValueError) as error:

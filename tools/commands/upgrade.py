@@ -18,16 +18,20 @@ from ...actors.protocol import error_texts
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
+from ...runtime.replica.settings_file import SettingsFile
 from ..history.cluster_log import replica_in
 from ..history.comparing.upgrade_check import UpgradeCheck, check_upgrade
 from ..history.log_reader import open_history
 from ..replicas.admin_client import Address
+from ..replicas.configured_app import configured_app
 from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import ask, find_leader, statuses
 from ..terminal.option_ranges import between
 from ..terminal.progress_bar import progress, waiting
 from ..terminal.spellings import Connect, Directory
+from .schema import DEFAULT_FILE, read_schema
 from .upgrade_report import print_check
+from .upgrade_wait import build_named, wait_for_build
 
 UNKNOWN = str(Build())
 """What replicas report for a build whose name they do not know."""
@@ -58,11 +62,15 @@ def upgrade(
     last: Annotated[int, between(0, 1_000_000_000)] = 100_000,
     sample: Annotated[int | None, between(0, 1_000_000_000)] = None,
     allow_differences: bool = False,
+    schema: Path | None = None,
+    wait: str | None = None,
+    timeout: Annotated[float, between(0, 86_400)] = 600,
     json: bool = False,
 ) -> int:
     """Show which build of the app is active, and which builds the replicas offer.
 
-    With --check, the exit code is 1 if anything breaks or differs.
+    With --check, the exit code is 1 if anything breaks or differs. With --wait, it is 1 unless the
+    build becomes active.
 
     Parameters
     ----------
@@ -95,12 +103,26 @@ def upgrade(
         With --check: let each backfill visit only this many of its actors. Default: all.
     allow_differences
         With --check: exit with 1 only if the cluster would refuse the build, or drop stored values
-        that the build does not name, or if a backfill fails or an invariant breaks. Use it in CI.
+        that the build does not name, if a backfill fails, an invariant breaks or an upcaster would
+        run twice, or if a new Python or library changes past results. Use it in CI.
+    schema
+        With --check: the file of `leftfold schema freeze`, which has the order of the releases.
+        Default: schema.json, if it exists.
+    wait
+        Wait until the build of this app is active, and fail if it is refused. Give module:attribute
+        in the current directory, with the replicas' `[app]` settings, or the name of a build.
+        Without a value, it waits for `app` under `[run]` in leftfold.toml.
+    timeout
+        With --wait: give up after this many seconds.
     json
         Print one JSON object.
     """
     if back + now + (check is not None) > 1:
         raise OperatorError("Give one of --back, --now and --check.")
+    if wait is not None and (back or now or check is not None):
+        raise OperatorError("--wait only watches: run it apart from --back, --now and --check.")
+    if schema is not None and check is None:
+        raise OperatorError("--schema is an option of --check.")
     if drop_values and not (back or now):
         raise OperatorError("--drop-values is an option of --back and --now.")
     if drop_actors and not back:
@@ -116,10 +138,11 @@ def upgrade(
                 f"check the cluster at {address}, run it on one of its machines, with --dir.",
                 file=sys.stderr,
             )
-        result = _check(check, directory, last, sample, json=json)
+        result = _check(check, directory, last, sample, schema, json=json)
         passes = result.is_safe if allow_differences else result.passes
         return 0 if passes else 1
     addresses = find_cluster(directory, address).addresses(changes=back or now)
+    failure = "" if wait is None else wait_for_build(addresses, build_named(wait), timeout)
     leader, members = find_leader(addresses)
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):
@@ -130,15 +153,25 @@ def upgrade(
     report["need_earlier_build"] = _need_earlier_build(leader, members)
     report["refusal"] = status.get("build_refusal") or None
     report["dropped"] = status.get("build_dropped") or None
+    if wait is not None:
+        report["is_active"] = not failure
     if json:
         print(json_module.dumps(report))
     else:
         _print(report | {"refusal": None} if _is_refusal_settled(members) else report)
+    if failure:
+        raise OperatorError(failure)
     return 0
 
 
 def _check(
-    app: str, directory: Path | None, last: int, sample: int | None, *, json: bool
+    app: str,
+    directory: Path | None,
+    last: int,
+    sample: int | None,
+    schema: Path | None,
+    *,
+    json: bool,
 ) -> UpgradeCheck:
     """Check the app against a replica's log, and print the result."""
     replica = replica_in(find_cluster(directory).directory)
@@ -146,12 +179,25 @@ def _check(
     if replica != directory and not json:
         print(f"leftfold: checking against the log in {replica}.", file=sys.stderr)
     with redirect_stdout(sys.stderr):  # The app may print when it is imported.
-        result = check_upgrade(history, app, Path.cwd(), last, None, sample)
+        # A replica would not start with a misspelled setting.
+        _, warnings = configured_app(app, SettingsFile.find(), strict=False)
+        saved = read_schema(schema) if schema else _default_schema(warnings)
+        result = check_upgrade(history, app, Path.cwd(), last, None, sample, saved)
+    result.warnings += warnings
     if json:
         print(msgspec.json.encode(result.to_dict() | {"directory": str(replica)}).decode())
     else:
         print_check(result)
     return result
+
+
+def _default_schema(warnings: list[str]) -> dict[str, Any] | None:
+    """A file of that name need not be leftfold's, so an unreadable one only adds to the warnings."""
+    try:
+        return read_schema(DEFAULT_FILE) if DEFAULT_FILE.exists() else None
+    except OperatorError as error:
+        warnings.append(str(error))
+        return None
 
 
 # The active build

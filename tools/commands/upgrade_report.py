@@ -57,7 +57,7 @@ def print_check(result: UpgradeCheck) -> None:
         _print_comparison(console, result, report)
         for part in result.not_tried:
             console.print(f"Not tried: {part}.")
-        if not result.trial.passes:
+        if result.errors or not result.trial.passes:
             console.print("error: Do not release this build: see the errors above.")
 
 
@@ -94,6 +94,8 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
         console.print(line)
     if result.state.actors:
         print_different_actors(console, report)
+    elif result.replay.changes or not result.replay.passes:
+        console.print("Under this Python and these libraries, both builds store the same values.")
     elif result.upcast.actors:
         console.print("It leaves every actor in the state to which the upcasters convert it.")
     elif result.migrated.actors:
@@ -152,6 +154,8 @@ def _print_drops(console: Console, report: dict[str, Any]) -> None:
 def _print_conversion(console: Console, report: dict[str, Any]) -> None:
     for finding in sorted(report["findings"], key=lambda finding: not finding["breaks"]):
         console.print(f"{'error' if finding['breaks'] else 'warning'}: {finding['sentence']}")
+    for error in report["errors"]:
+        console.print(f"error: {error}")
     for warning in report["warnings"]:
         console.print(f"warning: {warning}")
     if count := report["upcast"]["different_actors"]:
@@ -239,6 +243,8 @@ def _print_replay(console: Console, replay: ReplayCheck) -> None:
     if replay.passes:
         if replay.changes and replay.compared:
             console.print(f"{replay.changes} The replay still matches what clients received.")
+            if replay.snapshot:
+                console.print(f"Its actors also match the snapshot of entry {replay.snapshot}.")
         elif replay.changes:
             console.print(
                 f"warning: {replay.changes} Whether that changes any result is unknown, because "

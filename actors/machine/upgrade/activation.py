@@ -267,7 +267,9 @@ class Activation:
 
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
         try_upcasters(self.old_app, numbered, request.rules)
-        self.transfer, audit = _transfer(machine, numbered, request, self.old_state)
+        self.transfer, audit = _transfer(
+            machine, numbered, request, self.old_state, is_rollout=not request.withdrawn
+        )
         judge = self.transfer and self.transfer.judge
         prepared = self._finish_preparation(app)
         state = self._judge(self.transfer, prepared) if self.transfer else self.old_state
@@ -482,7 +484,7 @@ def _ended_schedules(machine: Upgradable, successors: TimerSuccessors) -> list[s
 
 
 def _transfer(
-    machine: Upgradable, new: App, request: Request, state: State
+    machine: Upgradable, new: App, request: Request, state: State, *, is_rollout: bool = False
 ) -> tuple[Transfer | None, Audit | None]:
     """Create the transfer to this build, and the audit of its judge. Older rules have neither."""
     record = request.record
@@ -496,6 +498,7 @@ def _transfer(
         state,
         request.rules,
         is_rollback=is_going_back,
+        is_rollout=is_rollout,
         may_drop=request.may_drop,
         dropped_classes=request.dropped_classes,
     )

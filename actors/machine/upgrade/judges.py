@@ -39,6 +39,7 @@ def transfer_for(
     rules: Rules = NEWEST_RULES,
     *,
     is_rollback: bool = False,
+    is_rollout: bool = False,
     may_drop: bool = False,
     dropped_classes: Collection[str] = (),
 ) -> Transfer:
@@ -47,7 +48,14 @@ def transfer_for(
     timers = FormerTimers(state)
     if new.is_strict_under(rules):
         is_compared = compares_values(state, rules)
-        builds = BuildPair(old, new, rules, is_rollback=is_rollback, compares_values=is_compared)
+        builds = BuildPair(
+            old,
+            new,
+            rules,
+            is_rollback=is_rollback,
+            compares_values=is_compared,
+            is_rollout=is_rollout,
+        )
         return Transfer(StrictJudge(builds, state, may_drop, dropped_classes), timers)
     checks_values = rules.stored_values_checked or rules_of(state.build).stored_values_checked
     frozen = Handover if checks_values else Version8Handover

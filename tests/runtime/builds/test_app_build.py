@@ -140,7 +140,7 @@ def test_a_change_to_a_bundled_app_must_declare_whether_it_is_compatible(
         " ".join(
             code_hash.Code()._words(
                 code_hash.AppModule(name, file, code_hash.ImportRoot(tmp_path)),
-                code_hash._statements(file),
+                code_hash.statements_in(file),
             )
         )
         for file in files

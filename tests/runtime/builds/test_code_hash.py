@@ -222,7 +222,7 @@ def test_a_source_gives_the_same_tokens_on_every_python_version(tmp_path: Path) 
     file.write_text(SYNTAX)
     code = Code()
     words = "\n".join(
-        code._words(AppModule("a.b.c", file, ImportRoot(tmp_path)), code_hash._statements(file))
+        code._words(AppModule("a.b.c", file, ImportRoot(tmp_path)), code_hash.statements_in(file))
     )
 
     assert code_hash.blake2b(words.encode(), digest_size=8).hexdigest() == "c2f9a6068377d80f"
@@ -231,7 +231,7 @@ def test_a_source_gives_the_same_tokens_on_every_python_version(tmp_path: Path) 
 def test_a_long_sum_does_not_overflow_the_stack(tmp_path: Path) -> None:
     file = tmp_path / "a.py"
     file.write_text(f"A = {' + '.join('a' * 900)}\n")
-    statements = code_hash._statements(file)
+    statements = code_hash.statements_in(file)
     words = Code()._words(AppModule("a", file, ImportRoot(tmp_path)), statements)
 
     assert isinstance(statements[0], ast.Assign) and sum(word == "(Add" for word in words) == 899

@@ -7,6 +7,7 @@ it. So only the first actors and the examples are described. The others are coun
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from typing import Any
 
 import msgspec
 from attrs import define, field
@@ -60,6 +61,11 @@ class Conversion:
     """After a refusal, what the types alone show."""
     drops: list[Drop] = field(factory=list[Drop])
     warnings: list[str] = field(factory=list[str])
+    errors: list[str] = field(factory=list[str])
+    """Mistakes that the cluster would accept."""
+    old_schema: dict[str, Any] = field(factory=dict[str, Any])
+    ids: dict[str, int] = field(factory=dict[str, int])
+    """The log's table of ids after the activation."""
     upcast: Survey = field(factory=Survey)
     migrations: list[str] = field(factory=list[str])
     migrated: Survey = field(factory=Survey)

@@ -25,9 +25,13 @@ from pathlib import Path
 import msgspec
 from attrs import define, field
 
-from ....actors import ActorsError
+from ....actors import ActorsError, App
 from ....actors.machine.machine import Machine
 from ....actors.machine.upgrade.converting.build_change import ids_with
+from ....actors.machine.upgrade.predicting.conversion_check import (
+    release_findings,
+    rerun_migrations,
+)
 from ....actors.machine.upgrade.predicting.rollback_conditions import (
     full_schema,
     rollback_conditions,
@@ -53,6 +57,10 @@ from .worker import Forker, never_freed, take_stdin, take_stdout
 BASELINE, UPGRADED, ACTIVATION, REPLAY, UNMIGRATED = CHANNELS = range(5)
 COLLECT_OBJECTS = 10_000_000
 """Converting a state makes millions of objects, and no garbage."""
+WITHDRAWN = (
+    "This build was refused or rolled back earlier, so a restart alone does not activate it: "
+    "also run `leftfold upgrade --now`."
+)
 
 
 @define
@@ -145,17 +153,29 @@ def _activation(
         with open(pipe, "wb") as file:
             file.write(msgspec.msgpack.encode((machine.state.build, machine.state.ids)))
     old_schema = full_schema(machine.app)
-    old_build = machine.build
+    old_app, old_build, old_ids = machine.app, machine.build, set(machine.state.ids)
+    is_withdrawn = builds.local_record.is_called(machine.state.withdrawn_build)
     conversion = Conversion() if builds.load is None else _activate(machine, builds)
     migrated = list(fold_worker.listed_actors(machine, conversion.migrated.chosen))
     is_other_code = old_build is not None and not builds.local_record.is_called(old_build.name)
     if conversion.is_tried and not conversion.refused and is_other_code:
+        _add_mistakes(conversion, old_app, old_ids, machine)
+        if is_withdrawn:
+            conversion.warnings.append(WITHDRAWN)
         new_schema = full_schema(machine.app)
         conversion.rollback_conditions = rollback_conditions(old_schema, new_schema)
         conversion.rollback_refused = _roll_back(machine)
     yield msgspec.json.encode(conversion) + b"\n"
     yield b""
     yield from migrated
+
+
+def _add_mistakes(result: Conversion, old: App, old_ids: set[str], machine: Machine) -> None:
+    new, ran = machine.app, machine.migrated
+    for finding in (*release_findings(old, new, ran), *rerun_migrations(old_ids, new, ran)):
+        (result.errors if finding.breaks else result.warnings).append(finding.sentence)
+    if ran or machine.release.converted:
+        result.old_schema, result.ids = old.shared_schema(), dict(machine.state.ids)
 
 
 def _roll_back(machine: Machine) -> str:

@@ -25,19 +25,23 @@ import attrs
 import msgspec
 from attrs import define, field
 
-from ....actors import App
+from ....actors import App, DefinitionError
 from ....actors.codec.json_values import to_plain
 from ....actors.machine.upgrade.predicting.advice import advice_for
+from ....actors.machine.upgrade.predicting.conversion_check import reordered_conversions
+from ....actors.machine.upgrade.predicting.older_clients import with_rename_kept
 from ....actors.machine.upgrade.predicting.rollback_conditions import Condition
 from ....actors.machine.upgrade.report import Drop
 from ....actors.message import message_version
 from ....actors.protocol.rules import NEWEST
 from ....actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ....actors.schema.compatibility import Incompatibility, compare
+from ....actors.schema.field_compatibility import Schema
 from ....actors.system_messages import system_requests as requests
 from ....actors.system_messages import web_requests
 from ....runtime.builds.app_build import build_of
 from ....runtime.builds.load_app import load_app
+from ....runtime.builds.source_warnings import code_of, source_warnings, unused_functions
 from ....runtime.errors import OperatorError
 from ....runtime.protocol.slots import slots_of
 from ...replicas.kept_record import obstacle_to_keeping
@@ -88,6 +92,9 @@ class UpgradeCheck:
     drops: list[Drop] = field(factory=list[Drop])
     """The stored values that the release drops; after a refusal, those that were found until then."""
     warnings: list[str] = field(factory=list[str])
+    errors: list[str] = field(factory=list[str])
+    """Mistakes that the cluster would accept, such as an upcaster that would run twice."""
+    conversion: Conversion = field(factory=Conversion)
     not_compared: str = ""
     """Why the comparison has failed, although the build would be accepted."""
     has_begun: bool = False
@@ -141,7 +148,7 @@ class UpgradeCheck:
     @property
     def passes(self) -> bool:
         """Whether nothing breaks, and nothing differs."""
-        breaks = any(finding.breaks for finding in self.findings)
+        breaks = self.errors or any(finding.breaks for finding in self.findings)
         differs = self.answers or self.state.actors or not self.replay.passes
         return self.trial.passes and not (breaks or self.refused or differs or self.not_compared)
 
@@ -153,8 +160,11 @@ class UpgradeCheck:
     @property
     def is_safe(self) -> bool:
         """Whether the cluster would accept the build, and drop only what it names, and whether its
-        backfills succeed and the invariants still hold."""
-        return self.verdict == "accepted" and not self.undeclared and self.trial.passes
+        backfills succeed and the invariants still hold. Nor may it repeat a conversion, or come with
+        a Python or a library under which a replica could not replay its log."""
+        stops_replicas = self.replay.changes and not self.replay.passes
+        is_harmful = self.undeclared or self.errors or stops_replicas
+        return self.verdict == "accepted" and not is_harmful and self.trial.passes
 
     @property
     def not_tried(self) -> list[str]:
@@ -164,6 +174,12 @@ class UpgradeCheck:
             parts.append("backfills and invariants: the log does not have the active sources")
         elif self.changes_values and not (self.trial.invariants or self.trial.failure):
             parts.append("whether the new values are right: the app declares no @invariant")
+        if self.replay.changes and self.replay.snapshot != self.last:
+            since = f" after entry {self.replay.snapshot}" if self.replay.snapshot else ""
+            parts.append(
+                f"whether this Python and these libraries store the same values{since}: only a "
+                "snapshot shows the replicas' values, so run `leftfold snapshot` and check again"
+            )
         return parts
 
     def to_dict(self) -> Line:
@@ -174,6 +190,7 @@ class UpgradeCheck:
             "passes": self.passes,
             "drops": [attrs.asdict(drop) for drop in self.drops],
             "warnings": self.warnings,
+            "errors": self.errors,
             "not_compared": self.not_compared or None,
             "build": self.active or None,
             "build_has_sources": self.is_known,
@@ -214,21 +231,39 @@ def check_upgrade(
     last: int,
     builds: Builds | None = None,
     sample: int | None = None,
+    saved: Schema | None = None,
 ) -> UpgradeCheck:
     """Compare the app `name` in `sources` with the builds of the log, over its `last` commands.
-    Each backfill visits at most `sample` actors. Raises OperatorError if the app cannot be imported.
+    Each backfill visits at most `sample` actors. The `saved` schema tells the order of the releases.
+    Raises OperatorError if the app cannot be imported.
 
     A worker (worker.py) may pass the `builds` that it has loaded, if it has run none of their
     handlers. The replays are then its own forks, and need not import anything again.
     """
     app = load_app(name, sources) if builds is None else builds.local_app
     side = Side("The new code", history, name, sources)
+    code = code_of(app, name)
+    warnings = [*source_warnings(app, code), *map(str, unused_functions(app, code))]
     result = _check_activation(side, app, last, builds)
+    result.warnings += warnings
+    if builds is None:  # `leftfold dev` takes each save in turn.
+        result.warnings += _out_of_order(app, saved, result.conversion)
     if result.verdict == "accepted" and result.needs_trial:
         result.trial = run_trial(side, sample, builds)
     if result.changes_values:
         result.not_kept = obstacle_to_keeping(history.directory)
     return result
+
+
+def _out_of_order(app: App, saved: Schema | None, conversion: Conversion) -> list[str]:
+    if not conversion.old_schema:
+        return []
+    new = app.numbered(conversion.ids)
+    try:
+        findings = reordered_conversions(saved, conversion.old_schema, new, conversion.migrations)
+        return [finding.sentence for finding in findings]
+    except DefinitionError as error:
+        return [f"The app does not fit the saved schema: {error}."]
 
 
 def _check_activation(side: Side, app: App, last: int, builds: Builds | None) -> UpgradeCheck:
@@ -346,6 +381,8 @@ def _add_verdict(conversion: Conversion, result: UpgradeCheck) -> None:
     result.findings = conversion.findings
     result.drops = conversion.drops
     result.warnings += conversion.warnings
+    result.errors = conversion.errors
+    result.conversion = conversion
     result.given_up = conversion.given_up
     result.dropped = conversion.dropped
     result.changes_values, result.needs_trial = conversion.changes_values, conversion.needs_trial
@@ -364,7 +401,8 @@ def _compare(outputs: list[WorkerOutput], conversion: Conversion, result: Upgrad
         result.rules = active["rules"]
         schema = decode(next(lines[0], b"{}"))
         result.has_begun = True
-        result.findings = compare(active["schema"], schema["schema"])
+        findings = compare(active["schema"], schema["schema"])
+        result.findings = [with_rename_kept(each, active["schema"]) for each in findings]
         now, was = (_begun(read_answers(takewhile(b"\n".__ne__, side))) for side in lines)
     with progress("comparing", last - first + 1, "entries") as advance:
         for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):

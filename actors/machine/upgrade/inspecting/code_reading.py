@@ -33,7 +33,7 @@ def described(app: App, route: Route) -> AppliedMigration:
     """What the log remembers of one of this App's migrations."""
     classes, attributes, _ = reads_of(app, route.method.function)
     actors = [id for id, actor in app.actor_types.items() if classes & {*actor.cls.__mro__}]
-    code = _identity(mark_of(route).source)
+    code = identity_of(mark_of(route).source)
     return AppliedMigration(code, tuple(sorted(actors)), tuple(sorted(attributes)))
 
 
@@ -104,7 +104,7 @@ def parsed(source: str) -> ast.FunctionDef | None:
     return next((node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)), None)
 
 
-def _identity(source: str) -> str:
+def identity_of(source: str) -> str:
     """A hash of a function's body; empty if that is unknown, or does nothing."""
     function = parsed(source)
     body = significant(function.body, function) if function else []

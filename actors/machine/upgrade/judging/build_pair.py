@@ -27,12 +27,21 @@ class BuildPair:
     """The active App and the one that is to take over under `rules`. Both have the ids of the log."""
 
     def __init__(
-        self, old: App, new: App, rules: Rules, *, is_rollback: bool, compares_values: bool
+        self,
+        old: App,
+        new: App,
+        rules: Rules,
+        *,
+        is_rollback: bool,
+        compares_values: bool,
+        is_rollout: bool = False,
     ) -> None:
         self.old = old
         self.new = new
         self.rules = rules
         self.is_rollback = is_rollback
+        self.is_rollout = is_rollout
+        """Whether the voters offer `new`. A rollback may happen that way too, instead of by `--back`."""
         self.compares_values = compares_values
         """Whether the rule `values_compared` applies."""
         self.old_classes = StoredClasses(_decoded(old.schema_json()), old)

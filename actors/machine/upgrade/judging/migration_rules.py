@@ -1,7 +1,8 @@
 """Which migrations of a strict build run, and which must have run before it.
 
 1. A migration runs if the log does not know its name.
-2. One that returns, after a build without it, needs `after_rollback`.
+2. One that returns, after a build without it, needs `after_rollback`. If that build lists it in
+   `past_migrations`, the default is to skip it, unless something in `removed` returns with it.
 3. None runs while an earlier backfill is unfinished, unless it `overtakes` that.
 4. Those in `past_migrations`, and in the `after=` of an upcaster that runs, must have run: their
    backfills are finished, and their release has not been rolled back since.
@@ -45,6 +46,9 @@ class MigrationRules:
         self._old = builds.old
         self._new = builds.new
         self._is_rollback = builds.is_rollback
+        self._is_rollout = builds.is_rollout
+        self._rules = builds.rules
+        self._undoes_a_removal = bool(builds.old.removed - builds.new.removed)
         self._state = state
         self._returning = [name for name in self._new.migrations if self._returns(name)]
         self.pending = [name for name in self._new.migrations if self._runs(name)]
@@ -55,6 +59,8 @@ class MigrationRules:
         for name in self._returning:
             if self._after_rollback(name) is None:
                 yield returning_fault(name)
+        if self._is_rollback and self._is_rollout and self._undoes_a_removal:
+            yield from self._ambiguous_returns()
         for dependent, name in self._requirements():
             if reason := self._why_not_run(name):
                 yield f"{dependent} relies on the migration {name}, {reason}"
@@ -90,6 +96,8 @@ class MigrationRules:
         return not self._is_logged(name) and not self._is_past(name)
 
     def _returns(self, name: str) -> bool:
+        if self._is_restored(name) and not self._is_rollback:
+            return self._undoes_a_removal or self._after_rollback(name) is not None
         if not self._is_logged(name) or self._is_past(name):
             return False
         if self._is_rollback:  # The active build has usually just deleted it.
@@ -99,9 +107,24 @@ class MigrationRules:
             return self._has(OUTDATED, name) and self._options(name).after_rollback is not None
         return True
 
+    def _is_restored(self, name: str) -> bool:
+        """Whether the active build has deleted this migration, and listed it as past."""
+        is_deleted = self._is_past(name) and self._id_of(name) not in self._old.messages
+        return is_deleted and self._rules.past_migrations_return
+
+    def _ambiguous_returns(self) -> Iterator[str]:
+        """Deploying the previous build may undo a revert, or a cleanup. Its migration must run in the
+        first case, and could destroy values in the second."""
+        for name in self._new.migrations:
+            if self._is_restored(name) and self._after_rollback(name) == "run":
+                yield (
+                    f"it is the previous build, and brings back the past migration {name}. To roll "
+                    "back without running that, use `leftfold upgrade --back`; to run it again, "
+                    "make this a new build, with any other change to the code"
+                )
+
     def _after_rollback(self, name: str) -> str | None:
-        options = self._options(name)
-        return options.after_rollback or ("run" if options.repeatable else None)
+        return self._options(name).on_return
 
     def _requirements(self) -> Iterator[tuple[str, str]]:
         """Yield each migration that must have run, after what relies on it."""

@@ -5,5 +5,8 @@ screening.py            the mistakes in a strict build for which the leader refu
 refusal_reasons.py      the other reasons against a build that is stopped before its entry
 advice.py               warnings to the author
 schema_check.py         the verdict without any data, for `leftfold schema`
+conversion_history.py   what a saved schema remembers of each upcaster and migration
+conversion_check.py     those that a release would skip, repeat or run out of order
+older_clients.py        what breaks clients that still have the old classes
 rollback_conditions.py  what could prevent a rollback
 """

@@ -6,6 +6,7 @@ from ....schema.compatibility import compare
 from ..judging.message_check import name_of_method
 from ..judging.stored_classes import changed_classes
 from ..report import ReleaseReport
+from .older_clients import with_rename_kept
 
 SWITCH = (
     "This app has upcasters, migrations or removals, and leftfold guesses from its code which stored "
@@ -40,9 +41,10 @@ def warn_of_broken_methods(old: App, new: App) -> None:
             if _is_declared_gone(change.id, old, new):
                 continue
             now = (new.commands | new.queries).get(change.id, was)
+            sentence = with_rename_kept(change, old.shared_schema()).sentence
             warn(
                 "W206",
-                f"The new build breaks older clients. {change.sentence.removesuffix('.')}",
+                f"The new build breaks older clients. {sentence.removesuffix('.')}",
                 "Otherwise update every client that calls it",
                 at=now.method.function,
                 about=change.sentence,

@@ -4,7 +4,7 @@ A schema says nothing about the data, so every class, field and timer counts as 
 upcasters are tried on samples. Each error says what settles it.
 
 A saved schema has two keys besides those of `full_schema`: "migrations", with an `AppliedMigration`
-by name, and the App's "past_migrations".
+by name, and the App's "past_migrations". conversion_history.py adds a key to the classes.
 """
 
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ from attrs import evolve
 from ....app import App
 from ....message import message_names
 from ....schema.compatibility import Incompatibility, about, compare, kept
-from ....schema.field_compatibility import Schema, heirs_of
+from ....schema.field_compatibility import Schema
 from ...legacy.releases import frozen_schema
 from ...legacy.releases.frozen_schema import applied_migrations
 from ..inspecting.code_reading import described, mark_of, names_used_by
@@ -28,6 +28,22 @@ from ..judging.message_check import name_of_method
 from ..judging.migration_rules import dependencies, returning_fault
 from ..judging.refusals import declaring, removing_class, upcasting
 from ..judging.stored_classes import StoredClasses
+from .conversion_check import (
+    changed_conversions,
+    overtaken_migrations,
+    reordered_conversions,
+    rerun_migrations,
+    skipped_migrations,
+    undeclared_order,
+)
+from .conversion_history import (
+    conversions_of,
+    dated_conversions,
+    forget_conversions,
+    record_conversions,
+    saved_conversions,
+)
+from .older_clients import with_rename_kept
 from .rollback_conditions import full_schema
 from .screening import faulty_upcasters, repeated_migrations
 
@@ -40,38 +56,30 @@ def to_freeze(old: Schema | None, app: App) -> Schema:
         schema["migrations"] = msgspec.json.decode(msgspec.json.encode(migrations))
     if app.past_migrations:
         schema["past_migrations"] = sorted(app.past_migrations)
+    record_conversions(schema, dated_conversions(old, app))
     return schema
+
+
+def is_frozen(old: Schema, app: App) -> bool:
+    """Whether the saved schema is that of the App. One that records no conversions still counts."""
+    schema = to_freeze(old, app)
+    if not saved_conversions(old):
+        forget_conversions(schema)
+    return schema == old
 
 
 def check_saved(schema: Schema) -> None:
     """Raises ValueError if one of the keys that `to_freeze` adds is damaged."""
     applied_migrations(schema)
+    saved_conversions(schema)
     msgspec.convert(schema.get("past_migrations", []), list[str])
 
 
 def findings_for(old: Schema, app: App) -> list[Incompatibility]:
     """What a cluster with the saved schema would make of this App, which has that schema's ids."""
     findings = _by_strict_rules(old, app) if app.strict_releases else _by_frozen_rules(old, app)
-    return [*findings, *_changed_keys(old, full_schema(app))]
-
-
-def refused_arguments(old: Schema, app: App) -> Iterator[Incompatibility]:
-    """Warn of each argument that a command has lost. Declaring its removal does not help older
-    clients, which send even an argument that has its default."""
-    new = app.shared_schema()["messages"]
-    for id, was in old["messages"].items():
-        now, taken = new.get(id), was.get("taken")
-        is_from_clients = taken and taken["kind"] == "handler" and not taken["internal"]
-        if not is_from_clients or now is None or now["version"] != was["version"]:
-            continue
-        heirs = heirs_of(was, now)
-        for name in (field["name"] for field in was["fields"] if field["name"] not in heirs):
-            sentence = (
-                f"{now['name']} no longer takes {name}, so calls from older clients will be "
-                f"refused. Update those clients before the release, which works if {name} has a "
-                "default in the active build."
-            )
-            yield Incompatibility("message", int(id), False, sentence)
+    findings = (with_rename_kept(finding, old) for finding in findings)
+    return [*findings, *_changed_keys(old, full_schema(app)), *_conversion_findings(old, app)]
 
 
 def _by_frozen_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
@@ -111,7 +119,6 @@ def _by_strict_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
     yield from faulty_upcasters(old, app)
     yield from repeated_migrations(app, old.get("ids", {}), applied_migrations(old))
     yield from _deleted_migrations(old, app)
-    yield from _returning_migrations(old, app)
     yield from _unmet_requirements(old, app)
     yield from _overtaking_migrations(old, app)
 
@@ -230,18 +237,49 @@ def _deleted_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
             sentence = (
                 f"The migration {name} is gone. If it was renamed, write "
                 f'@migration(was="{name}"). Otherwise write App(..., past_migrations=["{name}"]), '
-                "so that a cluster that has not run it refuses this build."
+                "so that a cluster that has not run it refuses this build. If you are reverting it "
+                "before every cluster has run it, revert the saved schema too, instead."
             )
             yield Incompatibility("message", int(id), True, sentence)
 
 
-def _returning_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
-    others = {*app.migrations_after(old.get("ids", {})), *old.get("past_migrations", ())}
-    for name, route in app.migrations.items():
-        options = mark_of(route)
-        is_returning = name not in others and str(route.message_id) not in old["messages"]
-        if is_returning and not (options.after_rollback or options.repeatable):
-            yield Incompatibility("message", route.message_id, True, returning_fault(name))
+def _conversion_findings(old: Schema, app: App) -> Iterator[Incompatibility]:
+    returning = _returning(old, app)
+    new = app.migrations_after(old.get("ids", {}))
+    running = [
+        name
+        for name, route in app.migrations.items()
+        if (mark_of(route).on_return == "run" if name in returning else name in new)
+    ]
+    yield from changed_conversions(saved_conversions(old), conversions_of(app))
+    yield from undeclared_order(app, running)
+    yield from reordered_conversions(old, old, app, running)
+    yield from overtaken_migrations(old, app)
+    if app.strict_releases:
+        undeclared = [name for name in returning if not mark_of(app.migrations[name]).on_return]
+        # A cluster skips a past one, unless something that was removed returns with it.
+        skipped = () if _gains_fields(old, app) else old.get("past_migrations", ())
+        refused = [name for name in undeclared if name not in skipped]
+        for name in refused:
+            yield Incompatibility("message", app.ids[name], True, returning_fault(name))
+        yield from skipped_migrations(old, app, [*running, *refused])
+        yield from rerun_migrations(returning, app, running)
+
+
+def _gains_fields(old: Schema, app: App) -> bool:
+    """A saved schema does not list what was removed, so any new field or class may be returning."""
+    reverse = compare(app.shared_schema(), old)
+    return any(each.kind == "actor" and (each.lost_field or each.breaks) for each in reverse)
+
+
+def _returning(old: Schema, app: App) -> list[str]:
+    new = set(app.migrations_after(old.get("ids", {}))).difference(old.get("past_migrations", ()))
+    routes = app.migrations.items()
+    return [
+        name
+        for name, route in routes
+        if name not in new and str(route.message_id) not in old["messages"]
+    ]
 
 
 def _unmet_requirements(old: Schema, app: App) -> Iterator[Incompatibility]:

@@ -1,0 +1,60 @@
+"""The order in which an App's migrations run.
+
+It is the order in which the App finds them (contents.py), except that a migration moves ahead of the
+first one that names it in `after=`. So an app without that option keeps its order.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+
+from ..errors import DefinitionError
+from ..message import message_names
+from ..schema.routes import Route
+
+
+def migrations_among(routes: Iterable[Route]) -> dict[str, Route]:
+    """The migrations by name, in their order. Raises DefinitionError if that has a cycle."""
+    found = {each.method.name: each for each in routes if "__migration__" in vars(each.message)}
+    return {name: found[name] for name in predecessors(found)}
+
+
+def predecessors(migrations: Mapping[str, Route]) -> dict[str, set[str]]:
+    """For each migration, in their order, all those that it follows by `after=`, directly or not."""
+    current = _current_names(migrations)
+    placed: dict[str, set[str]] = {}
+    for first in migrations:
+        path = [first]
+        while path:
+            named = [current[each] for each in _after(migrations[path[-1]]) if each in current]
+            unplaced = next((name for name in named if name not in placed), None)
+            if unplaced is None:
+                placed[path.pop()] = set(named).union(*(placed[name] for name in named))
+            elif unplaced in path:
+                cycle = " after ".join([*path[path.index(unplaced) :], unplaced])
+                raise DefinitionError(f"migrations cannot run {cycle}: remove one `after=`")
+            else:
+                path.append(unplaced)
+    return placed
+
+
+def check_predecessors_exist(migrations: Mapping[str, Route], past: Collection[str]) -> None:
+    """Refuse a name in `after=` that is neither a migration nor a `past` one."""
+    known = {*_current_names(migrations), *past}
+    for name, route in migrations.items():
+        for other in _after(route):
+            if other not in known:
+                raise DefinitionError(
+                    f"the migration {name} is to run after {other}, which the App does not have: "
+                    "correct the name, add that migration to `functions`, or list it in "
+                    "`past_migrations` if you have deleted it"
+                )
+
+
+def _current_names(migrations: Mapping[str, Route]) -> dict[str, str]:
+    """Each migration's name, by that name and by its former ones."""
+    return {
+        alias: name for name, route in migrations.items() for alias in message_names(route.message)
+    }
+
+
+def _after(route: Route) -> tuple[str, ...]:
+    return vars(route.message)["__migration__"].after

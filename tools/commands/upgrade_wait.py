@@ -1,0 +1,72 @@
+"""`leftfold upgrade --wait`: lets a pipeline wait for its own build.
+
+It succeeds only once the leader has that build active. It outlasts restarts and elections, and ends
+early if the cluster has refused the build or rolled it back.
+"""
+
+import sys
+import time
+from contextlib import redirect_stdout
+from pathlib import Path
+from typing import Any
+
+from ...runtime.builds.build_loader import BuildLoader
+from ...runtime.builds.load_app import load_app
+from ...runtime.errors import OperatorError
+from ...runtime.protocol.build_names import Build
+from ..replicas.admin_client import Address
+from ..replicas.find_leader import find_leader
+from ..replicas.token_refusals import BadToken
+from ..terminal.progress_bar import waiting
+
+POLL_S = 0.25
+
+
+def build_named(text: str) -> Build:
+    """The build of the app `module:attribute` in the current directory, or the build of this name."""
+    if not text.partition(":")[2].isidentifier():
+        return Build((text,))
+    with redirect_stdout(sys.stderr):  # The app may print when it is imported.
+        loader = BuildLoader.of(load_app(text), text, Path.cwd(), tried=False)
+    return Build.read(loader.offered.names)
+
+
+def wait_for_build(addresses: list[Address], build: Build, timeout_s: float) -> str:
+    """Return why the build is not active, or an empty string once it is. Raises OperatorError if
+    there is still no leader at the end."""
+    deadline = time.monotonic() + timeout_s
+    with waiting(f"waiting for build {build}"):
+        while True:
+            try:
+                _, members = find_leader(addresses)
+            except OperatorError as error:
+                if isinstance(error, BadToken) or time.monotonic() >= deadline:
+                    raise
+            else:
+                obstacle, is_final = obstacle_to(build, members)
+                if is_final or time.monotonic() >= deadline:
+                    return obstacle and f"Build {build} is not active: {obstacle}."
+            time.sleep(POLL_S)
+
+
+def obstacle_to(build: Build, members: dict[str, Any]) -> tuple[str, bool]:
+    """What the leader's member list says against the build, and whether the wait is over."""
+    name = str(build)
+    if members.get("is_switching"):
+        return "the leader is still applying the log, so raise --timeout", False
+    if members["build"] == name:
+        if build.data and members.get("build_data", "") not in ("", build.data):
+            return "its code is, but with other data files", False
+        return "", True
+    voters = [each for each in members["members"] if each["kind"] in ("voter", "leaving")]
+    others = [str(each["id"]) for each in voters if each["offers"] != name]
+    is_refused = members.get("refused_build") == name or members.get("preparation_failure")
+    if is_refused and not others:
+        return "the cluster has refused it", True
+    if members.get("withdrawn_build") == name:
+        return "it was refused or rolled back, and `leftfold upgrade --now` tries it again", True
+    if len(others) == len(voters):
+        return "no voter was started with this code and these [app] settings", False
+    if others:
+        return f"it is not offered by replica {' or '.join(others)}", False
+    return "the replicas have not finished preparing for it", False
