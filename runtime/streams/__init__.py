@@ -5,6 +5,7 @@ importer.py      applies the messages of a source as commands
 dead_letters.py  stores the messages that fail, and retries them; dead_letter_file.py is their file
 address.py       a server's URL, and what may be shown of it
 records.py       events, commands and posts as JSON
+rotated_files.py the last event in the files that logrotate has left
 stream.py        what a sink and a source have to do, and which one an address names
 jetstream.py (with jetstream_reader.py), redis_stream.py, postgresql.py, json_lines.py   one for each kind of stream
 

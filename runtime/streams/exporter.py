@@ -36,6 +36,7 @@ from ..protocol.client_frames import BEFORE_ALL, Position
 from .records import EventRecords, RawEvent, Record, events_of, position_text
 from .stream import (
     BATCH_MAX,
+    EndUnknown,
     HasLocks,
     Rotates,
     Sink,
@@ -245,9 +246,21 @@ class Exporter:
     async def _find_end(self, former_end: SinkEnd | None) -> SinkEnd | None:
         """Where the sink ends, or where it ended before its last events were rotated away."""
         end = await self._watched(self.sink.end())
-        if end is None and former_end is not None and isinstance(self.sink, Rotates):
-            return self.sink.assume_end(former_end)
-        return end
+        if former_end is None or not isinstance(self.sink, Rotates):
+            return end
+        try:
+            return self.sink.end_after_rotation(former_end)
+        except EndUnknown as doubt:
+            is_starting = self.position == BEFORE_ALL
+            has_consent = is_starting and (self.accept_gap or self.after != BEFORE_ALL)
+            if has_consent or is_hold_of_posts(self.hold_name):  # Importers skip a repeated post.
+                return end
+            raise OperatorError(
+                f"{self.sink.location} is empty, although it had the events up to "
+                f"{position_text(former_end.position)}, and {doubt}. Or, for one start only, name "
+                "the last event that was saved with --after, or write all retained events again "
+                "with --accept-gap."
+            ) from None
 
     async def _position_of(self, hold: Hold | None) -> Position:
         end = self._end

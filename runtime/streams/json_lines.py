@@ -4,84 +4,28 @@ One exporter writes at a time, under a lock, and syncs each batch. An unfinished
 removed at the next start. A file that ends with anything else is never changed. For an importer, a
 message's position is its line number; empty lines are skipped.
 
-An empty file continues where the newest rotated file next to it ends: FILE.1, FILE-20261225,
-FILE.2.gz. So logrotate may move the file, or copy and truncate it, whether or not the exporter is
-running. Once the last rotated file with an event has been deleted, the exporter says where the file
-ends.
+An empty file continues where the rotated files next to it end (rotated_files.py). So logrotate may
+move the file, or copy and truncate it, whether or not the exporter is running. Once all of those are
+empty, the exporter says where the file ends. If they are missing or cannot be read, the export stops.
 """
 
 import codecs
 import fcntl
-import gzip
 import os
-import re
-import zlib
 from collections.abc import Sequence
-from contextlib import suppress
-from itertools import takewhile
 from pathlib import Path
 from typing import BinaryIO, ClassVar
-
-import msgspec
 
 from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
 from ..replica.durable_files import sync_directory
-from .records import Record, parse_position
-from .stream import BATCH_MAX, Message, Rotated, SinkMoved, Unacceptable, number_of
+from .records import Record
+from .rotated_files import LINE_BYTES_MAX, LINE_START, Rotation, end_of, read_rotation
+from .stream import BATCH_MAX, EndUnknown, Message, Rotated, SinkMoved, Unacceptable, number_of
 
-LINE_BYTES_MAX = 4 << 20
-LINE_START = b'{"position":"'
 NOT_UTF_8 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, b"\x1f\x8b")
-OTHER_COMPRESSIONS = (".bz2", ".lz4", ".xz", ".zst")
-"""Files with these suffixes show that there was a rotation, but are not read."""
-
-
-class _Line(msgspec.Struct):
-    position: str
-    time_ns: int
-
-
-def _end_of(line: bytes) -> SinkEnd:
-    """The end of a sink whose last line is this one. Raises ValueError."""
-    parsed = msgspec.json.decode(line, type=_Line)
-    return SinkEnd(parse_position(parsed.position), parsed.time_ns)
-
-
-def _rotated_files(path: Path) -> list[Path]:
-    """The rotated files next to this one, newest first."""
-    stem, suffix = re.escape(path.stem), re.escape(path.suffix)
-    compressions = "|".join(map(re.escape, (".gz", *OTHER_COMPRESSIONS)))
-    pattern = re.compile(rf"({stem}{suffix}[-._]\d[-\d_T]*|{stem}\.\d+{suffix})({compressions})?")
-    rotated = (other for other in path.parent.iterdir() if pattern.fullmatch(other.name))
-    return sorted(rotated, key=lambda other: other.stat().st_mtime_ns, reverse=True)
-
-
-def _is_readable(rotated: Path) -> bool:
-    return rotated.suffix not in OTHER_COMPRESSIONS
-
-
-def _rotated_end(rotated: list[Path]) -> SinkEnd | None:
-    """The last event in these files, unless one that cannot be read may have a later one. Of the
-    compressed ones, only the newest with an event is read."""
-    ends: list[SinkEnd] = []
-    has_compressed = False
-    for candidate in takewhile(_is_readable, rotated):
-        is_compressed, last = candidate.suffix == ".gz", b""
-        if is_compressed and has_compressed:
-            continue
-        with (
-            suppress(EOFError, zlib.error),
-            (gzip.open if is_compressed else open)(candidate, "rb") as file,
-        ):
-            if not is_compressed:
-                file.seek(max(0, candidate.stat().st_size - 2 * LINE_BYTES_MAX))
-            for line in file:
-                last = line if line.endswith(b"\n") else last
-        with suppress(ValueError):
-            ends.append(_end_of(last))
-            has_compressed |= is_compressed
-    return max(ends, key=lambda end: end.position, default=None)
+COPY_NS_MAX = 600_000_000_000
+"""An event that came this long after the last rotated file was written was not lost by that rotation."""
 
 
 class JsonLines:
@@ -100,7 +44,9 @@ class JsonLines:
         """The end of a file that was moved while it was open, perhaps to another directory."""
         self._end_when_empty: SinkEnd | None = None
         """What the first line of this file follows."""
-        self._may_be_rotated_away = False
+        self._rotation: Rotation | None = None
+        """The rotated files, if this one was empty and nothing else says where it ends."""
+        self._was_moved_in_write = False
         self._size = self._lines = self._written_ns = 0
 
     async def open(self, *, writing: bool) -> None:
@@ -142,38 +88,59 @@ class JsonLines:
             # After a power failure, the part that was not synced may be zeros.
             if not LINE_START.startswith(torn.rstrip(b"\0")[: len(LINE_START)]):
                 raise ValueError
-            self._end = (
-                _end_of(complete.rstrip().rpartition(b"\n")[2]) if len(torn) < size else None
-            )
+            self._end = end_of(complete.rstrip().rpartition(b"\n")[2]) if len(torn) < size else None
         except ValueError:
             raise OperatorError(
                 f"{self.location} ends with a line that no exporter has written: name another file."
             ) from None
+        self._rotation = None
         if self._end is None:
-            self._recover_empty()
+            self._recover_empty(has_torn_line=bool(torn))
         self._size = self._file.truncate(size - len(torn))
         os.fsync(self._file.fileno())
         sync_directory(self._path.parent)
 
-    def _recover_empty(self) -> None:
+    def _recover_empty(self, *, has_torn_line: bool) -> None:
         """Find the end of an empty file in the rotated ones."""
-        rotated = _rotated_files(self._path)
-        ends = filter(None, (_rotated_end(rotated), self._moved_end))
+        rotation = read_rotation(self._path)
+        if self._was_moved_in_write and rotation.is_compressing:
+            raise ConnectionError("it is being compressed, perhaps without its last lines")
+        self._was_moved_in_write = False
+        ends = filter(None, (rotation.end, self._moved_end))
         self._end = max(ends, key=lambda end: end.position, default=None)
-        self._may_be_rotated_away = bool(rotated)
-        if self._end is None and rotated and self._has_lost_lines(rotated[0]):
-            self._end, self._may_be_rotated_away = self._end_when_empty, False
+        is_first_line_torn = has_torn_line and rotation.modified_ns is None
+        if self._end is None and self._has_lost_lines(rotation):
+            self._end = self._end_when_empty
+        elif self._moved_end is None and not is_first_line_torn:
+            self._rotation = rotation
         self._end_when_empty = self._end
 
-    def _has_lost_lines(self, newest_rotated: Path) -> bool:
+    def _has_lost_lines(self, rotation: Rotation) -> bool:
         """Whether the last write came too late for the last rotation, as it does between the two
         steps of `copytruncate`."""
-        return (
-            _is_readable(newest_rotated) and newest_rotated.stat().st_mtime_ns <= self._written_ns
-        )
+        if rotation.unreadable or rotation.modified_ns is None:
+            return False
+        return rotation.modified_ns <= self._written_ns
 
-    def assume_end(self, known: SinkEnd) -> SinkEnd | None:
-        if self._may_be_rotated_away:
+    def end_after_rotation(self, known: SinkEnd) -> SinkEnd | None:
+        rotation = self._rotation
+        if rotation is None:
+            return self._end
+        if rotation.unreadable:
+            raise EndUnknown(
+                f"{rotation.unreadable}. Decompress that file, and have logrotate use gzip, bzip2, "
+                "xz or zstd"
+            )
+        is_behind = rotation.end is not None and rotation.end.position < known.position
+        if rotation.modified_ns is None or (
+            is_behind and known.time_ns > rotation.modified_ns + COPY_NS_MAX
+        ):
+            raise EndUnknown(
+                "no rotated file next to it has that event. Put the last one back as "
+                f"{self._path.name}.1, and have logrotate keep such names: no `olddir`, `extension` "
+                "or `rotate 0`"
+            )
+        if rotation.end is None:
             self._end = self._end_when_empty = known
         return self._end
 
@@ -195,11 +162,15 @@ class JsonLines:
         while rest:
             rest = rest[self._file.write(rest) :]
         self._written_ns = os.fstat(self._file.fileno()).st_mtime_ns
+        self._rotation = self._moved_end = None
         if self._file.tell() == length < self._size:
             # It was truncated just before this write, and its copy may lack earlier lines.
             self._file.truncate(0)
             raise Rotated
+        self._was_moved_in_write = self._size_now() < 0
         os.fdatasync(self._file.fileno())
+        if self._was_moved_in_write:  # A compressor may have read it to the end before this write.
+            raise Rotated
         self._end = records[-1].as_end()
         return self._end
 

@@ -52,6 +52,10 @@ class SinkMoved(Exception):
         return "its last messages are gone, or another exporter writes to it"
 
 
+class EndUnknown(Exception):
+    """A sink is empty, and cannot tell which events were saved. The message has cause and remedy."""
+
+
 class Rotated(Exception):
     """The sink has been rotated, which is routine. It must be opened again."""
 
@@ -118,9 +122,8 @@ class HasLocks(Protocol):
 class Rotates(Protocol):
     """A sink that may be empty because rotation has removed all of its records."""
 
-    def assume_end(self, known: SinkEnd) -> SinkEnd | None:
-        """After `end` has returned None: if rotation explains that, end at `known` from now on.
-        Returns the end."""
+    def end_after_rotation(self, known: SinkEnd) -> SinkEnd | None:
+        """Where the sink ends, given that it has once reached `known`. Raises EndUnknown."""
         ...
 
 

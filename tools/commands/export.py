@@ -73,7 +73,8 @@ def export(
     after
         Skip the events up to this position, INDEX.ORDINAL.NUMBER.
     accept_gap
-        Start even if the sink is missing events that are no longer retained.
+        Start even if the sink is missing events that are no longer retained. An empty file
+        whose rotated files are gone then gets all retained events again.
     once
         Exit when all events have been written.
     json

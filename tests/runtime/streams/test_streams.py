@@ -10,6 +10,7 @@ import os
 import shutil
 import subprocess
 from datetime import timedelta
+from importlib import import_module
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -28,6 +29,7 @@ from leftfold.runtime.streams.dead_letter_file import DeadLetterFile
 from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.importer import Importer
 from leftfold.runtime.streams.records import EventRecords, MessageReader, PostRecords
+from leftfold.runtime.streams.rotated_files import MODULES
 from leftfold.runtime.streams.stream import short_name, stream_at
 from leftfold.tools.commands import streams as command
 from leftfold.tools.replicas.local_cluster import free_ports
@@ -126,7 +128,7 @@ def test_two_exporters_write_each_event_once_and_in_order(link):
 
 
 @pytest.mark.campaign
-@on(*SERVERS)
+@on(*BROKERS, "postgresql")
 def test_a_sink_that_loses_its_events_is_refilled_while_idle(link):
     async def main():
         task = asyncio.create_task(exporter.run())
@@ -219,7 +221,7 @@ def test_a_file_truncated_at_any_byte_is_completed(link):
     link.emit(2)
     run(link.exporter())
     whole = link.path.read_bytes()
-    for length in range(0, len(whole), 7):
+    for length in range(1, len(whole), 7):
         link.path.write_bytes(whole[:length] + bytes(length % 2 * 50))
         run(link.exporter())
         assert link.path.read_bytes() == whole
@@ -713,6 +715,44 @@ def test_an_event_between_the_two_steps_of_copytruncate_is_written_again(link):
     asyncio.run(main())
 
     assert link.exported() == [4]
+
+
+@on("file")
+@pytest.mark.parametrize("module", [*MODULES.values()])
+def test_events_that_a_compressed_copy_lacks_are_written_again(link, module):
+    link.emit(3)
+    run(link.exporter())
+    copied = link.path.read_bytes()[:-10]
+    Path(f"{link.path}.1.gz").write_bytes(import_module(module).compress(copied))
+    os.truncate(link.path, 0)
+    run(link.exporter())
+
+    assert link.exported() == [3] and link.cluster.logged == []
+
+
+@on("file")
+@pytest.mark.parametrize(
+    ("spoil", "cause"),
+    [
+        (None, "olddir"),
+        (lambda _: b"PK", "format is unknown"),
+        (lambda lines: gzip.compress(lines)[:-12], "1.gz cannot be read"),
+    ],
+)
+@pytest.mark.parametrize("refills", [False, True])
+def test_an_export_stops_unless_it_knows_what_was_saved(link, spoil, cause, refills):
+    link.emit(2)
+    run(first := link.exporter())
+    if spoil:
+        Path(f"{link.path}.1.gz").write_bytes(spoil(link.path.read_bytes()))
+    link.path.unlink()
+    link.emit(1)
+    for _ in range(2):
+        with pytest.raises(OperatorError, match=cause):
+            run(link.exporter())
+    run(link.exporter(accept_gap=True) if refills else link.exporter(after=first.position))
+
+    assert link.exported() == ([1, 2, 3] if refills else [3])
 
 
 @on("file")

@@ -1,0 +1,135 @@
+"""Finds the last event in the files that logrotate has left next to an exported one: FILE.1,
+FILE-20261225, FILE.2.gz.
+
+A file that cannot be read to its end is reported, and never taken for empty or for complete. Its
+first bytes say how it is compressed, since logrotate may give any format the suffix `.gz`.
+"""
+
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+
+import msgspec
+from attrs import frozen
+
+from ...actors.machine_state.streams import SinkEnd
+from .records import parse_position
+
+LINE_BYTES_MAX = 4 << 20
+LINE_START = b'{"position":"'
+COMPRESSED = (".gz", ".bz2", ".lz4", ".xz", ".zst", ".zstd")
+MODULES = {
+    b"\x1f\x8b": "gzip",
+    b"BZh": "bz2",
+    b"\xfd7zXZ": "lzma",
+    b"\x28\xb5\x2f\xfd": "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd",
+}
+"""By a file's first bytes. They are imported when needed, since a Python may be built without some."""
+LZ4 = b"\x04\x22\x4d\x18"
+LISTINGS_MAX = 10
+
+
+class _Line(msgspec.Struct):
+    position: str
+    time_ns: int
+
+
+def end_of(line: bytes) -> SinkEnd:
+    """The end of a sink whose last line is this one. Raises ValueError."""
+    parsed = msgspec.json.decode(line, type=_Line)
+    return SinkEnd(parse_position(parsed.position), parsed.time_ns)
+
+
+@frozen
+class Rotation:
+    """What the rotated files show."""
+
+    end: SinkEnd | None = None
+    modified_ns: int | None = None
+    """When the newest was last written; None if there are none."""
+    unreadable: str = ""
+    """Which file may hold a later event than `end`, and why that is unknown."""
+    is_compressing: bool = False
+
+
+def read_rotation(path: Path) -> Rotation:
+    """Read the rotated files of this one, which logrotate may be renaming. Raises OSError."""
+    for _ in range(LISTINGS_MAX):
+        with suppress(FileNotFoundError):
+            files = _rotated_files(path)
+            rotation = _read(files)
+            if _rotated_files(path) == files:
+                return rotation
+    raise ConnectionError("its rotated files keep changing")
+
+
+def _rotated_files(path: Path) -> dict[Path, int]:
+    """Each with its inode."""
+    stem, suffix = re.escape(path.stem), re.escape(path.suffix)
+    compressions = "|".join(map(re.escape, COMPRESSED))
+    pattern = re.compile(rf"({stem}{suffix}[-._]\d[-\d_T]*|{stem}\.\d+{suffix})({compressions})?")
+    rotated = (other for other in path.parent.iterdir() if pattern.fullmatch(other.name))
+    return {other: other.stat().st_ino for other in rotated}
+
+
+def _read(files: dict[Path, int]) -> Rotation:
+    """Of the compressed files, only the newest with an event is read."""
+    unfinished = {
+        file for file in files if file.suffix in COMPRESSED and file.with_suffix("") in files
+    }
+    times_ns = {file: file.stat().st_mtime_ns for file in files if file not in unfinished}
+    ends: list[SinkEnd] = []
+    unreadable, has_compressed = "", False
+    for file in sorted(times_ns, key=times_ns.__getitem__, reverse=True):
+        if has_compressed and file.suffix in COMPRESSED:
+            continue
+        try:
+            end = _last_event(file)
+        except Exception as error:  # noqa: BLE001 - each decompressor has errors of its own
+            unreadable = "" if ends else f"{file.name} cannot be read ({error})"
+            break
+        if end is not None:
+            ends.append(end)
+            has_compressed |= file.suffix in COMPRESSED
+    last = max(ends, key=lambda end: end.position, default=None)
+    return Rotation(last, max(times_ns.values(), default=None), unreadable, bool(unfinished))
+
+
+def _last_event(path: Path) -> SinkEnd | None:
+    """A copy may end within a line, which does not count."""
+    last = b""
+    for line in _lines(path):
+        if line.endswith(b"\n") and not line.isspace():
+            last = line
+    return end_of(last) if last else None
+
+
+def _lines(path: Path) -> Iterator[bytes]:
+    """At least the last two lines."""
+    with path.open("rb") as file:
+        start = file.read(len(LINE_START))
+        if LINE_START.startswith(start):
+            file.seek(max(0, path.stat().st_size - 2 * LINE_BYTES_MAX))
+            yield from file
+            return
+    if start.startswith(LZ4):
+        yield from _lz4_lines(path)
+        return
+    module = next((name for magic, name in MODULES.items() if start.startswith(magic)), None)
+    if module is None:
+        raise ValueError("its format is unknown")
+    with import_module(module).open(path, "rb") as file:
+        yield from file
+
+
+def _lz4_lines(path: Path) -> Iterator[bytes]:
+    """Python has no module for it, but logrotate has used this program."""
+    with subprocess.Popen(["lz4", "-dcqq", path], stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        yield from process.stdout
+    if process.returncode:
+        raise ValueError(f"lz4 has exited with status {process.returncode}")
