@@ -48,6 +48,7 @@ def sql(
     format: Literal["table", "json", "csv", "parquet"] | None = None,
     json: bool = False,
     output: Annotated[Path | None, Parameter(name=["--output", "-o"])] = None,
+    escape_formulas: Annotated[bool, Parameter(negative="--no-escape-formulas")] = True,
     rows: Annotated[int, between(1, 1_000_000)] = ROWS_MAX,
     timeout_s: Annotated[float, between(0.01, DAY_S)] = DEFAULT_LIMITS.timeout_s,
     memory_mib: Annotated[int, between(32, 1 << 24)] = DEFAULT_LIMITS.memory_bytes // MIB,
@@ -77,6 +78,9 @@ def sql(
         Short for --format json: an array with one object per row.
     output
         Write the result to this file instead of stdout.
+    escape_formulas
+        In CSV, put an apostrophe before a string that a spreadsheet would run as a formula, such as
+        +15555550100. Turn it off for a file that a database or a program will read.
     rows
         How many rows a table shows. The other formats include all rows.
     timeout_s
@@ -128,6 +132,7 @@ def sql(
             app=app,
             limits=limits,
             shows_progress=True,
+            escapes_formulas=escape_formulas,
         )
         if output is not None:
             result = _write_file(output, export)

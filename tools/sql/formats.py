@@ -1,13 +1,15 @@
 """Writes a statement's result as JSON or CSV.
 
 DuckDB turns each value into a string, so no number passes through a float. In CSV, a string that a
-spreadsheet would run as a formula gets an apostrophe in front.
+spreadsheet would run as a formula gets an apostrophe in front, unless the caller turns that off.
 """
 
 import json
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
+from functools import partial
 from typing import IO, Any
 
 import msgspec
@@ -16,6 +18,7 @@ from duckdb.sqltypes import DuckDBPyType
 
 from ...actors.codec.json_values import INTEGER_CHARACTERS_MAX
 from ...actors.protocol.plain_text import json_for_terminals
+from ..terminal.plurals import counted
 from .formulas import escape_formula
 from .nested_types import mapped
 from .runner import Column
@@ -100,21 +103,40 @@ def _integer(text: str) -> int | str:
     return int(text) if len(text) <= INTEGER_CHARACTERS_MAX else text
 
 
-def write_csv(table: Any, columns: list[Column], output: IO[bytes]) -> None:
+def write_csv(
+    table: Any, columns: list[Column], output: IO[bytes], *, escapes_formulas: bool = True
+) -> list[str]:
     """RFC 4180 in UTF-8, with a header. NULL is an empty field, and the empty string is quoted.
+    Returns a note if it has escaped anything.
 
     The csv module can tell these two apart only from Python 3.12 on, by quoting every string.
     """
-    writers = [*map(_cell_writer, columns)]
-    output.write(_csv_line(escape_formula(column.name) for column in columns))
+    escaped = Counter[str]()
+
+    def escape(name: str, cell: str) -> str:
+        written = escape_formula(cell) if escapes_formulas else cell
+        if written != cell:
+            escaped[name] += 1
+        return written
+
+    writers = [_cell_writer(column, partial(escape, column.name)) for column in columns]
+    output.write(_csv_line(escape("the header", column.name) for column in columns))
     for row in rows_of(table):
         cells = zip(writers, row, strict=True)
         output.write(_csv_line(cell and write(cell) for write, cell in cells))
+    if not escaped:
+        return []
+    note = (
+        f"An apostrophe was put before {counted(escaped.total(), 'value')} in {', '.join(escaped)}, "
+        "which a spreadsheet would run as a formula. For the values as they are stored, use "
+        "`leftfold sql --no-escape-formulas`."
+    )
+    return [note]
 
 
-def _cell_writer(column: Column) -> Callable[[str], str]:
+def _cell_writer(column: Column, escape: Callable[[str], str]) -> Callable[[str], str]:
     if column.type == "VARCHAR" or column.type.startswith("ENUM"):
-        return escape_formula
+        return escape
     return _strict_json if NESTED.fullmatch(column.type) else str
 
 

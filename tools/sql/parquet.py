@@ -30,7 +30,8 @@ compares intervals."""
 
 
 def storable(relation: DuckDBPyRelation) -> DuckDBPyRelation:
-    """The result with each INTERVAL as a number of microseconds, and with AS_TEXT as strings."""
+    """The result with each INTERVAL as a number of microseconds, each UUID as bytes, and AS_TEXT as
+    strings."""
     values = (mapped(f"#{at}", kind, _storable) for at, kind in enumerate(relation.types, 1))
     return relation.project(", ".join(values))
 
@@ -41,6 +42,8 @@ def _storable(value: str, kind: DuckDBPyType) -> str:
             f"datepart('{part}', {value})::hugeint * {size}" for part, size in MICROSECONDS.items()
         )
         return f"({' + '.join(parts)})"
+    if kind.id == "uuid":  # DuckDB would give Arrow its text.
+        return f"{value}::blob"
     return f"{value}::varchar" if kind.id in AS_TEXT else value
 
 
@@ -54,10 +57,13 @@ def write_parquet(
         scalars = _scalars(kind)
         for lacking in sorted(scalars & AS_TEXT):
             notes.append(f"Parquet has no {lacking.upper()}, so {column.name} holds it as text.")
+        if "uuid" in scalars:
+            for target in (pa.binary(16), pa.uuid()):
+                array = array.cast(_replacing("uuid", target, array.type, kind))
         if "interval" in scalars:
             try:
                 for target in (pa.int64(), pa.duration("us")):
-                    array = array.cast(_with_intervals_as(target, array.type, kind))
+                    array = array.cast(_replacing("interval", target, array.type, kind))
             except pa.ArrowInvalid:
                 notes.append(
                     f"{column.name} holds a duration of more than 292,000 years, so it is written "
@@ -75,16 +81,16 @@ def _scalars(kind: DuckDBPyType) -> set[str]:
     return {id for _, part in parts_of(kind) for id in _scalars(part)} or {kind.id}
 
 
-def _with_intervals_as(target: Any, stored: Any, kind: DuckDBPyType) -> Any:
-    """The Arrow type `stored`, with `target` wherever `kind` has an INTERVAL."""
-    if "interval" not in _scalars(kind):
+def _replacing(scalar: str, target: Any, stored: Any, kind: DuckDBPyType) -> Any:
+    """The Arrow type `stored`, with `target` wherever `kind` has this scalar type."""
+    if scalar not in _scalars(kind):
         return stored
     parts = [part for _, part in parts_of(kind)]
     if not parts:
         return target
     fields = [stored.key_field, stored.item_field] if kind.id == "map" else None
     fields = [
-        field.with_type(_with_intervals_as(target, field.type, part))
+        field.with_type(_replacing(scalar, target, field.type, part))
         for field, part in zip(fields or map(stored.field, range(len(parts))), parts, strict=True)
     ]
     if kind.id == "map":

@@ -86,6 +86,7 @@ class Job:
     output: int = -1
     reports: int = -1
     parent: int = 0
+    escapes_formulas: bool = True
 
 
 @frozen
@@ -133,11 +134,13 @@ def export_sql(
     app: str | None = None,
     limits: SqlLimits = DEFAULT_LIMITS,
     shows_progress: bool = False,
+    escapes_formulas: bool = True,
 ) -> Result:
     """Like `run_sql`, but write all rows to a binary stream. On failure nothing is written."""
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
+    job = evolve(job, format=format, escapes_formulas=escapes_formulas)
     with tempfile.TemporaryFile() as written:
-        result = _run(evolve(job, format=format), written, limits, shows_progress)
+        result = _run(job, written, limits, shows_progress)
         written.seek(0)
         shutil.copyfileobj(written, output)
     output.flush()

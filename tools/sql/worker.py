@@ -125,6 +125,9 @@ def execute(job: Job) -> Result:
     with open(job.output, "wb", closefd=False) as output:
         if job.format == "parquet":
             loader.notes += parquet.write_parquet(table, columns, types, output)
+        elif job.format == "csv":
+            escapes = job.escapes_formulas
+            loader.notes += formats.write_csv(table, columns, output, escapes_formulas=escapes)
         else:
             formats.WRITERS[job.format](table, columns, output)
     time_ns, notes = time_ns_of(history, loader.index), list(dict.fromkeys(loader.notes))

@@ -5,6 +5,7 @@ import io
 import json
 from datetime import timedelta
 from decimal import Decimal
+from uuid import UUID
 
 import duckdb
 import pyarrow
@@ -122,3 +123,20 @@ def test_a_key_that_holds_an_infinity_is_valid_json():
     table = formats.as_strings(relation, formats.columns_of(relation)).to_arrow_table()
     ((text,),) = formats.rows_of(table)
     assert json.loads(text) == [{'["Infinity",1.5,null,"NaN"]': 1}]
+
+
+def test_parquet_keeps_uuids_at_any_depth(database):
+    id = UUID("fedcba98-7654-4210-8123-456789abcdef")
+    columns = (UUID, id), (list[UUID], [id]), (dict[UUID, timedelta], {id: timedelta(1)})
+
+    assert written(database, *columns)[2:] == ([id, [id], [(id, timedelta(1))]], [])
+
+
+def test_csv_says_what_it_escapes_and_can_leave_it_alone(database):
+    relation = database.sql("select '+1555' as phone, '-5' as debt")
+    arguments = relation.to_arrow_table(), formats.columns_of(relation)
+
+    (note,) = formats.write_csv(*arguments, safe := io.BytesIO())
+    assert "1 value in phone," in note and safe.getvalue().endswith(b"\n'+1555,-5\r\n")
+    assert not formats.write_csv(*arguments, plain := io.BytesIO(), escapes_formulas=False)
+    assert plain.getvalue().endswith(b"\n+1555,-5\r\n")
