@@ -380,6 +380,7 @@ class Journal:
         """End the current segment, so that its entries can be released. If the disk has no room for
         another one, it continues."""
         assert not self._unsynced, "the batch before was not synced"
+        self.spare.check_place()
         if self.spare.file < 0:
             self.spare.fill()
         if self.spare.file >= 0 and self.log_index.last >= self.first_in_current:

@@ -274,7 +274,7 @@ class Spare:
         if self.refused or self.filled >= self.size:
             return False
         if self.file < 0 and self.is_displaced():
-            return False  # The supervisor is about to stop the replica, and to say why.
+            return False  # The supervisor or the next segment stops the replica, and says why.
         try:
             if self.file < 0:
                 self._open()
@@ -291,6 +291,15 @@ class Spare:
         self.file = self.disk.open_sized(self.path, self.size)
         self.filled = filled_until(self.file, self.size, 0)
 
+    def check_place(self) -> None:
+        """Raise JournalFailed if the journal's directory is no longer where it was."""
+        if self.is_displaced():
+            raise JournalFailed(
+                OTHER_FAILURE,
+                f"The journal in {self.path.parent} was removed, moved or replaced while the "
+                "replica ran. Put it back, and start the replica again.",
+            )
+
     def take(self, name: Path, header: SegmentHeader, record: Sequence[Buffer]) -> Segment:
         """Turn the file into the segment `name` with a first record. It is durable on return.
 
@@ -298,12 +307,7 @@ class Spare:
         previous segment, and this record may repeat a batch from there. If the name came first, a
         crash between the two would lose that batch.
         """
-        if self.is_displaced():
-            raise JournalFailed(
-                OTHER_FAILURE,
-                f"The journal in {self.path.parent} was removed, moved or replaced while the "
-                "replica ran. Put it back, and start the replica again.",
-            )
+        self.check_place()
         if self.file < 0:
             self._open()
         end = BLOCK_BYTES + sum(len(part) for part in record)
@@ -327,7 +331,8 @@ class Spare:
         """Remove the file, to free its space."""
         self.close()
         self.filled = 0
-        self.path.unlink(missing_ok=True)
+        if not self.is_displaced():
+            self.path.unlink(missing_ok=True)
 
 
 def segment_name(segment_id: int) -> str:

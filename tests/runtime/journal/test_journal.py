@@ -73,8 +73,11 @@ def test_no_file_is_added_to_a_copy_that_replaces_the_directory(journal, tmp_pat
     while journal.prepare():
         pass
     with pytest.raises(JournalFailed, match="removed, moved or replaced"):
+        journal.start_segment()
+    with pytest.raises(JournalFailed, match="removed, moved or replaced"):
         for index in range(1, SMALL):
             write(journal, entries(index, index, term=1))
+    journal.spare.drop()
 
     assert sorted(journal.directory.iterdir()) == names
     journal.abandon()
