@@ -13,7 +13,10 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal import kept_history
 from leftfold.runtime.journal.history_files import history_directory
 from leftfold.runtime.journal.records import BLOCK_BYTES, RECORD_HEADER_BYTES
+from leftfold.tools.backups.series import Retention
+from leftfold.tools.backups.stores import Folder
 from leftfold.tools.cli import call
+from leftfold.tools.commands.backup import add_backup
 from leftfold.tools.history.fold import check_index, fold
 from leftfold.tools.history.history_status import history_status
 from leftfold.tools.history.log_reader import BEGINNING, open_history
@@ -144,6 +147,17 @@ def test_a_restore_lists_what_it_forgets_from_the_history_or_its_copy(tmp_path, 
             assert call(["restore", backup, "--later", log]) == 0
             summary = capsys.readouterr().out
             assert "commands" in summary and "INCOMPLETE" not in summary
+
+
+@pytest.mark.campaign
+def test_a_backup_of_a_series_reaches_the_last_one_through_the_history(tmp_path):
+    series = Folder(tmp_path), Retention.parse("all", None)
+    with Cluster(FIRST, **ALONE) as cluster:
+        label(cluster, "first")
+        earlier = add_backup(cluster[1].directory, *series)
+        compact(cluster)
+        assert open_history(cluster[1].directory).first > earlier["last"]
+        assert add_backup(cluster[1].directory, *series)["first"] <= earlier["last"]
 
 
 @pytest.mark.parametrize("history_bytes", [None, 3 * SEGMENT_BYTES + 256 * KIB])

@@ -20,6 +20,7 @@ from .forgotten_lines import (
     Fate,
     PostReceived,
     PostSent,
+    Release,
     ReplayWarning,
     ReturnReceived,
     StreamMoved,
@@ -55,6 +56,7 @@ class Summary:
     """Those of the received posts that went back to their senders."""
     returns_received: int = 0
     streams: list[dict[str, Any]] = Factory(list[dict[str, Any]])
+    releases: list[dict[str, Any]] = Factory(list[dict[str, Any]])
     gaps: list[tuple[int, int]] = Factory(list[tuple[int, int]])
     """The first and the last index of each range that could not be listed."""
     warnings: list[str] = Factory(list[str])
@@ -102,6 +104,9 @@ class _Listing:
                 self._take_effect(line)
             case StreamMoved():
                 self._streams.setdefault((type(line), line.name), line).end = line.end
+            case Release():
+                summary.releases.append(msgspec.to_builtins(line))
+                self.write(encode_line(line))
             case ReplayWarning():
                 summary.warnings.append(line.text)
             case PostSent():
@@ -169,11 +174,22 @@ def summary_lines(summary: Summary) -> Iterator[str]:
         yield f"Whatever happened after {time_text(summary.last_time_ns)} is unknown."
     for first, last in summary.gaps:
         yield f"The list is INCOMPLETE: no usable log has entries {first} to {last}."
+    if summary.releases:
+        yield (
+            "PUT THE OLD CODE BACK on every machine before you start a replica. Otherwise the "
+            "release happens again at once, with its migrations."
+        )
     yield from summary.warnings
 
 
 def _counts(summary: Summary) -> Iterator[str]:
     yield counted(summary.commands, "command")
+    for release in summary.releases:
+        migrations = ", ".join(release["migrations"])
+        yield (
+            f"the release of build {release['build']} at entry {release['index']}, of "
+            f"{time_text(release['time_ns'])}{migrations and f', which ran {migrations}'}"
+        )
     for fate, count in summary.effects.items():
         if count:
             yield f"{counted(count, 'effect')} {FATES[fate]}"

@@ -96,6 +96,16 @@ class Imported(StreamMoved, tag="import", kw_only=True):
     """An importer has consumed messages."""
 
 
+class Release(Line, tag="release", kw_only=True):
+    """Another build of the app has become active, by an upgrade or a rollback."""
+
+    build: str
+    previous: str
+    migrations: list[str]
+    index: int
+    time_ns: int
+
+
 # Only between the worker and forgotten.py
 
 
@@ -135,6 +145,7 @@ WorkerLine = (
     | ReturnReceived
     | Exported
     | Imported
+    | Release
     | EntryDone
     | ReplayWarning
 )

@@ -23,6 +23,7 @@ from ...actors.machine.requests.system import DECODERS
 from ...actors.machine_state.pending_effects import EFFECT, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.post import KEY_TYPES, POST, Post, by_id, decode_post
+from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, Status, parse_event
 from ...actors.schema.routes import decode_key
 from ...actors.system_messages import effect_requests
@@ -47,6 +48,7 @@ from .forgotten_lines import (
     Outcome,
     PostReceived,
     PostSent,
+    Release,
     ReplayWarning,
     ReturnReceived,
     Subject,
@@ -83,11 +85,16 @@ class OutsideWork(Steps):
     _touched: list[str] = field(factory=list[str], init=False)
     """The keys of the effects that this entry may have changed."""
     _positions: dict[StreamName, str] = field(init=False)
+    _build: BuildRecord | None = field(init=False)
+    _migrations: list[str] = field(factory=list[str], init=False)
+    """Those that this entry has run."""
 
     def __attrs_post_init__(self) -> None:
         Steps.__attrs_post_init__(self)
         self._trail = EffectTrail(self.machine)
         self._positions = self._stream_positions()
+        self._build = self.machine.build
+        self.machine.on_migrations = lambda names: self._migrations.extend(names.values())
 
     def committing(self, position: Position, outputs: Sequence[Output]) -> None:
         """Note the effects. Decoding them now would run the app's code inside the machine."""
@@ -114,6 +121,7 @@ class OutsideWork(Steps):
 
     def lines(self, entry: EntryHeader, body: memoryview, egress: bytes) -> Iterator[WorkerLine]:
         """The lines of the entry that the machine has just applied, given its outputs."""
+        yield from self._release(entry)
         steps = {step.ordinal: step for step in self.of(entry, body, egress)}
         posts: dict[int, list[Post]] = {}
         for kind, tag, slot in slots_of(memoryview(egress)):
@@ -147,6 +155,22 @@ class OutsideWork(Steps):
                 yield cls(name=name, start=before.get((cls, name)), end=position)
         commands = sum(step.via in COMMANDS and step.status in APPLIED for step in steps.values())
         yield EntryDone(index=entry.index, time_ns=entry.time_ns, commands=commands)
+
+    def _release(self, entry: EntryHeader) -> Iterator[Release]:
+        former, self._build = self._build, self.machine.build
+        if (
+            former is not None
+            and self._build is not None
+            and not self._build.is_called(former.name)
+        ):
+            yield Release(
+                build=self._build.name,
+                previous=former.name,
+                migrations=list(self._migrations),
+                index=entry.index,
+                time_ns=entry.time_ns,
+            )
+        self._migrations.clear()
 
     def _stream_positions(self) -> dict[StreamName, str]:
         streams = self.machine.state.streams

@@ -26,6 +26,8 @@ from ..replicas.lasting_path import lasting_path
 from ..replicas.temporary_directory import sibling_directory
 
 S3 = "s3://"
+DIRECTORY_BUCKET = "--x-s3"
+"""How the names of Amazon's directory buckets end. They refuse Content-MD5, and have no Object Lock."""
 CHUNK_BYTES = 1 << 20
 WRITING = "writing"
 LOCKED_CODE = re.compile(r"ObjectLocked|UnderRetention|RetentionPolicy")
@@ -264,8 +266,9 @@ class Bucket:
             with closing(
                 boto3.Session(botocore_session=session).client("s3", config=config)
             ) as client:
-                for upload in ("PutObject", "UploadPart"):
-                    client.meta.events.register(f"before-parameter-build.s3.{upload}", _add_md5)
+                if not self.bucket.endswith(DIRECTORY_BUCKET):
+                    for upload in ("PutObject", "UploadPart"):
+                        client.meta.events.register(f"before-parameter-build.s3.{upload}", _add_md5)
                 yield client
         except failures as error:
             reason = redact(" ".join(str(error).split()).rstrip("."))
@@ -298,7 +301,7 @@ def _s3_config(profile: Container[str]) -> Any:
 
 
 def _add_md5(params: dict[str, Any], **_: object) -> None:
-    """A bucket with Object Lock refuses an upload without a checksum, and all services know this one."""
+    """A bucket with Object Lock refuses an upload without a checksum, and this one is the most widely known."""
     body, digest = params["Body"], hashlib.md5(usedforsecurity=False)
     start = body.tell()
     while chunk := body.read(CHUNK_BYTES):

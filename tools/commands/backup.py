@@ -40,7 +40,7 @@ from ...shm import die_with_parent
 from ..backups.encryption import SUFFIX, encrypt, encryption_text, parse_recipients
 from ..backups.histories import lineage_of
 from ..backups.manifest import NAME, Blocks, Manifest, Member
-from ..backups.opening import ENCRYPTED_NAME, unpacked
+from ..backups.opening import ENCRYPTED_NAME, is_series, unpacked
 from ..backups.remembered_keys import remembered_keys, split_keys
 from ..backups.schedule import Schedule, UnverifiedBackup
 from ..backups.series import (
@@ -90,7 +90,8 @@ def backup(
     """Back up a running or stopped replica to a directory or a tar file.
 
     `leftfold restore` creates a new replica from the backup. With --every, --keep or --max-age, and
-    in S3, the target holds a series of backups, each of which is verified by replaying it.
+    in S3, the target holds a series of backups, each of which is verified by replaying it. A
+    directory that already holds a series gets one more.
 
     Parameters
     ----------
@@ -133,7 +134,7 @@ def backup(
     if not (encrypt_to or no_encryption or end_with):  # A replica passes its keys to its sidecar.
         encrypt_to = tuple(configured_backup_keys()) or remembered_keys(directory)
     recipients = parse_recipients(encrypt_to)
-    if (every, keep, max_age) != (None, None, None) or "://" in target:
+    if (every, keep, max_age) != (None, None, None) or is_series(target):
         if from_:
             raise OperatorError(
                 "Each backup of a series reaches back to the one before it: omit --from."
@@ -280,6 +281,9 @@ def add_backup(
     new = evolve(new, encrypted=bool(recipients), history=history_id)
     expired = _expired(retention, existing, new)
     reach = max((stored.last for stored in existing if stored not in expired), default=0)
+    if 0 < reach < (history.earliest or 0):
+        taken, history = datetime.now(UTC), open_history(directory, reach + 1)
+        new = evolve(new, taken=taken, last=history.last)
     first = max(1, history.earliest or 0, min(reach, history.last))
     with _scratch_directory() as scratch:
         tar = scratch / "backup.tar"

@@ -55,6 +55,7 @@ from ..backups.later_logs import LaterLogs
 from ..backups.manifest import UnusableBackup, verify
 from ..backups.opening import SCRATCH, is_series, list_series, unpacked
 from ..backups.restore_target import move_into_place, require_empty, scratch_directory
+from ..backups.restored_build import build_at
 from ..backups.series import StoredBackup, by_history, choose, local_text, substitutes_for
 from ..backups.stores import open_store
 from ..history.builds import recorded_builds
@@ -86,8 +87,8 @@ def restore(
 ) -> None:
     """Create a new replica, with a new cluster id, from a backup; or list a series of backups.
 
-    It then says what the restore forgets, as far as a later log shows that: the effects, the posts,
-    the positions of streams and the number of commands.
+    It then names the app's build at that point, and what the restore forgets, as far as a later log
+    shows that: releases, effects, posts, the positions of streams and the number of commands.
 
     Parameters
     ----------
@@ -149,6 +150,7 @@ def restore(
         fields: dict[str, Any] = {"index": index, "time": at}
         if directory is not None:
             fields |= _create_replica(log, index, directory, is_quiet=json)
+        fields["build"] = _name_build(log, index, is_quiet=json)
         summary = _write_forgotten(logs, time_ns, forgotten)
     if json:
         print(msgspec.json.encode(fields | {"forgotten": summary.fields()}).decode())
@@ -184,6 +186,21 @@ def _create_replica(
         "app": restored.app,
         "difference": difference or None,
     }
+
+
+def _name_build(history: History, index: int, *, is_quiet: bool) -> str | None:
+    try:
+        build = build_at(history, index)
+    except OperatorError as error:
+        print(f"leftfold: The build at entry {index} is unknown. {error}", file=sys.stderr)
+        return None
+    if build and not is_quiet:
+        print(
+            f"Build {build} of the app is active at entry {index}. Starting with any other code is "
+            "a release.",
+            flush=True,
+        )
+    return build
 
 
 def _write_forgotten(logs: LaterLogs, time_ns: int, path: Path | None) -> Summary:

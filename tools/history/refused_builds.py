@@ -46,14 +46,15 @@ def _first_unconfirmed(changes: list[tuple[int, BuildRecord]], history: History)
     """The first entry that names other code, and that no snapshot shows to have taken effect."""
     ends = [*(index for index, _ in changes[2:]), history.last + 1]
     for (_, before), (index, record), end in zip(changes, changes[1:], ends, strict=False):
-        stored = (_stored_build(history, at) for at in history.snapshots if index <= at < end)
+        stored = (stored_build(history, at) for at in history.snapshots if index <= at < end)
         can_replay = history.earliest is not None and history.earliest < index
         if record.names != before.names and can_replay and record not in stored:
             return index
     return None
 
 
-def _stored_build(history: History, index: int) -> BuildRecord | None:
+def stored_build(history: History, index: int) -> BuildRecord | None:
+    """The build that is active in the snapshot of this entry, if it names one."""
     with suppress(OperatorError):  # The snapshot is damaged.
         content = snapshot_content(history.snapshots[index], history.identity, index)
         kind, _, payload = next(snapshot_format.split(content))
