@@ -89,6 +89,11 @@ static void pong(struct gateway *gateway, struct connection *connection, const u
 
 static void unsubscribe(struct gateway *gateway, uint32_t number, const uint8_t *frame)
 {
+    if (wire_u16(frame + WIRE_TAG_AT) == WIRE_DETACH) {
+        struct route *route = routes_find(&gateway->routes, frame + WIRE_SESSION_OFFSET);
+        if (route && route->connection == number) /* The page may have moved to another web server. */
+            routes_unbind(&gateway->routes, route);
+    }
     struct subscription *subscription = subscriptions_find(&gateway->subscriptions, number,
                                                            frame + WIRE_SESSION_OFFSET,
                                                            wire_u64(frame + WIRE_REQUEST_OFFSET));

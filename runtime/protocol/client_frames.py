@@ -46,6 +46,8 @@ READS_SECRET = 0x1000
 """The client wants the Secret for its token (member_proof.py)."""
 READS_PROGRESS = 0x800
 """The client wants Progress for its subscriptions."""
+DETACH = 1
+"""The tag of an UNSUBSCRIBE that frees its session's route."""
 ANY_CLUSTER = bytes(16)
 LAST_REQUEST_MAX = 1 << 62
 """No session gets this far, and a client's signed 64-bit numbers can still count on from it."""
@@ -513,6 +515,12 @@ def unsubscribe(session: bytes, number: int) -> bytes:
     return UNSUBSCRIBE.pack(UNSUBSCRIBE.size, SlotType.UNSUBSCRIBE, 0, session, number)
 
 
+def detach(session: bytes) -> bytes:
+    """Free the gateway's route from the session to this connection. The session itself stays. To an
+    older gateway, this ends a subscription that does not exist."""
+    return UNSUBSCRIBE.pack(UNSUBSCRIBE.size, SlotType.UNSUBSCRIBE, DETACH, session, 0)
+
+
 def ping(number: int) -> bytes:
     """A PING; the gateway answers with a PONG of the same number."""
     return PING.pack(PING.size, SlotType.PING, 0, number)
@@ -543,6 +551,7 @@ __all__ = [
     "Welcome",
     "close_session",
     "command",
+    "detach",
     "failure_text",
     "greeting",
     "hello",

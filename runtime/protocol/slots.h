@@ -180,6 +180,7 @@ enum {
     WIRE_READS_PROGRESS = 0x800, /* likewise: it wants PROGRESS for its subscriptions */
     WIRE_ROSTER_LEADER_AT = 16,
     WIRE_ROSTER_BYTES_MAX = 2048,
+    WIRE_DETACH = 1,             /* the tag of an UNSUBSCRIBE that frees its session's route */
     WIRE_FIRST_PART = 1,         /* in the tag of an ANSWER_PART */
     WIRE_SUBSCRIBE_KEY_LENGTH_AT = 50,
     WIRE_SUBSCRIBE_FLAGS_AT = 52,
