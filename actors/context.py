@@ -550,7 +550,7 @@ class Context:
         assert self._actor is not None
         self._put(CancelTimer(id, self._actor.id, self._key))
 
-    def cancel_effect(self, key: str) -> None:
+    def cancel_effect(self, key: str | UUID) -> None:
         """Cancel an effect of this actor, by the key that `start` returned: no new attempt begins.
 
         The @on_result method still gets exactly one result, in a later log entry: that of an attempt
@@ -559,6 +559,8 @@ class Context:
         """
         self._check_handler("cancel_effect")
         assert self._actor is not None
+        if type(key) is UUID and self._rules.effects_cancelled_by_uuid:
+            key = str(key)
         if type(key) is not str:
             raise ContextMisuse("cancel_effect takes the key that context.start returned")
         self._put(CancelTimer(key, self._actor.id, self._key))

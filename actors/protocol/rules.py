@@ -364,6 +364,11 @@ class Rules:
     function_effects_shared = Rule(12)
     """A function may start an effect through the context of any plain actor. Before, that failed
     unless the actor's own code named the effect."""
+    given_up_effects_guarded = Rule(12)
+    """A strict build that would harm a given-up effect is refused without `--drop-values`, and the
+    effect survives the loss of a field. Before, the build took over, and no retry could run it."""
+    effects_cancelled_by_uuid = Rule(12)
+    """`cancel_effect` also takes an effect's key as a `UUID`. Before, that failed the handler."""
 
 
 def __getattr__(name: str) -> int:

@@ -127,7 +127,7 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     findings += (Incompatibility("app", 0, False, advice) for advice in advice_for(loaded))
     breaks = any(finding.breaks for finding in findings)
     is_current = is_frozen(old, loaded)
-    conditions = rollback_conditions(old, full_schema(loaded))
+    conditions = rollback_conditions(old, full_schema(loaded), is_strict=loaded.strict_releases)
     listed = [asdict(condition) for condition in conditions]
     way_back = {} if breaks else {"rollback_conditions": listed}
     _report(findings, json, compatible=not breaks, frozen=is_current, **way_back)

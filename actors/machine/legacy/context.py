@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from datetime import datetime, timedelta
 from random import Random
 from typing import Any
+from uuid import UUID
 
 from ... import context
 from ...context import CancelTimer, Emit
@@ -100,7 +101,7 @@ class Context(context.Context):
             raise _unexpected("start", "key")
         return super().start(effect)
 
-    def cancel_effect(self, key: str) -> None:
+    def cancel_effect(self, key: str | UUID) -> None:
         self._check_handler("cancel_effect")
         raise ContextMisuse("cancel_effect needs cluster version 6")
 

@@ -4,6 +4,8 @@ from contextlib import suppress
 from uuid import UUID, uuid5
 
 import pytest
+from samples import accounts
+from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import (
     Actor,
@@ -101,3 +103,17 @@ def test_an_empty_name_is_a_mistake():
 def test_an_older_cluster_version_fails_as_its_release_did():
     with pytest.raises(CommandFailed, match="TypeError"):
         Folded(app, rules=9).at(Till, "a").pay(["x"])
+
+
+def test_an_effect_is_cancelled_by_its_key_as_a_uuid_from_version_12_on(release):  # noqa: F811
+    starts = "\n    def ping(self):\n        return UUID(self.context.start(Ping()))"
+    module = release(
+        "from uuid import UUID\n@effect\nclass Ping(Effect[None]): ..."
+        + accounts.account(body=starts)
+    )
+    cancel = "self.context.cancel_effect(self.ping())"
+    fold = accounts.started(module, a=cancel, b="self.ping()")
+    fold.advance()
+    assert len(fold.effects) == 1
+    with pytest.raises(Exception, match="takes the key"):
+        accounts.started(module, rules=11, a=cancel)

@@ -135,6 +135,7 @@ def test_c_and_python_report_timers_and_session_expiry_alike(tmp_path, monkeypat
     for implementation in ("c", "python"):
         app, log = log_named(name)
         rings, rng = LogicRings(tmp_path / implementation, app=app), random.Random(1)
+        rings.logic.clock_ns = lambda: 0  # The pace of timers follows from their measured cost.
         for index, entry in enumerate(log, 1):
             head = slots.pack_entry_header(index, 1, entry.time_ns, entry.kind, len(entry.body), 0)
             assert rings.apply.write(head + entry.body)

@@ -19,7 +19,7 @@ from ..converting.findings import Holders, Instances
 from ..report import Drop, ReleaseReport
 from .build_pair import BuildPair
 from .declarations import GONE, Problem
-from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Harm, Stake
+from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Harm, Stake, parts_at_stake
 from .load_check import Examples, LoadCheck
 from .message_check import MessageCheck
 from .refusals import holding
@@ -37,7 +37,9 @@ def drops_of_actors(class_name: str, holders: Mapping[Problem, Instances]) -> It
 
 def drops_of_messages(messages: MessageCheck, *, with_methods: bool) -> Iterator[Drop]:
     """Yield the lost fields of stored messages, and if asked, the timers whose method is gone."""
-    for part in PARTS:
+    rules = messages.builds.rules
+    is_guarded = rules.given_up_effects_guarded and messages.builds.new.is_strict_under(rules)
+    for part in parts_at_stake(guards_given_up=is_guarded):
         if part.stake is Stake.SPARE:  # These are reported as given up.
             continue
         counts = Counter(problem for _, problems in messages.harmed(part) for problem in problems)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable
 from enum import Enum, IntEnum, auto
 from typing import Any
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from ....machine_state.state import State
 from ....schema.field_compatibility import Schema
@@ -193,6 +193,18 @@ HELD_EVENTS = Part(
     rollback_remedy="wait until the exporters have caught up",
     replace=stored_messages.replace_events,
 )
+GIVEN_UP_EFFECTS = Part(
+    noun="given-up effect",
+    fields="timers.given_up",
+    classes=effect_classes,
+    items=stored_messages.given_up_effects,
+    stake=Stake.OWED,
+    remedy="keep it until `leftfold effects --given-up` lists none, or add a version and an @upcast",
+    rollback_remedy="retry or discard those that `leftfold effects --given-up` lists",
+    give_up=stored_messages.give_up_dropped,
+    rewrite=stored_messages.rewrite_given_up,
+    is_empty=lambda state: not state.timers.given_up,
+)
 PARTS = (
     TIMERS,
     EFFECTS,
@@ -250,16 +262,7 @@ PARTS = (
         rewrite=stored_messages.rewrite_dropped,
         is_empty=lambda state: not state.timers.dropped,
     ),
-    Part(
-        noun="given-up effect",
-        fields="timers.given_up",
-        classes=effect_classes,
-        items=stored_messages.given_up_effects,
-        stake=Stake.SPARE,
-        give_up=stored_messages.give_up_dropped,
-        rewrite=stored_messages.rewrite_given_up,
-        is_empty=lambda state: not state.timers.given_up,
-    ),
+    GIVEN_UP_EFFECTS,
     Part(
         noun="leaving command",
         fields="wills",
@@ -282,3 +285,10 @@ PARTS = (
         replace=stored_messages.replace_replies,
     ),
 )
+
+
+def parts_at_stake(*, guards_given_up: bool) -> list[Part]:
+    """`PARTS`, with the stakes that they have with or without the rule `given_up_effects_guarded`."""
+    if guards_given_up:
+        return list(PARTS)
+    return [evolve(part, stake=Stake.SPARE) if part is GIVEN_UP_EFFECTS else part for part in PARTS]

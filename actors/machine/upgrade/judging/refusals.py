@@ -16,6 +16,7 @@ from .inventory import Harm
 KEYS_SHOWN_MAX = 5
 ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade --back --drop-values`"
 ROLLBACK_CONSENT = "to accept that, run `leftfold upgrade --back --drop-values`"
+RELEASE_CONSENT = "to accept the loss instead, run `leftfold upgrade --now --drop-values`"
 
 
 @frozen
@@ -28,6 +29,8 @@ class Obstacle:
     """Whether an operator's consent lifts it."""
     is_change: bool = False
     """Whether the values would be replaced by others, and not dropped or misread."""
+    offers_consent: bool = False
+    """Whether the refusal of a release names `--drop-values`, as that of a rollback always does."""
 
 
 def refusal_for(
@@ -49,6 +52,8 @@ def refusal_for(
         remedies = [ROLLBACK_CONSENT if any(each.is_change for each in shown) else ROLLBACK_REMEDY]
     elif is_rollback and len(firm) < len(shown):
         remedies = [*(each.remedy for each in firm), "the others then need --drop-values"]
+    elif not (firm or faults) and all(each.offers_consent for each in shown):
+        remedies.append(RELEASE_CONSENT)
     remedy = "; ".join(dict.fromkeys(remedies))
     return BuildRefused(f"{verdict}: {problems}. {remedy[0].upper()}{remedy[1:]}")
 

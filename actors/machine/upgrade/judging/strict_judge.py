@@ -18,7 +18,7 @@ from ....errors import BuildRefused
 from ....machine_state.jobs import StoredJob
 from ....machine_state.pending_effects import EFFECT, decode_effect
 from ....machine_state.state import UNKNOWN_FINGERPRINT, State
-from ..converting.build_change import Actors, as_written
+from ..converting.build_change import Actors, as_written, rules_of
 from ..converting.findings import Instances
 from ..converting.lost_fields import losing_fields
 from ..converting.rewritten_fields import RewrittenFields
@@ -32,7 +32,16 @@ from .declarations import GONE, REQUIRED, Problem, removal_of
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Findings
 from .former_events import FormerEvents
-from .inventory import EVENTS, HELD_EVENTS, PARTS, TIMERS, Harm, Part, Stake
+from .inventory import (
+    EVENTS,
+    GIVEN_UP_EFFECTS,
+    HELD_EVENTS,
+    TIMERS,
+    Harm,
+    Part,
+    Stake,
+    parts_at_stake,
+)
 from .key_check import KEY, KEY_REMEDY, KeyCheck
 from .load_check import LoadCheck
 from .message_check import Harmed, MessageCheck
@@ -387,7 +396,10 @@ class StrictJudge:
 
     def _message_obstacles(self) -> Iterator[Obstacle]:
         yield from self._obstacles_in(TIMERS, self._timers_to_name())
-        for part in PARTS:
+        # A rollback has the rule too if only the outgoing build does.
+        both = self._builds.rules, rules_of(self.state.build)
+        is_guarded = any(rules.given_up_effects_guarded for rules in both)
+        for part in parts_at_stake(guards_given_up=is_guarded):
             if part is TIMERS:
                 continue
             harmed = list(self._unsettled(part))
@@ -407,7 +419,10 @@ class StrictJudge:
             self._give_ups += ((part.give_up, thing) for thing, _ in harmed)
 
     def _gives_up(self, part: Part, problems: set[Problem]) -> bool:
-        """A rollback keeps what is owed, if it only changes values."""
+        """A rollback keeps what is owed, if it only changes values. A given-up effect survives
+        whatever a pending one does."""
+        if part is GIVEN_UP_EFFECTS:
+            return not all(map(self._is_tolerable, problems))
         only_changes = all(problem.harm is Harm.CHANGED for problem in problems)
         return part.stake is Stake.SPARE or not (self._is_rollback and only_changes)
 
@@ -439,7 +454,13 @@ class StrictJudge:
             sentence = holding(problem, count, part.noun)
             if example := self._messages.examples.get(problem):
                 sentence += f", as {example}"
-            yield Obstacle(sentence, remedy, can_be_dropped, problem.harm is Harm.CHANGED)
+            yield Obstacle(
+                sentence,
+                remedy,
+                can_be_dropped,
+                is_change=problem.harm is Harm.CHANGED,
+                offers_consent=part is GIVEN_UP_EFFECTS,
+            )
 
     # Timers
 

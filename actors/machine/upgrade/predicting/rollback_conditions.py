@@ -14,7 +14,7 @@ from ....app import App
 from ....indexes.indexes import DeclaredIndex
 from ....schema.field_compatibility import Schema, heirs_of
 from ..judging.declarations import GONE, Declarations, Problem
-from ..judging.inventory import EFFECTS, PARTS, Harm, Part, Stake, effect_classes
+from ..judging.inventory import EFFECTS, Harm, Part, Stake, effect_classes, parts_at_stake
 from ..judging.key_check import key_risks, key_schema
 from ..judging.stored_classes import StoredClasses
 from ..judging.type_changes import TypeChanges
@@ -52,12 +52,12 @@ def full_schema(app: App) -> Schema:
     return schema
 
 
-def rollback_conditions(old: Schema, new: Schema) -> list[Condition]:
+def rollback_conditions(old: Schema, new: Schema, *, is_strict: bool = False) -> list[Condition]:
     """The conditions for a return from `new` to `old`, with those that no flag overcomes first.
-    Both schemas come from `full_schema`."""
+    Both schemas come from `full_schema`. `is_strict`: whether the strict judge would decide."""
     previous = StoredClasses(old)
     active = StoredClasses(new)
-    conditions = [*_of_actors(active, previous), *_of_messages(active, previous)]
+    conditions = [*_of_actors(active, previous), *_of_messages(active, previous, is_strict)]
     return sorted(
         dict.fromkeys(conditions), key=lambda each: (not each.blocks, each.flag is not None)
     )
@@ -132,8 +132,14 @@ def _risks(changes: TypeChanges) -> set[Problem]:
     return risks
 
 
-def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
-    parts = {part: part.classes(active.schema) for part in PARTS if part.stake is not Stake.SPARE}
+def _of_messages(
+    active: StoredClasses, previous: StoredClasses, is_strict: bool
+) -> Iterator[Condition]:
+    parts = {
+        part: part.classes(active.schema)
+        for part in parts_at_stake(guards_given_up=is_strict)
+        if part.stake is not Stake.SPARE
+    }
     events = {id for actor in active.schema["actors"].values() for id in actor["emits"]}
     parts[EFFECTS] -= events - effect_classes(active.schema)  # An event is rarely also a result.
     new_messages: dict[tuple[str, str | None], list[str]] = {}
