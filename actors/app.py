@@ -45,6 +45,7 @@ from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.entry_rules import RUNNING_ENTRY
 from .protocol.rules import Definitions, Rules
 from .rejections import name_of
+from .schema.access_rules import check_all_have_rules
 from .schema.removals import check_are_gone, listed_names, removed_from
 from .schema.resp_commands import RespCommand, resp_commands_of
 from .schema.routes import (
@@ -70,6 +71,11 @@ def _checked_limits(**limits: int | None) -> dict[str, int]:
                 f"App({name}={value!r}): give an integer from 1 to {RAISED_MAX[name]:,}"
             )
     return given
+
+
+def _rejections_named_by(roots: Iterable[object]) -> dict[str, type[Rejected]]:
+    classes = [cls for cls in classes_named_by(roots) if issubclass(cls, Rejected)]
+    return dict(sorted({name_of(cls): cls for cls in classes if cls is not Rejected}.items()))
 
 
 _whole_decoder = lru_cache(256)(known_fields_only)
@@ -100,12 +106,15 @@ class App:
         strict_releases: bool = False,
         removed: str | Iterable[str] = (),
         past_migrations: str | Iterable[str] = (),
+        deny_by_default: bool = False,
         packages: str | Iterable[str] = (),
     ) -> None:
         """Check the actor types and build their routes. Besides `actors` and `name`, it accepts:
 
         - `resp`: the commands and queries that Redis clients may send, by name. Each needs an `id`.
         - `web`: the commands and queries that browsers may send, and the events that they may see.
+        - `deny_by_default`: each of those needs a rule of access, such as `allow=`, or the App is
+          refused. Without it, what has no rule is open to every page.
         - `imports`: the internal commands that streams and other clusters may send.
         - `functions`: keyless commands, queries and migrations that are outside the modules of its actors.
         - `build`: a string that must change whenever the code's behavior does. By default, the
@@ -136,6 +145,7 @@ class App:
         self.name = name
         self.build = build
         self.corrections = corrections
+        self.deny_by_default = deny_by_default
         self.packages = listed_names(packages, "App(packages=...)")
         declare_own(self.packages)
         self._contents = Contents(actors, functions, self.namespace)
@@ -303,8 +313,14 @@ class App:
         """The subclasses of `Rejected` that its code names, by the names that replies give them."""
         methods = (method for _, declared in self._contents.actors for method in declared.methods)
         roots = [*self._types, *(method.function for method in methods)]
-        classes = [cls for cls in classes_named_by(roots) if issubclass(cls, Rejected)]
-        return dict(sorted({name_of(cls): cls for cls in classes if cls is not Rejected}.items()))
+        return _rejections_named_by(roots)
+
+    @cached_property
+    def web_rejections(self) -> dict[str, type[Rejected]]:
+        """Those, and the ones that the constructors of a page's arguments may raise."""
+        requests = [cls for cls in self.web if cls in self._routes]
+        records = {each for cls in requests for each in vars(cls).get("__record_types__", ())}
+        return dict(sorted((_rejections_named_by([*requests, *records]) | self.rejections).items()))
 
     @cached_property
     def needs_entropy(self) -> bool:
@@ -459,6 +475,8 @@ class App:
                 )
             if names.setdefault(cls.__name__, cls) is not cls:
                 raise DefinitionError(f"App(web=...): two classes are named {name}; rename one")
+        if self.deny_by_default:
+            check_all_have_rules({*self.web}, self._routes.values(), self.actor_types.values())
 
     def _add_actor(self, cls: type, declared: Declaration) -> None:
         id = self.ids[ACTOR + declared.names[0]] if declared.names else declared.id or 0

@@ -41,7 +41,7 @@ from .effect import Cancelled, Effect, GaveUp
 from .errors import ActorsError, StrictViolation
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .fields.text_keys import Key
-from .limit_warnings import NEAR_LIMIT
+from .limit_warnings import KEY_REMEDY, NEAR_LIMIT, REQUEST_REMEDY
 from .limits import SECOND_NS, Limits
 from .machine.failures import traceback_of_the_app
 from .machine.interruptions import Checkpoint, EntryStart, replayed
@@ -63,8 +63,10 @@ from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord, dropping_acto
 from .protocol.failure import Code
 from .protocol.rules import NEWEST
 from .protocol.slot_layout import (
+    CALLER_BYTES_MAX,
     CALLER_FOLLOWS,
     EVENT,
+    FRAME_BYTES_MAX,
     HEADER,
     REPLY,
     EntryKind,
@@ -75,6 +77,7 @@ from .protocol.slot_layout import (
     parse_event,
 )
 from .rejections import decode_rejection
+from .schema.access_rules import warn_if_withheld
 from .schema.routes import encode_body, key_and_message, reply_types
 from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released name)
 from .snapshot.reader import LoadBuild
@@ -282,8 +285,19 @@ class Folded:
         self._ensure_session(caller)
         return self._send(self.slot(key, command, caller), caller)
 
+    def _check_sendable(self, slot: bytes, caller: str) -> None:
+        """Fail a request that a client would not send. A query's slot has its caller already."""
+        __tracebackhide__ = True
+        length, type_, _ = HEADER.unpack_from(slot)
+        length += 0 if type_ == SlotType.QUERY else len(caller.encode())
+        allowed = max(FRAME_BYTES_MAX, self.machine.limits.message_bytes_max)
+        if length > allowed:
+            problem = f"the request has {length} bytes, and {allowed} are allowed"
+            raise self._error(Status.BAD_REQUEST, f"{problem}: {REQUEST_REMEDY}", 0, 0)
+
     def _send(self, slot: bytes, caller: str) -> Any:
         __tracebackhide__ = True
+        self._check_sendable(slot, caller)
         if slot[4] == SlotType.QUERY:
             answer = self._watched(self.machine.query, slot, self.machine.state.index)
             return self._reply(answer, HEADER.unpack_from(slot)[2])
@@ -450,6 +464,8 @@ class Folded:
     def _ensure_session(self, caller: str) -> None:
         """A session expires while a test advances the time, since no client keeps it alive."""
         check_caller(caller)
+        if len(caller.encode()) > CALLER_BYTES_MAX:
+            raise ValueError(f"the name of a caller has at most {CALLER_BYTES_MAX} bytes")
         if session := self.machine.state.sessions.find(_session(caller)):
             self._requests[caller] = session.last  # An interrupt may have left it too high.
             return
@@ -466,6 +482,10 @@ class Folded:
         encoded = self.app.route_for(type(command)).actor.encode_key(key)
         type_, request, unanswered = SlotType.COMMAND, self._requests[caller] + 1, 1
         if self.app.is_query(type(command)):
+            # The machine itself refuses such a key in a command.
+            if len(encoded) > (allowed := self.machine.limits.key_bytes_max):
+                problem = f"the key has {len(encoded)} bytes, and {allowed} are allowed"
+                raise self._error(Status.BAD_REQUEST, f"{problem}: {KEY_REMEDY}", 0, 0)
             caller_bytes = caller.encode()
             type_, request, unanswered = SlotType.QUERY, 1, CALLER_FOLLOWS + len(caller_bytes)
             body += caller_bytes
@@ -602,7 +622,11 @@ class Folded:
                 self.posts.append(decode_post(_body(slot, EVENT.size)))
             else:
                 with suppress(msgspec.ValidationError):  # Older rules commit a wrong value.
-                    self.events.append(self._event(slot))
+                    self.events.append(event := self._event(slot))
+                    if self.app.deny_by_default and event.to is None:
+                        warn_if_withheld(
+                            self.app.web, self.app.actor_type(event.actor), event.message
+                        )
         self.log.append(LoggedEntry(self.time_ns, kind, body, egress))
         return egress
 

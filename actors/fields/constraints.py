@@ -98,10 +98,14 @@ class Constraint(NamedTuple):
 
     def complaint(self, value: object) -> str:
         """What is wrong with a value that fails the test, as the end of a sentence."""
+        return f" must {self.demand()}, and is {shown(value)}"
+
+    def demand(self) -> str:
+        """What a value must do, as in "be at least 1"."""
         # The text is replicated, and a function's repr holds its address.
         function = getattr(self.bound, "__qualname__", "its predicate")
         bound = function if callable(self.bound) else getattr(self.bound, "pattern", self.bound)
-        return f" must {TESTS[self.name][1].format(bound)}, and is {shown(value)}"
+        return TESTS[self.name][1].format(bound)
 
 
 @attrs.frozen(eq=False)

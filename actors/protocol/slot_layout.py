@@ -144,6 +144,10 @@ AUDIENCE_SHIFT: Final = 16
 # A QUERY has this in place of `unanswered`, plus the length of the caller, who follows the body.
 CALLER_FOLLOWS: Final = 1 << 31
 
+# What a replica takes, for `Folded`. A test compares them with the runtime's.
+FRAME_BYTES_MAX: Final = 64 << 10
+CALLER_BYTES_MAX: Final = 256
+
 # PADDINGS[length & 7] pads a slot of that length to a multiple of 8 bytes.
 PADDINGS: Final = tuple(bytes(-length & 7) for length in range(8))
 

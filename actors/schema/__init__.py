@@ -1,6 +1,7 @@
 """The routes and the schema of a whole app, and which changes to its classes are compatible.
 
 routes.py                which method handles a message, and how keys are encoded
+access_rules.py          what `deny_by_default` refuses
 resp_commands.py         the commands that an app offers to Redis clients
 schema.py                builds the schema
 removals.py              the names in `removed=`

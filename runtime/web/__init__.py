@@ -13,7 +13,7 @@ page_events.py         its subscriptions to events
 page_spans.py          OpenTelemetry spans for its commands and queries
 http_api.py            commands, queries and events as JSON; json_requests.py validates them
 extreme_numbers.py     NaN and other numbers that a stranger may not send
-openapi.py             the description of that API
+openapi.py             the description of that API; openapi_constraints.py adds the constraints
 static_files.py        the application's own pages
 logins.py              who is calling, and until when
 quotas.py              what each caller has used

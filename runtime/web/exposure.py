@@ -21,6 +21,7 @@ from ...actors.message import is_boxed
 from ...actors.protocol.rejection import details_in, without_details
 from ...actors.protocol.slot_layout import EVENT, HEADER, SlotType, Status
 from ...actors.rejections import boxes_of, read_fields
+from ...actors.schema.access_rules import has_rule_for_events
 from ...actors.schema.routes import Route
 from ...actors.system_messages.web_requests import Outcome
 from ..protocol.client_frames import EventFrame
@@ -77,12 +78,11 @@ class Exposure:
                 self.events[actor, name] = schema["actors"][actor]["id"], id
 
     def public_events(self) -> list[str]:
-        """The events that every page may subscribe to, unless a handler addresses them."""
+        """The events without a rule of access, unless a handler addresses them."""
         return [
             f"{actor}.{name}"
             for (actor, name), (actor_type, _) in self.events.items()
-            if self.app.actor_types[actor_type].audience is None
-            and class_guard(self.app.actor_types[actor_type].cls) is None
+            if not has_rule_for_events(self.app.actor_types[actor_type])
         ]
 
     def unguarded(self) -> list[str]:
@@ -131,6 +131,8 @@ class Exposure:
         """Who may receive it; None if nobody can tell. The cluster retains the public events that
         a class emitted before an upgrade gave it `allow=`, and these must not stay public."""
         actor = self.app.actor_types[event.actor_type]
+        if self.app.deny_by_default and not has_rule_for_events(actor):
+            return event.audience or encode_audience(())
         if event.audience or actor.audience is None or (guard := class_guard(actor.cls)) is None:
             return event.audience
         if guard.allow == OWNER:
@@ -155,7 +157,7 @@ class Exposure:
 
     def json_of_rejection(self, name: str, fields: dict[str, Any]) -> dict[str, msgspec.Raw]:
         """The fields that `rejection` has returned, for HTTP clients."""
-        boxes = boxes_of(self.app.rejections[name]) if fields else {}
+        boxes = boxes_of(self.app.web_rejections[name]) if fields else {}
         return {
             field: msgspec.Raw(encode_for_clients(value, boxes[field]))
             for field, value in fields.items()
@@ -191,10 +193,10 @@ class Exposure:
         details = details_in(body) if status == Status.REJECTED else None
         if details is None or is_internal(status, without_details(body)):
             return None
-        name = next((name for name in details.names if name in self.app.rejections), None)
+        name = next((name for name in details.names if name in self.app.web_rejections), None)
         if name is None:
             return details.names[0], {}
-        cls = self.app.rejections[name]
+        cls = self.app.web_rejections[name]
         values = read_fields(cls, details)
         return name, {field: values[field] for field in boxes_of(cls) if field in values}
 

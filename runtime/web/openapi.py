@@ -1,7 +1,12 @@
-"""The OpenAPI document of the HTTP API (http_api.py), for tools that generate clients."""
+"""The OpenAPI document of the HTTP API (http_api.py), for tools that generate clients.
+
+It shows no default values, since one may come from a setting.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from copy import deepcopy
+from enum import Flag
 from typing import Any
 
 import msgspec
@@ -11,6 +16,8 @@ from msgspec import inspect
 from ...actors.codec.containers import Collection
 from ...actors.codec.json_input import alternatives, may_be_pairs
 from ...actors.codec.unions import TAG, TaggedUnion
+from ...actors.fields.constraints import members
+from ...actors.fields.constructors import class_of, constructor_of
 from ...actors.message import is_boxed
 from ...actors.rejections import boxes_of
 from ...actors.schema.routes import ActorType, Route
@@ -18,6 +25,7 @@ from ...actors.transaction.shapes import hint_of
 from .config import WebConfig
 from .exposure import Exposure
 from .json_requests import is_json, parameter_forms
+from .openapi_constraints import add_constraints, field_constraints, plain_defaults
 
 VERSION = "3.1.0"
 NON_FINITE = (
@@ -55,9 +63,10 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
         cls for route in exposure.routes.values() for cls in (route.message, *route.replies)
     )
     classes |= dict.fromkeys(app.messages[id] for _, id in exposure.events.values())
-    boxes = {name: boxes_of(cls) for name, cls in app.rejections.items()}
+    boxes = {name: boxes_of(cls) for name, cls in app.web_rejections.items()}
     classes |= dict.fromkeys(box for fields in boxes.values() for box in fields.values())
-    references, components = _schema_components(list(classes))
+    with plain_defaults(list(classes)):
+        references, components = _schema_components(list(classes))
     schemas = dict(zip(classes, references, strict=True))
     _describe_non_finite(components)
     for cls in filter(is_boxed, classes):
@@ -201,7 +210,7 @@ def _schema_components(classes: list[Any]) -> tuple[tuple[Any, ...], dict[str, A
     def schema_of(hint: Any) -> dict[str, Any]:
         if hint not in listed:
             listed.append(hint)
-        return dict(zip(listed, references, strict=False)).get(hint, {})
+        return deepcopy(dict(zip(listed, references, strict=False)).get(hint, {}))
 
     def union_schema(union: type) -> dict[str, Any]:
         if issubclass(union, Collection):
@@ -227,17 +236,18 @@ def _schema_components(classes: list[Any]) -> tuple[tuple[Any, ...], dict[str, A
         references, components = msgspec.json.schema_components(
             tuple(listed), schema_hook=union_schema, ref_template="#/components/schemas/{name}"
         )
-        pairs = _Pairs(components, schema_of)
+        amendments = _Amendments(components, schema_of)
         for cls, reference in zip(listed[: len(references)], references, strict=True):
-            pairs.add(inspect.type_info(cls), reference)
+            amendments.add(inspect.type_info(cls), reference)
         if references == before and len(references) == len(listed):
             return references[: len(classes)], components
 
 
 @define
-class _Pairs:
-    """msgspec describes every dict as an object. This adds the array of pairs where JSON has no
-    names for the keys (actors/codec/json_values.py)."""
+class _Amendments:
+    """Corrects msgspec's schemas. They show defaults, lack other libraries' constraints and combined
+    flags, and describe every dict as an object, even if JSON has it as an array of pairs
+    (actors/codec/json_values.py)."""
 
     components: dict[str, Any]
     schema_of: Callable[[Any], dict[str, Any]]
@@ -245,13 +255,19 @@ class _Pairs:
 
     def add(self, info: inspect.Type, schema: dict[str, Any]) -> None:
         """Amend the schema of a type, and all schemas that it refers to."""
+        schema.pop("default", None)
+        add_constraints(schema, members(info))
         options = [_resolved(option, self.components) for option in schema.get("anyOf", [schema])]
         objects = (option for option in options if option.get("type") == "object")
         array = next(
             (option for option in options if option.get("type") == "array"), dict[str, Any]()
         )
         for member in alternatives(info):
-            if isinstance(member, inspect.CollectionType):
+            if isinstance(member, inspect.EnumType) and issubclass(member.cls, Flag):
+                for option in options:
+                    if option.get("title") == member.cls.__name__ and option.pop("enum", None):
+                        option["type"] = "integer"
+            elif isinstance(member, inspect.CollectionType):
                 self.add(member.item_type, array.get("items", {}))
             elif isinstance(member, inspect.TupleType):
                 for item in zip(member.item_types, array.get("prefixItems", ()), strict=False):
@@ -266,11 +282,22 @@ class _Pairs:
         self, info: inspect.DictType | inspect.DataclassType, schema: dict[str, Any]
     ) -> None:
         if isinstance(info, inspect.DataclassType):
+            cls = class_of(info)
+            constructor = cls and constructor_of(cls)
             for field in info.fields:
-                self.add(field.type, schema["properties"][field.name])
+                described = schema["properties"][field.name]
+                self.add(field.type, described)
+                add_constraints(described, members(field.type, field_constraints(cls, field.name)))
+                if constructor and field.name not in constructor.parameters:
+                    described["readOnly"] = True
             return
         values = schema.get("additionalProperties", {})
         self.add(info.value_type, values)
+        names = {"type": "string"}
+        if isinstance(alternatives(info.key_type)[0], inspect.StrType):
+            add_constraints(names, members(info.key_type))
+        if len(names) > 1:
+            schema["propertyNames"] = schema.get("propertyNames", {}) | names
         if may_be_pairs(info):
             items = [self.schema_of(hint_of(info.key_type)), values]
             pair = {"type": "array", "prefixItems": items, "minItems": 2, "maxItems": 2}

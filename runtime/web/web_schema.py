@@ -7,22 +7,27 @@
                   "121": {"name": "Traded", ..., "emitted": ["OrderBook"]}},
      "rejections": {"TooLow": [["minimum", "int", false]]},
      "classes": {"Hold": [["cents", "int", true]]},
-     "enums": {"Side": {"BUY": "buy"}}}
+     "enums": {"Side": {"BUY": "buy"}, "Days": {"SATURDAY": 1, "SUNDAY": 2}},
+     "flags": ["Days"]}
 
 A field is its name, its type, and whether it has a default. A type is a word ("int"), or a list of a
 word and what it is made of: ["dict", "int", ["list", "str"]]. Replies are exposed with their commands. A
 method is named without its actor, a reply that is `boxed` stands for its one field, and the actor that
 is `keyless` for the functions of the app. Ids are those of one cluster, so pages use names alone.
-A command that `leaves` is marked as the one for leaving.
+A command that `leaves` is marked as the one for leaving. The members of `flags` can be combined.
 
 For the script, a renamed field is listed under each of its names, as if it had a default, so that the
 script of an earlier release accepts any of them. A fourth item has all these names, oldest last.
 """
 
 from collections.abc import Iterator
+from enum import Flag
 from typing import Any, cast
 
+from msgspec import inspect
+
 from ...actors.app import App
+from ...actors.fields.constraints import all_members
 from ...actors.message import ID_MAX
 from ...actors.rejections import boxes_of
 from ...actors.schema.field_compatibility import names_of
@@ -40,7 +45,7 @@ def web_schema(app: App, *, with_former_names: bool = False) -> dict[str, Any]:
             f"App {app.name!r} exposes nothing to browsers: list its commands, queries and events, as in "
             "App(actors=[...], web=[...]), or mark them, as in @command(web=True)."
         )
-    boxes = {name: boxes_of(cls) for name, cls in app.rejections.items()}
+    boxes = {name: boxes_of(cls) for name, cls in app.web_rejections.items()}
     all_boxes = (box for fields in boxes.values() for box in fields.values())
     ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
     schema = app.schema({id: box for box, id in ids.items()})
@@ -80,14 +85,28 @@ def web_schema(app: App, *, with_former_names: bool = False) -> dict[str, Any]:
     classes, enums = _parts(
         schema, [*(entry["fields"] for entry in messages.values()), *rejections.values()]
     )
+    flags = _flags(enums, [*(app.messages[int(id)] for id in messages), *ids]) if enums else []
     return {
         "app": app.name,
         "actors": actors,
         "messages": messages,
         "classes": classes,
         "enums": enums,
+        **({"flags": flags} if flags else {}),
         **({"rejections": rejections} if rejections else {}),
     }
+
+
+def _flags(enums: dict[str, Any], messages: list[type]) -> list[str]:
+    """Which enums of these messages are flags. The app's schema does not say, and marks namesakes
+    with a tilde."""
+    together = inspect.TupleType(inspect.multi_type_info(messages))
+    flags = {
+        (info.cls.__name__, *info.cls.__members__)
+        for info, _ in all_members(together)
+        if isinstance(info, inspect.EnumType) and issubclass(info.cls, Flag)
+    }
+    return [name for name, members in enums.items() if (name.partition("~")[0], *members) in flags]
 
 
 def _message(entry: dict[str, Any]) -> dict[str, Any]:

@@ -255,6 +255,10 @@ class Declarations:
                 return " | ".join(self._alternatives(of, sent=sent))
             case "literal":
                 return " | ".join(map(_constant, of))
+            case "enum" if of[0] in self.schema.get("flags", ()):
+                members = self.schema["enums"][of[0]].values()
+                is_large = any(isinstance(member, dict) for member in members)
+                return "number | bigint" if is_large else "number"
             case "enum":
                 return " | ".join(map(_constant, self.schema["enums"][of[0]].values()))
             case "class":

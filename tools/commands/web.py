@@ -260,7 +260,10 @@ def _notices(exposure: Exposure, config: WebConfig) -> Iterator[tuple[str, dict[
             "function."
         )
         yield notice, {"unguarded": unguarded}
-    if public := exposure.public_events():
+    public = exposure.public_events()
+    if public and exposure.app.deny_by_default:
+        yield f"No page receives {', '.join(public)}, unless emitted with to=[...].", {}
+    elif public:
         notice = (
             f"Every user may subscribe to {', '.join(public)}, unless emitted with to=[...].{guests} "
             "allow= on the actor's class covers its events too."

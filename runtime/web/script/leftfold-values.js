@@ -147,6 +147,12 @@ const fieldOf = (value, name) => (name in Object.prototype && !Object.hasOwn(val
 /** A constant of a Literal or an Enum. JSON would round a large integer, so the schema has it as text. */
 const constantOf = value => (value?.bigint ? BigInt(value.bigint) : value);
 
+/** Whether a number has only the bits of these flags. */
+function isCombination(value, flags) {
+  if (typeof value !== "bigint" && !Number.isSafeInteger(value)) return false;
+  return flags.reduce((rest, flag) => rest & ~BigInt(flag), BigInt(value)) === 0n;
+}
+
 class BrokenText extends TypeError {}
 
 /** Throws for half of a surrogate pair, which the encoder would replace with U+FFFD. */
@@ -220,7 +226,8 @@ function write(out, type, value, where, schema) {
   } else if (kind === "literal" || kind === "enum") {
     const allowed = (kind === "literal" ? of : Object.values(schema.enums[of[0]])).map(constantOf);
     const plain = typeof value === "bigint" && Number.isSafeInteger(Number(value)) ? Number(value) : value;
-    if (!allowed.includes(plain)) throw mismatch();
+    const isFlag = kind === "enum" && schema.flags?.includes(of[0]);
+    if (!allowed.includes(plain) && !(isFlag && isCombination(plain, allowed))) throw mismatch();
     const plainType = plain === null ? "None" : { string: "str", boolean: "bool" }[typeof plain] ?? "int";
     write(out, plainType, plain, where, schema);
   } else if (kind === "union") {

@@ -394,3 +394,17 @@ def test_a_wrong_constant_in_a_query_string_is_named():
         message_of_parameters(Get, [("size", "3")])
     with pytest.raises(Problem, match="Expected `int`"):
         message_of_parameters(Get, [("size", "1.0000000000000000001")])
+
+
+def test_a_page_can_combine_the_members_of_a_flag(tmp_path):
+    days = enum.IntFlag("Days", "SATURDAY SUNDAY")
+    app, Put, _ = app_of({"days": days, "size": enum.IntEnum("Size", "SMALL LARGE")})
+    script = """[[3, 1], [0, 1], [4, 1], [1, 3]].map(([days, size]) => {
+      try { return written(given, { days, size }); } catch (error) { return error.name; }
+    })"""
+    both, neither, *refused = in_node(tmp_path, script, web_schema.web_schema(app))
+    assert [app.decode(1, bytes.fromhex(body)) for body in (both, neither)] == [
+        Put(3, 1),
+        Put(0, 1),
+    ]
+    assert refused == ["TypeError"] * 2

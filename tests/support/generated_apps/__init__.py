@@ -35,6 +35,7 @@ release_histories.py  takes an installation through those releases, in a mode of
 review_histories.py   adds backfills, careless migrations and the keys of events to that mode
 strict/             the releases of a strict app and their mistakes, in another mode
 conversions.py      compares prepared upgrades with direct ones, in a third
+imperfect_values.py  an app of its own, whose values do not quite fit their declared types
 web_clients.py      HTTP, server-sent events and the JavaScript client, with page.mjs
 programs.py         leftfold's commands, in forks
 

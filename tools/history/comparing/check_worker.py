@@ -38,6 +38,7 @@ from ....actors.machine.upgrade.predicting.rollback_conditions import (
 )
 from ....actors.machine.upgrade.predicting.screening import objection_to
 from ....actors.machine.upgrade.report import ReleaseReport
+from ....actors.machine.warnings.declaration_warnings import stored_violations
 from ....actors.machine_state.timers import position_in
 from ....actors.protocol.build_record import BuildRecord
 from ....actors.protocol.slot_layout import EntryKind
@@ -215,6 +216,7 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
             result.findings = compare(old_schema, new.schema())
         return result
     app, types = machine.app, keyed_types(machine)
+    result.warnings = [*result.warnings, *stored_violations(app, machine.state)]
     result.given_up = machine.given_up
     result.dropped = machine.dropped_values
     result.changes_values = machine.release.changes_values

@@ -16,6 +16,8 @@ from leftfold.actors.protocol.slot_layout import EntryKind
 pytestmark = pytest.mark.campaign
 
 WALLETS = """
+from typing import NewType
+from annotated_types import Lt
 from leftfold import invariant
 
 class Wallet(Actor[int]):
@@ -162,3 +164,8 @@ def test_it_warns_if_no_state_would_be_kept(tmp_path, options, reason):
         done = leftfold("upgrade", "--check", NAME, "--dir", data, cwd=new, variables=NO_BYTECODE)
     assert done.returncode == 0, done.stdout + done.stderr
     assert ("would keep no state" in done.stdout) == bool(reason) and reason in done.stdout
+
+
+def test_stored_values_that_violate_a_constraint_are_named(check):
+    output = check('\n    count: NewType("Debt", Annotated[int, Lt(0)]) = 0\n', code=0)
+    assert re.search(r"Wallet 0\.count must be less than 0, and is 0; .* and 595 more", output)

@@ -1,0 +1,220 @@
+"""How the web server builds arguments, and what it shows. test_declared_types.py compares all ways."""
+
+import json
+
+import pytest
+from samples.releases import release  # noqa: F401 (a fixture)
+
+from leftfold import BadRequest, DefinitionError, Folded
+from leftfold.actors.access.private_events import may_receive
+from leftfold.actors.codec.integers import encode
+from leftfold.actors.protocol import slot_layout
+from leftfold.actors.protocol.slot_layout import SlotType, Status
+from leftfold.actors.testing import slots_of
+from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.replica.config import ReplicaConfig
+from leftfold.runtime.web.browser_protocol import Frame
+from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.exposure import Exposure, is_internal
+from leftfold.runtime.web.json_requests import message_of_body
+from leftfold.runtime.web.openapi import openapi
+from leftfold.runtime.web.page_arguments import checked_frame
+from leftfold.testing import AppWarning
+
+# ruff: noqa: F811 (tests take that fixture)
+
+TAKING = """
+import attrs, enum, pydantic, typing, uuid
+from annotated_types import Gt, MaxLen, Predicate
+RUNS = []
+{classes}
+class Account(Actor[str]):
+    @command(web=True)
+    def take(self, value: {hint}) -> None: ...
+"""
+HOOKED = """
+@dataclass
+class Value:
+    count: int
+    id: uuid.UUID = field(default_factory=uuid.uuid4)
+
+    def __post_init__(self):
+        RUNS.append(self.count)
+        if self.count < 0:
+            raise (ValueError, KeyError)[self.count]("why")
+"""
+
+
+def taking(release, classes, hint="Value"):
+    return release(TAKING.format(classes=classes, hint=hint))
+
+
+def from_page(module, value, version=0, bytes_max=1000):
+    (route,) = module.app.commands.values()
+    frame = Frame(SlotType.COMMAND, route.message_id, 1, 1, version, b"", encode({"value": value}))
+    return checked_frame(route, frame, bytes_max)
+
+
+def received(module, frame):
+    return module.app.decode(frame.message_id, frame.body).value
+
+
+def test_a_constructor_runs_once_and_draws_its_default_before_the_log(release):
+    module = taking(release, HOOKED, "dict[str, list[Value]]")
+    frame = from_page(module, {"a": [{"count": 1}]})
+    message_of_body(module.Account.take.message, b'{"value": {"a": [{"count": 2}]}}')
+    assert module.RUNS == [1, 2]
+    assert received(module, frame) == received(module, frame)
+
+
+@pytest.mark.parametrize(
+    ("value", "options", "reason"),
+    [
+        ({"count": "1"}, {}, "Expected `int`, got `str` - at `$.value[0].count`"),
+        ({}, {}, "missing required field `count` - at `$.value[0]`"),
+        ({"count": -2}, {}, "why - at `$.value[0]`"),
+        ({"count": 1, "newer": 1}, {}, "no field value.newer"),
+        ({"count": 1}, {"version": 1}, "version 1"),
+        ({"count": 1}, {"bytes_max": 70}, "too large"),
+    ],
+)
+def test_a_page_is_told_what_is_wrong(release, value, options, reason):
+    outcome = from_page(taking(release, HOOKED, "list[Value]"), [value], **options)
+    assert outcome.status == Status.BAD_REQUEST and reason in outcome.body.decode()
+    assert not is_internal(outcome.status, outcome.body)
+
+
+def test_the_bug_of_a_constructor_is_not_shown(release):
+    outcome = from_page(taking(release, HOOKED), {"count": -1})
+    assert is_internal(outcome.status, outcome.body)
+
+
+DOUBLING = {
+    "alias": """
+@pydantic.dataclasses.dataclass
+class Value:
+    count: Annotated[int, pydantic.AfterValidator(lambda n: 2 * n)] = pydantic.Field(0, alias="n")
+""",
+    "positional": """
+@attrs.define(init=False)
+class Value:
+    count: int
+    def __init__(self, count, /, factor=2):
+        self.count = factor * count
+""",
+    "keywords": """
+@dataclass
+class Value:
+    count: int
+    def __init__(self, **fields):
+        self.count = 2 * fields["count"]
+""",
+}
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("name", DOUBLING)
+def test_fields_find_their_parameters(release, name):
+    module = taking(release, DOUBLING[name])
+    Folded(module.app)
+    assert received(module, from_page(module, {"count": 3})).count == 6
+
+
+def test_a_constructor_that_takes_no_fields_gets_a_warning(release):
+    module = taking(release, DOUBLING["keywords"].replace("**fields", "text"))
+    with pytest.warns(AppWarning, match="W306 Account.take.value: Value cannot be called"):
+        Folded(module.app)
+    assert received(module, from_page(module, {"count": 3})).count == 3
+
+
+DESCRIBED = """
+Days = enum.IntFlag("Days", "SATURDAY SUNDAY")
+Cents = typing.NewType("Cents", Annotated[int, Gt(0)])
+
+@pydantic.dataclasses.dataclass
+class Value:
+    days: Days
+    tips: Annotated[list[Cents], MaxLen(3)] | None
+    price: Annotated[Decimal, Gt(0)]
+    code: str = pydantic.Field("SECRET", pattern="^S")
+    note: str = "SECRET"
+    paid: bool = field(default=False, init=False)
+"""
+
+
+def test_openapi_has_constraints_and_no_defaults(release):
+    module = taking(release, DESCRIBED, 'Value, token: str = "SECRET"')
+    document = openapi(Exposure(module.app), WebConfig(app="a:app"))
+    schemas = document["components"]["schemas"]
+    fields = schemas["Value"]["properties"]
+
+    assert "SECRET" not in json.dumps(document)
+    cents = {"type": "integer", "exclusiveMinimum": 0}
+    assert {"type": "array", "items": cents, "maxItems": 3} in fields["tips"]["anyOf"]
+    assert fields["price"]["x-constraints"] == ["must be greater than 0"]
+    assert fields["code"]["pattern"] == "^S" and fields["paid"]["readOnly"]
+    assert schemas["Days"]["type"] == "integer" and "enum" not in schemas["Days"]
+
+
+OPEN = """
+@event(web=True)
+class Said: ...
+
+class Account(Actor[str]{rule}):
+    @command(web=True)
+    def say(self) -> None:
+        self.context.emit(Said())
+
+    @command
+    def audit(self) -> None: ...
+
+@command(web=True{rule})
+def announce(context: Context, to: list[str] | None) -> None:
+    context.emit(Said(), to=to)
+"""
+
+
+def test_denying_by_default_names_all_that_has_no_rule(release):
+    with pytest.raises(DefinitionError) as raised:
+        release(OPEN.format(rule=""), options="deny_by_default=True")
+    named = [line.strip().partition(":")[0] for line in str(raised.value).splitlines()[1:]]
+    assert named == ["Account.say", "announce", "the event Said"]
+
+
+def test_the_event_of_a_function_then_reaches_only_whom_it_names(release):
+    module = release(OPEN.format(rule=', allow="anyone"'), options="deny_by_default=True")
+    fold = Folded(module.app)
+    fold.at(module.Account, "a").say()
+    fold.ask(module.announce(["ann"]))
+    with pytest.warns(AppWarning, match="W307"):
+        fold.ask(module.announce(None))
+
+    receivers = []
+    for entry in fold.log[-3:]:
+        slot = slots_of(entry.egress)[0]
+        event = frames.decode(slot[: slot_layout.HEADER.unpack_from(slot)[0]])
+        audience = Exposure(fold.app).audience_of(event)
+        receivers.append([name for name in (b"ann", b"bob") if may_receive(audience, name)])
+    assert receivers == [[b"ann", b"bob"], [b"ann"], []]
+
+
+def test_folded_has_the_limits_of_a_replica(release, tmp_path):
+    limits = ReplicaConfig(directory=tmp_path, app="a:app").limits
+    assert limits.frame_bytes_max == slot_layout.FRAME_BYTES_MAX
+    assert frames.CALLER_BYTES_MAX == slot_layout.CALLER_BYTES_MAX
+    source = (
+        TAKING.format(classes="", hint="str") + "    @query\n    def read(self, value: str): ..."
+    )
+    module = release(source)
+    fold = Folded(module.app)
+    account = fold.at(module.Account, "a", caller="ann")
+    room = limits.frame_bytes_max - slot_layout.COMMAND.size - len("a" + "ann") - 10
+    for method in account.take, account.read:
+        with pytest.warns(AppWarning, match="W501"):
+            method("x" * room)
+        with pytest.raises(BadRequest, match="the request has 65537 bytes"):
+            method("x" * (room + 1))
+    with pytest.raises(BadRequest, match="the key has 1025 bytes"):
+        fold.at(module.Account, "k" * 1025).read("")
+    with pytest.raises(ValueError, match="caller"):
+        fold.at(module.Account, "a", caller="c" * 257).take("")
