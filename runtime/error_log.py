@@ -17,6 +17,7 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from pathlib import PurePath
 from types import FunctionType, TracebackType
 
 from attrs import define, field, frozen
@@ -123,10 +124,13 @@ def _log(report: ErrorReport) -> None:
     file, line, function = report.stack[-1] if report.stack else ("", 0, report.handler)
     text = f"{report.handler} failed"
     record = logger.makeRecord(LOGGER, logging.ERROR, file, line, text, (), exc_info, function)
-    # `extra` would refuse these, since logic gives every record such attributes.
-    for name, value in {"handler": report.handler, **report.details}.items():
-        setattr(record, f"leftfold_{name}", value)
+    details = {"handler": report.handler, **report.details}
+    extra = {f"leftfold_{name}": value for name, value in details.items()}
+    vars(record).update(extra)  # `makeRecord` refuses the names that logic gives every record.
     logger.handle(record)
+    # From version 3 on, Sentry ignores `logging` by default. If it has listened, it drops this repeat.
+    if sentry := sys.modules.get("sentry_sdk"):
+        sentry.capture_exception(error, extras=extra)
 
 
 def _traceback_of(stack: Stack) -> TracebackType | None:
@@ -138,5 +142,6 @@ def _traceback_of(stack: Stack) -> TracebackType | None:
     inner = None
     for file, line, function in reversed(stack):
         code = blank.__code__.replace(co_filename=file, co_name=function, co_qualname=function)
-        inner = TracebackType(inner, FunctionType(code, {})().gi_frame, -1, line or 0)
+        names = {"__name__": PurePath(file).stem}  # Without one, Sentry shows no source.
+        inner = TracebackType(inner, FunctionType(code, names)().gi_frame, -1, line or 0)
     return inner

@@ -552,7 +552,7 @@ class Executor(ABC):
         if self._rules.transactions and (stack := stack_of(error)):
             file, line, _ = (frames_of_the_app(stack) or stack)[-1]
             text += f" (at {file_name(file)}:{line})"
-        self.observers.failures.add_query(route.method.name, text)
+        self.observers.failures.add_query(route.method.name, text, error)
         return self._text(Status.FAILED, text)
 
     def checked_answer(self, id: int, reply_id: int, body: bytes) -> Answer:

@@ -173,10 +173,12 @@ class Failures:
             self.raised.append(Raised(handler, position, module, description, failure.stack))
         return failure
 
-    def add_query(self, handler: str, answer: str) -> None:
+    def add_query(self, handler: str, answer: str, error: BaseException) -> None:
         """Record a query that has failed."""
         count, _ = self.queries.get(handler, (0, ""))
         self.queries[handler] = count + 1, answer[: self._text_bytes_max]
+        module = type(error).__module__
+        self.raised.append(Raised(handler, None, module, describe_error(error), stack_of(error)))
 
     def explain(self, run: bytes | bytearray) -> bytes | bytearray:
         """The outputs of an entry as clients get them: FAILED replies have their messages."""

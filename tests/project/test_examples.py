@@ -74,6 +74,7 @@ ELSEWHERE = {
         r"|troubleshooting: leftfold \w+$"
     ): "system/test_systemd.py::test_the_runbook_of_",
     r"deploy: # /etc/nginx": "system/test_systemd.py::test_an_effect_runs",
+    r"monitoring: # signups": "system/test_logs_and_spans.py::test_the_manual_follows_a_request",
     r"monitoring: # prometheus": "tools/metrics/test_prometheus.py::test_the_manuals_config",
     r"workers: leftfold effects": "system/test_effect_backlogs.py::test_a_class_is_given_up",
     r"forgetting: ": "system/test_forgetting.py::test_erasures_are_applied_again_by_the_manual",

@@ -1,6 +1,7 @@
 """A tracker gets each kind of failure without its variables, and cannot hold up whoever reports it."""
 
 import logging
+import subprocess
 import sys
 import threading
 import traceback
@@ -78,3 +79,35 @@ def test_a_tracker_that_raises_still_gets_the_next_report(tracker):
         tracker.wait_for(count)
 
     assert len(warnings) == 1 and "logging raised SystemExit" in warnings[0]
+
+
+WITH_SENTRYS_LOGGING = """
+import logging, threading, sentry_sdk
+from sentry_sdk.integrations.logging import LoggingIntegration
+from leftfold.runtime.error_log import LOGGER, ErrorLog, ErrorReport
+
+class Printing(sentry_sdk.Transport):
+    def capture_envelope(self, envelope):
+        if event := envelope.get_event():
+            print(event.get("logger"), flush=True)
+
+integrations = [LoggingIntegration(event_level=logging.ERROR)]
+sentry_sdk.init(
+    "http://key@127.0.0.1/1",  # The transport only prints.
+    transport=Printing,
+    integrations=integrations,
+    auto_enabling_integrations=False,
+)
+log = ErrorLog()
+for _ in range(2):
+    log.add(ErrorReport("Cart.add", "builtins", "KeyError", "pear", (("shop.py", 3, "add"),), {}))
+for thread in threading.enumerate():
+    if thread.name == LOGGER:
+        thread.join()
+"""
+
+
+@pytest.mark.campaign
+def test_a_sentry_that_listens_to_logging_gets_no_repeat():
+    printed = subprocess.check_output([sys.executable, "-c", WITH_SENTRYS_LOGGING], text=True)
+    assert printed.split() == [LOGGER] * 2

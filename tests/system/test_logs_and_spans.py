@@ -13,6 +13,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 from campaign_length import in_long
+from documentation.manual import PAGE, steps_of
 from msgspec.msgpack import encode
 from paths import APPS
 from processes.cluster import STEADY, cluster
@@ -215,3 +216,26 @@ def test_the_requests_of_a_page_make_spans(tmp_path, sources) -> None:
     assert len({span["trace"] for span in sales}) == 3
     (query,) = spans(sources, "Till.total")
     assert (query["status"], query["leftfold.position"]) == ("UNSET", str(answer.index))
+
+
+SIGN_UP = """
+import sys, signups, traced
+with traced.tracer.start_as_current_span("request"):
+    signups.sign_up(signups.BlockingClient.connect(sys.argv[1]), "ann")
+"""
+
+
+def test_the_manual_follows_a_request_into_its_effect(tmp_path, sources) -> None:
+    (step,) = (step for step in steps_of(PAGE["monitoring"]) if "# signups.py" in step.text)
+    (sources / "signups.py").write_text(f"{step.text}from traced import provider\n")
+    with replica(tmp_path / "replica", "signups:app", app_directory=str(sources)) as running:
+        address = f"127.0.0.1:{running.port}"
+        run(sources, sys.executable, "-c", SIGN_UP, address)
+        work = *LEFTFOLD, "work", "signups:app", "--connect", address
+        with subprocess.Popen(work, cwd=sources) as worker:
+            try:
+                (welcome,) = wait_until(lambda: spans(sources, "welcome"), "the effect's span")
+            finally:
+                worker.kill()
+
+    assert [span["trace"] for span in spans(sources, "request")] == [welcome["trace"]]

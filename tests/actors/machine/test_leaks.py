@@ -251,9 +251,9 @@ def lasting_objects(fold):
 
 def assert_no_leak(fold, act):
     executor = fold.machine._executor
-    # The machine's three have limits, which take thousands of commands to reach.
+    # The machine's four have limits, which take thousands of commands to reach.
     histories = [fold.machine.failures.recent, executor.indirect, executor.refused_lines]
-    histories += [fold.log, fold.events]
+    histories += [fold.machine.failures.raised, fold.log, fold.events]
 
     def repeat():
         for _ in range(REPEATS):
