@@ -19,7 +19,7 @@ Table      a dict for large state (table/)
 Returned, @on_returned  commands for other clusters (post.py)
 
 testing.py (`Folded`) runs an App in a test, without a replica. The example apps are in examples/.
-ledger.py, tickets.py, cache/, cards/, exchange/, fx/ and game/ only lead type checkers there.
+ledger.py, tickets.py, box_office/, cache/, cards/, exchange/, fx/ and game/ only lead type checkers there.
 
 runtime/public/names.py says which names are public. The modules at this level never move, since the
 sources that logs store may import them: limits.py, errors.py, base_error.py and float_functions.py,

@@ -10,6 +10,7 @@ tracked_lookups.py  records the ranges that a live query reads
 lookups.py       `all`, `find` and `count`, and their choice of an index
 combined_lookups.py  the same for a base class
 advice.py        the remedy for a lookup that examines too many actors
+scans.py         tells a profiler of such lookups
 plans.py         plans a lookup once for each form
 readers.py       describes a plan to reader.c and reader_ranges.c, which run its usual lookups
 former_shortcuts.py  lookups of cluster versions 7 to 9, for a field with a name like `x__gt`

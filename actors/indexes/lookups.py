@@ -43,6 +43,7 @@ from .indexes import KEY, DeclaredIndex, kept
 from .keys import KeyOrder, order_of, rank_of_parts
 from .plans import Candidates, Outline, Plan, Term, Unplannable, outline_of
 from .readers import reader_for
+from .scans import SCANS
 
 SCAN_MAX = 100_000
 """The most actors that one lookup may examine. Changing it needs a new rule."""
@@ -131,7 +132,7 @@ class Lookup:
             outcome = cursor and plan.reader and plan.reader.find(filters, limit, cursor)
         if outcome:
             found, examined = outcome
-            if examined > self.scan_max // 2:
+            if examined > self.scan_max // 2 or examined >= SCANS.examined_min:
                 search = Search(self._conditions(filters), self.order(order_by), limit, None)
                 self._note_examined(examined, search)
             return found
@@ -157,7 +158,7 @@ class Lookup:
         plan = self._plans.get(form) or self._plan(form)
         if outcome := plan and plan.reader and plan.reader.count(filters):
             count, examined = outcome
-            if examined > self.scan_max // 2:
+            if examined > self.scan_max // 2 or examined >= SCANS.examined_min:
                 search = Search(self._conditions(filters), self._by_key, None, None)
                 self._note_examined(examined, search)
             return count
@@ -493,6 +494,8 @@ class Lookup:
     # The limit
 
     def _note_examined(self, count: int, search: Search) -> None:
+        if count >= SCANS.examined_min and SCANS.listener is not None:
+            SCANS.listener(self.actor.name, count, self._advice(search))
         if count > self.scan_max // 2:
             what = f"actors of {self.actor.name} in a lookup"
             near_limit(what, count, self.scan_max, self._advice(search))

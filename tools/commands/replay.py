@@ -1,4 +1,4 @@
-"""`leftfold replay`: show the state at any position of a log, or debug a past command's handler.
+"""`leftfold replay`: show the state at any position of a log, or debug or profile a past command.
 
 The log is replayed in this process, from the nearest snapshot or from its beginning, each entry
 with the build that was active (history/builds.py). Nothing is written to the directory, so the
@@ -36,6 +36,7 @@ from ..history.log_position import parse_position
 from ..history.log_reader import BEGINNING, History
 from ..history.moment import reach_of, time_text
 from ..history.outputs import arguments, command_text, value_text
+from ..history.profiling import CommandProfile
 from ..history.searching.condition import Condition
 from ..history.searching.search import find_broken, find_first
 from ..history.steps import OK, Step, Steps, Via
@@ -69,6 +70,8 @@ def replay(
     from_: Annotated[str | None, Parameter(name="--from")] = None,
     app: str | None = None,
     pdb: bool = False,
+    profile: bool = False,
+    profile_output: Path | None = None,
     json: bool = False,
     logs: bool = False,
 ) -> None:
@@ -102,11 +105,19 @@ def replay(
         each entry.
     pdb
         Stop in the debugger, in the handler of the last command.
+    profile
+        Run the last command under cProfile, and name its lookups that examined 100 actors or more.
+        Without an ordinal in --to, profile the whole entry.
+    profile_output
+        Profile it, and also write the result to this file, for pstats or a viewer such as SnakeViz.
     logs
         Let handlers log and trace again, to wherever the app sends that.
     json
         Print the whole state as one JSON object.
     """
+    is_profiled = profile or profile_output is not None
+    if is_profiled and pdb:
+        raise OperatorError("Give either --pdb or --profile.")
     is_search = invariants or until is not None
     begins = reach_of(from_) if from_ else BEGINNING
     history = open_for_replay(directory, reach_of(to), begins if is_search else None)
@@ -117,19 +128,38 @@ def replay(
         index, ordinal = _last_command(
             history, builds, to, from_, until, invariants=invariants, exact=exact
         )
+        profiled = CommandProfile(index, ordinal) if is_profiled else None
         if pdb:
             if (finished := _debug(history, builds, index, ordinal)) is None:
                 return
             machine, steps = finished
+        elif profiled:
+            machine, steps = profiled.run(history, builds)
+            builds.warn_if_not_local(machine.build)
+            if profiled.is_empty:
+                raise _no_handler(index, ordinal)
         else:
             machine, steps = _replay_to(history, builds, index, ordinal)
             builds.warn_if_not_local(machine.build)
     machine.warn()
     if json:
         fields = state_of(machine, ordinal) | {"difference": machine.difference() or None}
+        if profiled:
+            fields["profile"] = profiled.as_json()
         sys.stdout.buffer.write(json_for_terminals(msgspec.json.encode(fields)) + b"\n")
     else:
         _print(machine, index, ordinal, history, steps)
+        if profiled:
+            profiled.show()
+    if profiled and profile_output:
+        profiled.save(profile_output)
+
+
+def _no_handler(index: int, ordinal: int | None) -> OperatorError:
+    label = f"{index}" if ordinal is None else f"{index}.{ordinal}"
+    return OperatorError(
+        f"No handler runs at {label}: `leftfold log --from {index} --to {index}` shows it."
+    )
 
 
 def _last_command(
@@ -327,10 +357,7 @@ def _debug(
             BREAKPOINTS.debugger = None
         steps = witness.of(entry, body, outputs.egress)
     if not stop.reached:
-        label = f"{index}" if ordinal is None else f"{index}.{ordinal}"
-        raise OperatorError(
-            f"No handler runs at {label}: `leftfold log --from {index} --to {index}` shows it."
-        )
+        raise _no_handler(index, ordinal)
     if stop.debugger.quitting:
         print("Left the debugger before the command had finished, so there is no state to show.")
         return None

@@ -11,6 +11,7 @@ log_position.py      INDEX and INDEX.ORDINAL as people write them
 moment.py            an index or a time, as `--from` and `--to` take it
 decoding.py          commands as plain values        outputs.py   replies and events as plain values
 steps.py             what each position of an entry ran, however it arrived, and how that ended
+profiling.py         where the time of one position goes
 later_work.py        the effects and timers that each position started or cancelled
 batches.py           the steps and events of many entries in columns
 cluster_log.py       which replica's log to read in the directory of a local cluster

@@ -127,6 +127,14 @@ def _replay(world):
                 _check_actor(model, version, name, state[name], described)
 
 
+@reader("replay --profile", "replay", in_process=0.03, replicas=0.1)
+def _profile(world):
+    for line in _log_lines(world)[-1:]:
+        arguments = "replay", world.directory, "--to", line["index"], "--json"
+        profiled = _replayed(*arguments, "--profile")
+        expect("digest", profiled["state_digest"], _replayed(*arguments)["state_digest"])
+
+
 @reader("replay --invariants", "replay", in_process=0.05, replicas=0.2)
 def _broken_invariant(world):
     if world.first_step:

@@ -1,0 +1,27 @@
+"""Tells a profiler which lookups examine many actors. It changes no result."""
+
+import sys
+from collections.abc import Callable
+
+from attrs import define
+
+EXAMINED_MIN = 100
+
+Listener = Callable[[str, int, str], None]
+"""Gets the name of the actors' class, how many were examined, and a remedy."""
+
+
+@define
+class Scans:
+    """Without a listener, no lookup reaches `examined_min`."""
+
+    listener: Listener | None = None
+    examined_min: int = sys.maxsize
+
+    def report_to(self, listener: Listener | None) -> None:
+        """None ends the reports."""
+        self.listener = listener
+        self.examined_min = sys.maxsize if listener is None else EXAMINED_MIN
+
+
+SCANS = Scans()
