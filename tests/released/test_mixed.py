@@ -300,3 +300,26 @@ def test_a_rolling_restart_upgrades_three_replicas_of_a_release(
     work.check()
     running.agree()
     assert all(map(running.alive, running.initial_members))
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("release", ["acac6e5"], indirect=True)
+def test_a_replica_can_go_back_while_a_voter_has_the_previous_release(
+    release: Path, tmp_path: Path, cleanup: list[Any]
+) -> None:
+    """It has led meanwhile, and has written a snapshot as it stopped."""
+    running = Mixed(tmp_path, "clumsy:app")
+    cleanup.append(running)
+    for id in running.initial_members:
+        running.start(id, release)
+    running.wait_ready()
+    work = Work(release, running.addresses, tmp_path / "work")
+    cleanup.append(work)
+    for code in None, release:
+        assert running.stop(1) == 0
+        running.start(1, code)
+        running.wait_ready(1)
+        running.transfer(1)
+        work.wait_for_more()
+    work.check()
+    running.agree()

@@ -72,12 +72,12 @@ def show(results: dict[str, Any]) -> None:
     table = Table(
         "the leader is",
         *waits,
-        title="The median wait, and the second worst",
+        title="The median wait, and the worst",
         caption=f"The election timeout is {results['election_ms']} ms.",
     )
     for name in waits["this"]:
         rows = (release[name] for release in waits.values())
-        table.add_row(TITLES[name], *(f"{median(ms):,.0f}; {ms[-2:][0]:,.0f} ms" for ms in rows))
+        table.add_row(TITLES[name], *(f"{median(ms):,.0f}; {max(ms):,.0f} ms" for ms in rows))
     Console().print(table)
     if "client" in waits["this"] and "page" not in waits["this"]:
         print("Not installed, so no page was measured: Node.js.")

@@ -55,7 +55,7 @@ class HelpDesk(ExitStack):
         self.url = f"https://127.0.0.1:{port}"
         actual = {
             "9000": str(self.logins.server_port),
-            "8080": str(self.web_port),
+            "8000": str(self.web_port),
             "443": f"127.0.0.1:{port}",
             "https://desk.example": self.url,
             "/etc/ssl": str(directory),

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from apps.orders import app as orders
+from harnesses.gateway_thread import slots_of
 from harnesses.socketless_resp import SocketlessRespClients
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -377,7 +378,7 @@ def test_random_bytes_neither_crash_the_gateway_nor_leak_connections(app: App) -
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
     rng = random.Random(seed)
-    clients = SocketlessRespClients(app, frame_bytes_max=4096)
+    clients = SocketlessRespClients(app, frame_bytes_max=4096, idle_ns=10**9)
     good = [
         requests(
             "SET k v",
@@ -416,12 +417,14 @@ def test_random_bytes_neither_crash_the_gateway_nor_leak_connections(app: App) -
         if clients.state(number) == 2:
             clients.ask(number, b"\r\nQUIT\r\n")
         if rng.randrange(2) or clients.report.connections > 10:
-            clients.now_ns += 10**12
+            for _ in ("idle", "lingering"):
+                clients.now_ns += 10**15
+                clients.flush()
+                clients.slots += slots_of(clients.resume())
+                clients.answer()
+                clients.expire()
             clients.flush()
-            clients.expire()
-            clients.flush()
-        if clients.report.connections > 10:
-            clients = SocketlessRespClients(app, frame_bytes_max=4096)
+            assert clients.report.connections == 0
 
 
 def test_invalid_resp_command_names_are_refused_when_the_app_is_created() -> None:
