@@ -20,6 +20,8 @@ NOTE_BYTES_MAX = 240
 HOLDS_MAX = SOURCES_MAX = 64
 HOLDS_RESERVE = 16
 """For posts that cannot be refused (machine/legacy/shared_limits.py)."""
+SESSIONS_RESERVE = 1_024
+"""How far the sessions of workers and operators may exceed `sessions_max`."""
 SENDERS_MAX = 1_024
 RETURNS_KEPT_MAX = 10_000
 """How many returned posts are remembered for each other cluster."""

@@ -74,8 +74,9 @@ static int apply_control(struct command_loop *self, const struct execution *exec
     stopwatch_enter(stopwatch_of(self), ACTIVITY_SYSTEM);
     size_t rest = command->length - COMMAND_BYTES;
     PyObject *new_none = PyObject_CallFunction(
-        self->control, "Hy#Iy#", command->type, command->session, (Py_ssize_t)SESSION_ID_BYTES, execution->ordinal,
-        slot + COMMAND_BYTES, (Py_ssize_t)(command->key_length < rest ? command->key_length : rest));
+        self->control, "Hy#Iy#HK", command->type, command->session, (Py_ssize_t)SESSION_ID_BYTES, execution->ordinal,
+        slot + COMMAND_BYTES, (Py_ssize_t)(command->key_length < rest ? command->key_length : rest), command->tag,
+        (unsigned long long)command->request);
     Py_XDECREF(new_none);
     return new_none != NULL;
 }

@@ -50,10 +50,12 @@ class EntryStart:
         state.index, state.time_ns = self.index, self.time_ns
         # The command has released its session's last reply, and the sessions must keep their order.
         sessions = [self.session if each.id == self.session.id else each for each in state.sessions]
+        eviction_order = list(state.sessions.eviction_order())
         for session in sessions:
             state.sessions.close(session.id)
         for session in sessions:
             state.sessions.restore(*astuple(session))
+        state.sessions.restore_eviction_order(eviction_order)
         return machine
 
 

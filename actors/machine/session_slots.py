@@ -37,16 +37,14 @@ class SessionSlots:
         self._slots = cursor.slots
         self._rules = program.rules
 
-    def take(self, type_: int, id: bytes, ordinal: int, caller: bytes) -> None:
+    def take(
+        self, type_: int, id: bytes, ordinal: int, caller: bytes, tag: int, request: int
+    ) -> None:
         """Open or close a session, and answer. A slot of any other type is ignored."""
         state = self._state
         body, status = b"", Status.OK
         if type_ == SlotType.OPEN and id != NO_SESSION:
-            last = -1
-            if not self._rules.callers_known:
-                last = state.sessions.open(id, state.clock_ns)
-            elif _is_text(caller):
-                last = state.sessions.open(id, state.clock_ns, caller)
+            last = self._open(id, caller, tag, request)
             if last is None:
                 status = Status.TOO_MANY_SESSIONS
             elif last < 0:
@@ -63,6 +61,16 @@ class SessionSlots:
             body = self.refusals[status]
         position = (state.index, ordinal)
         self._slots.append(reply_slot(SlotType.REPLY, 0, id, 0, position, status, body))
+
+    def _open(self, id: bytes, caller: bytes, kind: int, since: int) -> int | None:
+        sessions, clock_ns = self._state.sessions, self._state.clock_ns
+        if not self._rules.callers_known:
+            return sessions.open(id, clock_ns)
+        if not _is_text(caller):
+            return -1
+        if not self._rules.sessions_evicted:
+            return sessions.open(id, clock_ns, caller)
+        return sessions.open_as(kind, id, clock_ns, caller, since=since, index=self._state.index)
 
 
 def _is_text(caller: bytes) -> bool:

@@ -1,7 +1,7 @@
 /* The session table of sessions.h as a Python object, which sessions.py wraps.
  *
- * It opens, closes and expires sessions, and writes and restores them for a snapshot. actors/machine/command_loop.c and
- * actors/machine/execution.c admit requests and keep replies in the table directly.
+ * It opens, closes, expires and evicts sessions, and writes and restores them for a snapshot.
+ * actors/machine/command_loop.c and actors/machine/execution.c admit requests and keep replies in the table directly.
  */
 #include "objects.h"
 #include "operating_system.h"
@@ -112,7 +112,8 @@ static PyObject *sessions_open(PyObject *self, PyObject *arguments)
     long long clock_ns;
     const char *caller = "";
     Py_ssize_t caller_bytes = 0;
-    if (!PyArg_ParseTuple(arguments, "OL|y#", &id_object, &clock_ns, &caller, &caller_bytes))
+    unsigned long long reserve = 0;
+    if (!PyArg_ParseTuple(arguments, "OL|y#K", &id_object, &clock_ns, &caller, &caller_bytes, &reserve))
         return NULL;
     const uint8_t *id = id_of(id_object);
     if (!id)
@@ -125,7 +126,7 @@ static PyObject *sessions_open(PyObject *self, PyObject *arguments)
             return PyLong_FromLong(-1);
         sessions_touch(&sessions->table, session, clock_ns);
     } else {
-        if (sessions->table.count >= sessions->sessions_max)
+        if (sessions->table.count >= sessions->sessions_max + reserve)
             Py_RETURN_NONE;
         session = sessions_add(&sessions->table, id, clock_ns);
         if (!session || !session_set_caller(session, caller, (size_t)caller_bytes))
@@ -143,6 +144,56 @@ static PyObject *sessions_close(PyObject *self, PyObject *id_object)
     if (session)
         sessions_remove(&as_sessions(self)->table, session);
     Py_RETURN_NONE;
+}
+
+static PyObject *sessions_mark(PyObject *self, PyObject *arguments)
+{
+    PyObject *id_object;
+    unsigned long long opened_index;
+    const uint8_t *id = PyArg_ParseTuple(arguments, "OK", &id_object, &opened_index) ? id_of(id_object) : NULL;
+    if (!id)
+        return NULL;
+    struct session *session = sessions_find(&as_sessions(self)->table, id);
+    if (!session)
+        return PyErr_Format(PyExc_ValueError, "an evictable session is missing");
+    sessions_set_evictable(&as_sessions(self)->table, session, opened_index);
+    Py_RETURN_NONE;
+}
+
+static PyObject *sessions_make_room(PyObject *self, PyObject *Py_UNUSED(unused))
+{
+    struct sessions *table = &as_sessions(self)->table;
+    if (table->count < as_sessions(self)->sessions_max || !table->idlest)
+        return PyLong_FromLong(0);
+    uint64_t opened_index = table->idlest->opened_index;
+    sessions_remove(table, table->idlest);
+    return PyLong_FromUnsignedLongLong(opened_index);
+}
+
+static PyObject *sessions_evictable(PyObject *self, PyObject *Py_UNUSED(unused))
+{
+    const struct sessions *table = &as_sessions(self)->table;
+    PyObject *list = PyList_New(0);
+    for (const struct session *each = table->idlest; list && each; each = each->busier) {
+        if (has_expired(table, each))
+            continue;
+        PyObject *new_row = Py_BuildValue("y#K", each->id, (Py_ssize_t)SESSION_ID_BYTES, (unsigned long long)each->opened_index);
+        if (!new_row || PyList_Append(list, new_row) < 0)
+            Py_CLEAR(list);
+        Py_XDECREF(new_row);
+    }
+    return list;
+}
+
+static PyObject *sessions_evictable_count(PyObject *self, void *Py_UNUSED(unused))
+{
+    return PyLong_FromSize_t(as_sessions(self)->table.evictable_count);
+}
+
+static int sessions_contains(PyObject *self, PyObject *id_object)
+{
+    const uint8_t *id = id_of(id_object);
+    return id ? sessions_find(&as_sessions(self)->table, id) != NULL : -1;
 }
 
 static PyObject *sessions_find_one(PyObject *self, PyObject *id_object)
@@ -255,9 +306,12 @@ static void sessions_dealloc(PyObject *self)
 }
 
 static PyMethodDef methods[] = {
-    {"open", sessions_open, METH_VARARGS, "(id, clock_ns, caller): the last request applied; None if there are too many, -1 if it is another's."},
+    {"open", sessions_open, METH_VARARGS, "(id, clock_ns, caller, reserve): the last request applied; None if there are too many, -1 if it is another's."},
     {"close", sessions_close, METH_O, "Forget a session; closing twice is harmless."},
     {"expire", sessions_expire_all, METH_O, "Forget every session that was silent for the timeout."},
+    {"set_evictable", sessions_mark, METH_VARARGS, "(id, opened_index): see sessions.h; ValueError."},
+    {"make_room", sessions_make_room, METH_NOARGS, "Evict a session if the table is full. Returns its opened_index, or 0."},
+    {"evictable", sessions_evictable, METH_NOARGS, "(id, opened_index) of each evictable session, the longest idle first."},
     {"erase_replies", sessions_erase_replies, METH_VARARGS, "(index, text): see sessions.py."},
     {"find", sessions_find_one, METH_O, "(id, last, floor, active_ns, replies, caller), or None."},
     {"ids", sessions_ids, METH_NOARGS, "The ids, in order of opening."},
@@ -267,6 +321,7 @@ static PyMethodDef methods[] = {
 
 static PyGetSetDef properties[] = {
     {"caller", sessions_caller, NULL, "The caller of the current command's session; None if it has none.", NULL},
+    {"evictable_count", sessions_evictable_count, NULL, "How many of the sessions are evictable.", NULL},
     {"memory_bytes", sessions_memory, NULL, "The memory used by all sessions, including their replies.", NULL},
     {"next_check_ns", sessions_next_check, NULL, "The session clock at which one may expire; None if never.", NULL},
     {NULL, NULL, NULL, NULL, NULL},
@@ -278,6 +333,7 @@ static PyType_Slot parts[] = {
     {Py_tp_dealloc, sessions_dealloc},
     {Py_tp_methods, methods},
     {Py_tp_getset, properties},
+    {Py_sq_contains, sessions_contains},
     {Py_sq_length, sessions_count},
     {0, NULL},
 };

@@ -1,7 +1,8 @@
 /* The session table, and which requests a session admits; see sessions.h. */
 #include "sessions.h"
 
-enum { REMOVED_AT_ONCE = 8192 }; /* a few milliseconds */
+/* A few milliseconds. It exceeds SESSIONS_RESERVE, so a table in which expired sessions remain is never full. */
+enum { REMOVED_AT_ONCE = 8192 };
 
 static inline uint64_t rotate_left(uint64_t word, int bits) { return word << bits | word >> (64 - bits); }
 
@@ -104,6 +105,23 @@ static void link_youngest(struct sessions *sessions, struct session *session)
     sessions->youngest = session;
 }
 
+void sessions_set_evictable(struct sessions *sessions, struct session *session, uint64_t opened_index)
+{
+    if (session->opened_index) {
+        *(session->idler ? &session->idler->busier : &sessions->idlest) = session->busier;
+        *(session->busier ? &session->busier->idler : &sessions->busiest) = session->idler;
+        sessions->evictable_count--;
+    }
+    session->opened_index = opened_index;
+    if (opened_index) {
+        session->idler = sessions->busiest;
+        session->busier = NULL;
+        *(sessions->busiest ? &sessions->busiest->busier : &sessions->idlest) = session;
+        sessions->busiest = session;
+        sessions->evictable_count++;
+    }
+}
+
 static int by_activity(const void *left, const void *right)
 {
     const struct session *a = *(struct session *const *)left, *b = *(struct session *const *)right;
@@ -185,6 +203,7 @@ void sessions_remove(struct sessions *sessions, struct session *session)
     *(session->before ? &session->before->after : &sessions->first) = session->after;
     *(session->after ? &session->after->before : &sessions->newest) = session->before;
     unlink_activity(sessions, session);
+    sessions_set_evictable(sessions, session, 0);
     sessions->count--;
     fifo_free(&session->replies);
     free(session->caller);
@@ -206,6 +225,8 @@ void sessions_expire(struct sessions *sessions, int64_t timeout_ns, int64_t cloc
 void sessions_touch(struct sessions *sessions, struct session *session, int64_t clock_ns)
 {
     session->active_ns = clock_ns;
+    if (session->opened_index)
+        sessions_set_evictable(sessions, session, session->opened_index);
     if (session != sessions->youngest) {
         unlink_activity(sessions, session);
         link_youngest(sessions, session);

@@ -3,7 +3,7 @@
  * The rules are in sessions.py. The table uses open addressing by the 16 bytes of the id. Two lists go through it: in
  * order of opening, which is the order in a snapshot, and in order of last activity, which is the order of expiry.
  * Activity is stamped with a clock that never goes back, so an active session moves to the end, and expiry looks only
- * at the front.
+ * at the front. A third list has only the evictable sessions, in the exact order of their last use.
  *
  * Clients choose the ids. An id's bucket is its SipHash-1-3 under a random key of this process, so nobody outside can
  * choose ids that collide. No output depends on the key. This file does not use Python.
@@ -23,6 +23,8 @@ struct session {
     size_t caller_bytes;
     struct session *before, *after;  /* by opening */
     struct session *older, *younger; /* by activity */
+    uint64_t opened_index;           /* the entry that opened it, if it is evictable; else 0 */
+    struct session *idler, *busier;  /* among the evictable */
 };
 
 struct sessions {
@@ -34,6 +36,8 @@ struct sessions {
     uint64_t key[2];                   /* random; set once, before the first session is added */
     struct session *first, *newest;    /* by opening */
     struct session *oldest, *youngest; /* by activity, unless `unsorted` */
+    struct session *idlest, *busiest;  /* of the evictable */
+    size_t evictable_count;
     int unsorted;
     int64_t expired_before_ns;     /* sessions last active before this only wait to be removed; 0: none ever did */
     const struct session *current; /* the session of the command being applied, or NULL */
@@ -52,6 +56,8 @@ struct session *sessions_find(struct sessions *sessions, const uint8_t id[SESSIO
 struct session *sessions_add(struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES], int64_t active_ns);
 /* Record the caller of a new session; 0: out of memory. */
 int session_set_caller(struct session *session, const char *caller, size_t bytes);
+/* Make it the last to be evicted; or, with an index of 0, one that never is. */
+void sessions_set_evictable(struct sessions *sessions, struct session *session, uint64_t opened_index);
 /* The session that has been idle longest; NULL: there is none. */
 struct session *sessions_oldest(struct sessions *sessions);
 void sessions_remove(struct sessions *sessions, struct session *session);

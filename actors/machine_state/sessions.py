@@ -9,15 +9,23 @@ Age is measured in log time without the jumps at the start of a term. So no sess
 during an election or while the cluster is stopped. Old sessions are removed only at TIME entries
 and when a session is opened.
 
+When the table is full, a new session evicts the longest idle of those that were opened as evictable.
+An evicted id must never come back, since it would be empty and run its resent commands again. So each
+OPEN of an evictable id names the same log index, `since`, which precedes the first of them. If a session
+that was opened after that index has been evicted, it may have been this one, and OPEN is refused.
+The client then takes a new id.
+
 The table is in C (sessions.h), because every command needs it; actors/machine/command_loop.c admits
 requests and keeps replies. This file is its Python interface.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from attrs import frozen
 
 from .. import _native
+from ..limits import SESSIONS_RESERVE
+from ..protocol.slot_layout import SessionKind
 
 
 @frozen
@@ -46,6 +54,8 @@ class Sessions:
     def __init__(self, sessions_max: int, timeout_ns: int) -> None:
         self.timeout_ns = timeout_ns
         self.table = _native.Sessions(sessions_max, timeout_ns)
+        self._evicted_index = 0
+        """The latest entry that opened a session which has since been evicted."""
 
     def __repr__(self) -> str:
         # This is replicated: it appears in the reply if a handler's error includes its context.
@@ -70,6 +80,56 @@ class Sessions:
         """Open a session unless it is already open, and return its last applied request. Returns
         None if there are too many sessions, and -1 if it belongs to another caller."""
         return self.table.open(id, clock_ns, caller)
+
+    def open_as(
+        self, kind: int, id: bytes, clock_ns: int, caller: bytes, *, since: int, index: int
+    ) -> int | None:
+        """As `open`, in the entry `index`, for a SessionKind and with eviction. It also returns -1
+        for an id that may have been evicted."""
+        table, is_evictable = self.table, kind == SessionKind.EVICTABLE
+        table.expire(clock_ns)
+        if id in table:
+            last = table.open(id, clock_ns, caller)
+            if last != -1 and not is_evictable:
+                # As through an older web server. A copy of this OPEN would undo an eviction.
+                table.set_evictable(id, 0)
+            return last
+        if is_evictable and not self._evicted_index <= since < index:
+            return -1
+        evicted_index = table.make_room()
+        self._evicted_index = max(self._evicted_index, evicted_index)
+        # It gets the evicted session's place even while the reserve is in use.
+        may_exceed = evicted_index or kind == SessionKind.SERVICE
+        last = table.open(id, clock_ns, caller, SESSIONS_RESERVE if may_exceed else 0)
+        if last is not None and is_evictable:
+            table.set_evictable(id, index)
+        return last
+
+    @property
+    def lasting_count(self) -> int:
+        """How many sessions cannot be evicted."""
+        return len(self.table) - self.table.evictable_count
+
+    def eviction_order(self) -> Iterator[tuple[bytes, int]]:
+        """Each evictable id and the entry that opened it, the longest idle first. Before them, an empty
+        id stands for all that have been evicted."""
+        if self._evicted_index:
+            yield b"", self._evicted_index
+        yield from self.table.evictable()
+
+    def restore_eviction_order(self, rows: Iterable[tuple[bytes, int]]) -> None:
+        """Add rows of `eviction_order`. ValueError if a session is missing."""
+        for id, opened_index in rows:
+            if id:
+                self.table.set_evictable(id, opened_index)
+            else:
+                self._evicted_index = opened_index
+
+    def end_eviction(self) -> None:
+        """Make all sessions ordinary, for a cluster version that has no others."""
+        self._evicted_index = 0
+        for id, _ in self.table.evictable():
+            self.table.set_evictable(id, 0)
 
     def close(self, id: bytes) -> None:
         """Forget a session; closing twice is harmless."""

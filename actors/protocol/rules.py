@@ -337,6 +337,9 @@ class Rules:
     """A lookup takes `__contains` and `__startswith` on a field, and its errors say so. An enum inside
     a tuple compares as its value. Before, those conditions were refused, and such an enum had only
     its own equality and order."""
+    sessions_evicted = Rule(12)
+    """The tag of OPEN is a SessionKind: a full table evicts the sessions that allow it, and services have
+    a reserve (machine_state/sessions.py). Before, the tag was ignored, and a full table refused all."""
     timers_paced = Rule(12)
     """The body of a TIME entry may say how many timers it fires (timer_pace.py), and one with a sweep
     or entropy fires only a few. Before, each fired up to `timers_per_entry`, whatever they cost."""

@@ -172,8 +172,9 @@ def _sessions(state: State) -> Iterator[bytes]:
         (session.id + session.caller, session.last, session.floor, session.active_ns)
         for session in state.sessions
     )
-    while batch := list(islice(rows, SESSIONS_PER_BATCH)):
-        yield encode_body(batch)
+    for part in (rows, state.sessions.eviction_order()):
+        while batch := list(islice(part, SESSIONS_PER_BATCH)):
+            yield encode_body(batch)
 
 
 def _healthy_actors(state: State) -> dict[int, StateTable[bytes, object]]:

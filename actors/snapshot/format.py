@@ -15,6 +15,7 @@
     QUARANTINES  a msgpack array of `Quarantined`
     SESSIONS     a msgpack array of (id, last, floor, active_ns, replies); the caller follows the id
     TIMERS       a msgpack array of `Timer`, pending effects among them
+    EVICTABLE    a msgpack array of the rows of `Sessions.eviction_order`; from version 12 on
     PARKED       a msgpack array of `Parked`; from cluster version 6 on
     CREATIONS    a msgpack array of ((actor type, key), (index, ordinal)); from version 6 on
     DROPPED      a msgpack array of `Dropped`, oldest first; from cluster version 7 on
@@ -100,6 +101,7 @@ class Kind(IntEnum):
     EVENTS = 7
     END = 8
     STREAMS = 9
+    EVICTABLE = 10
     PARKED = 16
     SCHEDULES = 30
     JOBS = 40
@@ -115,6 +117,7 @@ class Kind(IntEnum):
 
 ORDER: tuple[int, ...] = (
     *range(Kind.EVENTS),
+    Kind.EVICTABLE,
     Kind.PARKED,
     Kind.CREATIONS,
     Kind.DROPPED,
@@ -200,6 +203,7 @@ decode_builds = msgspec.msgpack.Decoder(Builds).decode
 decode_keys = msgspec.msgpack.Decoder(list[bytes]).decode
 decode_quarantines = msgspec.msgpack.Decoder(list[Quarantined]).decode
 decode_sessions = msgspec.msgpack.Decoder(list[SessionFields]).decode
+decode_evictable = msgspec.msgpack.Decoder(list[tuple[bytes, int]]).decode
 decode_timers = msgspec.msgpack.Decoder(list[Timer]).decode
 decode_parked = msgspec.msgpack.Decoder(list[Parked]).decode
 decode_creations = msgspec.msgpack.Decoder(list[tuple[tuple[int, bytes], tuple[int, int]]]).decode

@@ -128,6 +128,7 @@ class Reader:
             Kind.QUARANTINES: self._quarantines,
             Kind.SESSIONS: self._sessions,
             Kind.TIMERS: self._timers,
+            Kind.EVICTABLE: self._evictable,
             Kind.PARKED: self._parked,
             Kind.CREATIONS: self._creations,
             Kind.DROPPED: self._dropped,
@@ -311,6 +312,9 @@ class Reader:
         for id, last, floor, active_ns, replies in records.decode_sessions(payload):
             id, caller = id[: records.SESSION_BYTES], id[records.SESSION_BYTES :]
             self.state.sessions.restore(id, last, floor, active_ns, replies, caller)
+
+    def _evictable(self, payload: memoryview) -> None:
+        self.state.sessions.restore_eviction_order(records.decode_evictable(payload))
 
     def _timers(self, payload: memoryview) -> None:
         timers, versions = self.state.timers, self._timer_versions

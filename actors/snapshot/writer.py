@@ -176,6 +176,8 @@ class Writer:
         )
         yield from self._items(Kind.SESSIONS, sessions, records.decode_sessions)
         yield from self._timers()
+        evictable = state.sessions.eviction_order()
+        yield from self._items(Kind.EVICTABLE, evictable, records.decode_evictable)
         yield from self._items(Kind.PARKED, state.timers.parked.values(), records.decode_parked)
         yield from self._items(Kind.CREATIONS, state.creations, records.decode_creations)
         yield from self._items(Kind.DROPPED, state.timers.all_dropped(), records.decode_dropped)

@@ -320,7 +320,7 @@ class BrowserConnection:
         if kind == SlotType.PING:
             self.send_frame(HEADER.pack(HEADER.size + len(body), SlotType.PONG, id) + body)
         elif kind == SlotType.OPEN:
-            return frames.open_session(self.address, self.caller)
+            return frames.open_session(self.address, self.caller, frame.session_kind, frame.number)
         elif kind == SlotType.CLOSE:
             return frames.close_session(self.address)
         elif kind not in (SlotType.QUERY, LIVE, PATCHED):

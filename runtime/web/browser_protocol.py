@@ -34,7 +34,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
-from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType
+from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SessionKind, SlotType
 from .._native import lib
 from ..protocol.client_frames import Position
 
@@ -151,9 +151,9 @@ class Welcome(msgspec.Struct, tag="welcome"):
     """A command that is first sent after this message gets a higher log index."""
     presence: bool = True
     """Older web servers take neither Page, PRESENT nor ABSENT."""
-    features: tuple[str, ...] = ("access", "builds", "patches", "together", "sessions")
-    """Older ones take no Access, FollowBuilds, PATCHED or UseSession, and send each live answer as it
-    comes."""
+    features: tuple[str, ...] = ("access", "builds", "patches", "together", "sessions", "eviction")
+    """Older ones take no Access, FollowBuilds, PATCHED or UseSession, send each live answer as it
+    comes, and open every session as an ordinary one."""
 
 
 class Build(msgspec.Struct, tag="build"):
@@ -262,6 +262,12 @@ class Frame(NamedTuple):
     version: int
     key: bytes
     body: bytes
+
+    @property
+    def session_kind(self) -> SessionKind:
+        """What an OPEN asks for. The reserve is not for pages."""
+        is_evictable = self.message_id == SessionKind.EVICTABLE
+        return SessionKind.EVICTABLE if is_evictable else SessionKind.ORDINARY
 
 
 def frames_of(

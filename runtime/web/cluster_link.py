@@ -165,11 +165,11 @@ class ClusterLink:
         token, has_tls = self.credentials.token, self._tls.context is not None
         return self._lookout.greeting(frames.ANY_CLUSTER, token, has_tls=has_tls)
 
-    def send(self, data: bytes) -> None:
+    def send(self, data: bytes, *, is_answered: bool = True) -> None:
         """Send frames, or drop them if there is no connection."""
         if self._connection is not None:
             self._connection.write(data)
-            self._waiting = True
+            self._waiting |= is_answered
 
     async def run(self) -> None:
         """Connect, and reconnect whenever the connection ends, until cancelled. Raises OperatorError if

@@ -154,7 +154,7 @@ class WebServer:
 
     def moved(self, connection: BrowserConnection, former_address: bytes) -> None:
         """A browser goes on in another session."""
-        _release(self.browsers, former_address, connection)
+        self._detach(former_address, connection)
         _take_over(self.browsers, connection.address, connection)
 
     def closed(self, connection: BrowserConnection) -> None:
@@ -162,7 +162,13 @@ class WebServer:
         self.presence.disconnect(connection.owner)
         self.syncing.discard(connection)
         _release(self._visitors, (connection.caller, connection.visitor), connection)
-        _release(self.browsers, connection.address, connection)
+        self._detach(connection.address, connection)
+
+    def _detach(self, address: bytes, connection: BrowserConnection) -> None:
+        """The gateway has room for only so many routes, and would keep this one as long as the link."""
+        _release(self.browsers, address, connection)
+        if address not in self.browsers:
+            self.link.send(frames.detach(address), is_answered=False)
 
     def flush_soon(self, connection: BrowserConnection) -> None:
         """Send a browser's queued output at the end of this loop iteration."""

@@ -200,6 +200,10 @@ def _forget_admissions(switch: Switch) -> None:
     switch.state.wills.forget_admissions()
 
 
+def _end_eviction(switch: Switch) -> None:
+    switch.state.sessions.end_eviction()
+
+
 def _adapt_dropped_orphans(switch: Switch) -> None:
     lifetimes.adapt_dropped(switch.state, switch.rules)
 
@@ -232,6 +236,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("posts_returned_once", When.ENDS, _forget_returned_posts),
         ("former_keys_expire", When.IS_ON, _forget_unused_key_types),
         ("given_up_effects_kept", When.ENDS, _forget_given_up_effects),
+        ("sessions_evicted", When.ENDS, _end_eviction),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

@@ -36,7 +36,7 @@ class SharedCounts:
             near_limit(
                 "actors in all", actors, limits.actors_max, remedies.ACTORS_REMEDY, at=largest
             )
-        if (sessions := len(state.sessions)) > limits.sessions_max // 2:
+        if (sessions := state.sessions.lasting_count) > limits.sessions_max // 2:
             near_limit(
                 "sessions", sessions, limits.sessions_max, remedies.SESSIONS_REMEDY, at=UNKNOWN
             )

@@ -330,7 +330,7 @@ export class Client {
     this.identified = true;
     this.session.cluster = message.cluster;
     this.window = message.window;
-    this.greeted = message.index ?? 0;
+    this.greeted = this.requests.index = message.index ?? 0;
     this.bytes_max = message.frame_bytes_max - REQUEST_HEAD_BYTES - CALLER_BYTES_MAX;
     this.schema = message.schema;
     this.routes = new Map(Object.entries(this.schema.messages)
@@ -402,8 +402,8 @@ export class Client {
 
   close() {
     if (this.closed) return;
-    const { id, opened } = this.session;
-    const isOver = opened && this.outbox.waiting.size === 0;
+    const { id, state } = this.session;
+    const isOver = state === "OPEN" && this.outbox.waiting.size === 0;
     if (isOver && this.requests.namedSession === id) this.send(this.request(TYPE.CLOSE, 0, 0));
     this.closed = true;
     clearInterval(this.watchdog);

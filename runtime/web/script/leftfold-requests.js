@@ -3,12 +3,14 @@
  * Each command runs exactly once, whatever happens to the network, the web server or the leader: it has a number in
  * the page's session, and is sent again with that number until it is answered. The outbox (leftfold-session.js) keeps
  * it meanwhile. A session that has expired, or may have, is replaced on the same connection, unnoticed by the page.
+ * So is one that the cluster has evicted to make room.
  */
 
 import { TYPE } from "./leftfold-frames.js";
 import { Writer, copyOf, encodeKey, joined, pack, settle, writeFields } from "./leftfold-values.js";
 
 const DISK_FULL = 3;                    // a reason for a refusal
+const ORDINARY = 0, EVICTABLE = 1;      // kinds of session
 const COMMANDS_WAIT = "commands wait, because the cluster's disk is full";
 const CONFIRMED = "the client said that it has this answer";  // with any other reason, the command itself has run
 const RETRY_MS = 250;                   // before a temporarily refused request is resent
@@ -18,7 +20,7 @@ const JOINED_BYTES = 256 * 1024;        // a WebSocket message ends with the com
 export class Requests {
   queries = new Map();          // the unanswered ones, by number
   written = 0;                  // the log index of the newest reply to a command
-  opening = false;              // whether the cluster has been asked to open the session
+  index = 0;                    // a recent log index, from a welcome or a reply
   flushing = false;             // whether a flush is scheduled
   isPageNamed = false;          // whether this connection has told the web server the page's id
   namedSession = "";            // the session that this connection has last named, which its frames must be in
@@ -125,15 +127,11 @@ export class Requests {
     }
     const { session } = outbox;
     const ready = this.client.ready && this.isSessionConfirmed;
-    const commands = ready && session.opened ? outbox.takeSendable(this.client.window) : [];
+    const commands = ready && session.state === "OPEN" ? outbox.takeSendable(this.client.window) : [];
     outbox.save();
     if (!ready || outbox.waiting.size === 0) return;
-    if (!session.opened) {
-      if (!this.opening) this.client.send(this.client.request(TYPE.OPEN, 0, 0));
-      this.opening = true;
-      session.used_ms ??= Date.now();
-      return;
-    }
+    if (session.state === "UNOPENED") this.open();
+    if (session.state !== "OPEN") return;
     const { answered } = outbox;
     const frames = [];
     let bytes = 0;
@@ -152,11 +150,22 @@ export class Requests {
     if (frames.length) this.client.send(joined(frames));
   }
 
+  /** An older web server makes every OPEN an ordinary one, and a late copy of that would undo an eviction. */
+  open() {
+    const { client } = this;
+    const { outbox, session } = client;
+    if (!client.features.includes("eviction")) session.since = null;
+    session.used_ms ??= Date.now();
+    outbox.advance("ASKED");
+    outbox.save();
+    client.send(client.request(TYPE.OPEN, session.since === null ? ORDINARY : EVICTABLE, session.since ?? 0));
+  }
+
   /** Resend all unanswered commands, in order. */
   resend() {
     for (const command of this.client.outbox.waiting.values()) command.isInDoubt = command.sent > 0;
     this.client.outbox.nextToSend = 1;
-    this.opening = false;
+    this.client.outbox.advance("UNANSWERED");
     this.flush();
   }
 
@@ -197,8 +206,8 @@ export class Requests {
   }
 
   /** A presence does not report an unknown outcome, but repeats its commands. */
-  expire(reason, isAllUnknown = false) {
-    const hasFailed = this.client.outbox.expire(reason, isAllUnknown);
+  expire(reason, mayHaveRun) {
+    const hasFailed = this.client.outbox.expire(reason, mayHaveRun);
     this.changeSession();
     if (hasFailed) this.client.leaving.enterAgain();
   }
@@ -214,14 +223,17 @@ export class Requests {
   takeReply(reply) {
     if (!this.isSessionConfirmed) return;
     const command = this.client.outbox.waiting.get(reply.number);
+    this.index = reply.index || this.index;
     if (reply.number === 0) this.opened(reply.error);
     else if (command) this.answer(command, reply);
   }
 
   opened(error) {
-    this.opening = false;
-    if (error) this.client.outbox.refuse(error);
-    else this.client.session.opened = true;
+    const { outbox, session } = this.client;
+    if (session.state === "OPEN") return;  // It answers an OPEN that was sent twice.
+    if (!error) outbox.advance("OPENED");
+    else if (error.name !== "SessionExpired" || session.since === null) outbox.refuse(error);
+    else this.expire("the cluster may have evicted this session", ({ mayBeCopy }) => mayBeCopy);
     this.flush();
   }
 
@@ -231,9 +243,10 @@ export class Requests {
     const [lastIndex, lastOrdinal] = session.at;
     const isNewer = index > lastIndex || (index === lastIndex && ordinal > lastOrdinal);
     if (status === "SessionExpired") {
-      this.expire("the cluster has forgotten this session");
+      // An earlier command that still waits has lost its reply.
+      this.expire("the cluster has forgotten this session", ({ number, sent }) => number < command.number && sent > 0);
     } else if (status === "OutOfOrder" && command.number === outbox.answered + 1 && isNewer) {
-      this.expire("the cluster has lost earlier commands of this session", true);
+      this.expire("the cluster has lost earlier commands of this session", () => true);
     } else if (status === "OutOfOrder" || status === "WindowExceeded") {
       this.resendLater();       // An earlier command has to come first.
     } else if (this.isNumberTaken(command, index, error)) {

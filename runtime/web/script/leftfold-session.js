@@ -12,11 +12,20 @@ const UNNUMBERED_MAX = 100_000; // far more than a user can issue in an outage, 
 const IDLE_MS = 30 * 60_000;    // half of a session's life, which leaves a command the other half to arrive
 const FNV_OFFSET = 0xcbf29ce484222325n, FNV_PRIME = 0x100000001b3n;
 
+/** A session's states and their transitions: those of runtime/client/session_states.py that a page needs. A state
+ *  ignores the triggers that it does not list. A session that replaces another is a new object, and UNOPENED. */
+export const TRANSITIONS = {
+  UNOPENED: { ASKED: "OPENING", OPENED: "OPEN" },
+  OPENING: { OPENED: "OPEN", UNANSWERED: "UNOPENED", NO_ROOM: "UNOPENED" },
+  OPEN: {},
+};
+
 export const randomId = () => hex(crypto.getRandomValues(new Uint8Array(16)));
 /** `last` is the number of the newest command, and `at` the log position of the newest reply. The `visitor` is the id
  *  of the user's first session, by which web servers know a guest. Once the session is being opened, `used_ms` is a
- *  time since which the cluster has used it. */
-const emptySession = (id = randomId()) => ({ id, visitor: id, opened: false, last: 0, at: [0, 0] });
+ *  time since which the cluster has used it. `since` is a log index from before its first command, by which the
+ *  cluster tells whether it may have evicted this id; it is null if the session must not be evicted. */
+const emptySession = (id = randomId()) => ({ id, visitor: id, state: "UNOPENED", last: 0, at: [0, 0] });
 const unknown = reason => new LeftfoldError("Unknown", `${reason}: this command may or may not have run`);
 const callerChanged = () => new LeftfoldError("CallerChanged", "the login changed before this command was sent");
 
@@ -67,7 +76,8 @@ function storedWaiting({ number, type, name, id, version, key, body, login, call
  * have reached the cluster. It is `unnumbered` until the caller and the schema are known. Then it is encoded, gets the
  * session's next number, and is `waiting` for its reply. The stored item uses the same two names. It `isInDoubt` if it
  * had been sent before the latest resend. A command from `ask` also has its `call`: { actor, key, name, fields },
- * packed. With the option `waitForLogin`, an unsent command gives up its number while a guest has the page.
+ * packed. With the option `waitForLogin`, an unsent command gives up its number while a guest has the page. One that
+ * was stored with its number `mayBeCopy`: a duplicate of this tab may have sent it.
  *
  * Invariants, which outbox_model.mjs checks after every step:
  * 1. The numbers in `waiting` ascend, and none exceeds `session.last`.
@@ -97,6 +107,11 @@ export class Outbox {
   beginSession(caller) {
     this.session = { ...emptySession(), caller };
     this.store.hold(this.session.id);
+  }
+
+  advance(trigger) {
+    const { session } = this;
+    session.state = TRANSITIONS[session.state][trigger] ?? session.state;
   }
 
   // Storing
@@ -134,11 +149,12 @@ export class Outbox {
   }
 
   /** An older script has not noted which commands are unsent, so each of its commands counts as sent. */
-  continueSession({ id, visitor, caller, opened, used_ms, last, at, cluster, waiting = [], lost = [] }) {
-    this.session = { id, visitor, caller, opened, used_ms, last, at, cluster };
+  continueSession({ id, visitor, caller, opened, since, used_ms, last, at, cluster, waiting = [], lost = [] }) {
+    this.session = { id, visitor, caller, state: opened ? "OPEN" : "UNOPENED", since, used_ms, last, at, cluster };
+    if (last > 0) this.session.since ??= null;  // An older script may have sent an ordinary OPEN.
     for (const { key, body, isUnsent, ...stored } of waiting) {
       const command = this.resumed({ ...stored, key: unhex(key), body: unhex(body), sent: isUnsent ? 0 : 1 });
-      this.waiting.set(command.number, command);
+      this.waiting.set(command.number, Object.assign(command, { mayBeCopy: true }));
     }
     for (const name of lost) this.resumed({ name }).reject(unknown("the page had no room to store its commands"));
   }
@@ -199,7 +215,9 @@ export class Outbox {
         unnumbered: [...(inherited.unnumbered ?? []), ...unnumbered],
       };
     }
-    return { ...session, previous, left, waiting: Array.from(this.waiting.values(), storedWaiting), unnumbered };
+    const { state, ...stored } = session;
+    const waiting = Array.from(this.waiting.values(), storedWaiting);
+    return { ...stored, opened: state === "OPEN", previous, left, waiting, unnumbered };
   }
 
   locksToLeave() {
@@ -277,7 +295,7 @@ export class Outbox {
   isOfAnother(caller) {
     const { session } = this;
     if (caller === undefined) return false;
-    if (session.caller === undefined) return caller !== "" && !session.opened && this.waiting.size > 0;
+    if (session.caller === undefined) return caller !== "" && session.state !== "OPEN" && this.waiting.size > 0;
     return session.caller !== caller;
   }
 
@@ -313,6 +331,7 @@ export class Outbox {
   }
 
   number(command) {
+    if (this.session.since === undefined) this.session.since = this.client.requests.index;
     command.number = ++this.session.last;
     this.waiting.set(command.number, command);
   }
@@ -326,8 +345,8 @@ export class Outbox {
   /** Whether commands should move to a new session before they are sent. In an expired one, a lost connection would
    *  put them in doubt. A resumed command stays, since a duplicate of this tab may have sent it. */
   get needsNewSession() {
-    const { opened, used_ms = -Infinity } = this.session;
-    if (!opened || this.waiting.size === 0 || Math.abs(Date.now() - used_ms) < IDLE_MS) return false;
+    const { state, used_ms = -Infinity } = this.session;
+    if (state !== "OPEN" || this.waiting.size === 0 || Math.abs(Date.now() - used_ms) < IDLE_MS) return false;
     return [...this.waiting.values()].every(({ sent, isResumed }) => !sent && !isResumed);
   }
 
@@ -381,14 +400,16 @@ export class Outbox {
       if (error) command.reject(error);
       else this.number(Object.assign(command, { sent: 0, isInDoubt: false }));
     }
+    // A copy may have run just before an eviction. With the former index, OPEN is refused if there may have been one.
+    if ([...this.waiting.values()].some(({ mayBeCopy }) => mayBeCopy)) this.session.since = former.since;
     this.save();
   }
 
   /** The session is gone. A command that was sent once, just now, has not run; the outcome of one that was sent earlier
-   *  is unknown, and the page's later calls must not run in its place. With `isAllUnknown`, the outcome of every
-   *  command is unknown. Returns whether any has failed. */
-  expire(reason, isAllUnknown) {
-    const isUnknown = ({ isInDoubt }) => isAllUnknown || isInDoubt;
+   *  is unknown, and the page's later calls must not run in its place. `mayHaveRun(command)` names further
+   *  commands whose outcome is unknown. Returns whether any has failed. */
+  expire(reason, mayHaveRun) {
+    const isUnknown = command => command.isInDoubt || mayHaveRun(command);
     const doubtful = [...this.waiting.values()].filter(isUnknown);
     // A page's calls do not depend on those of the page before it.
     const isBehind = ({ call, isResumed }) => call && doubtful.some(each => each.call && each.isResumed === isResumed);
@@ -416,6 +437,7 @@ export class Outbox {
 
   /** The cluster has not opened the session. */
   refuse(error) {
+    this.advance("NO_ROOM");
     for (const { reject } of this.waiting.values()) reject(error);
     this.waiting.clear();
     this.session.last = 0;

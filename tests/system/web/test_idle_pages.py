@@ -1,8 +1,11 @@
 """A page outlives its sessions: its calls succeed, and its user neither leaves nor notices."""
 
+import json
+
 import pytest
+from attrs import evolve
 from browsers.node import run_in_node
-from processes.replica import replica
+from processes.replica import LIMITS, replica
 from processes.web_server import web_server
 
 pytestmark = pytest.mark.campaign
@@ -72,3 +75,36 @@ def test_a_page_goes_on_in_a_new_session_and_leaves_only_when_it_is_closed(serve
     # A presence enters again on each connection.
     lines = ["entered", "one", "two", "three", "entered"]
     assert seen == {"quiet": ["live"], "sessions": 3, "lines": lines}
+
+
+CROWD = """
+    const early = connect(), reader = connect(), write = (app, line) => app.Logbook("all").ask("write", { line });
+    const clientOf = app => app[Symbol.for("leftfold.address")][0];
+    await write(early, "first");
+    await reader.Logbook("all").query("read");
+    const { id } = clientOf(early).session, states = [];
+    early.status(state => states.push(state));
+    for (let count = 0; count < 40; count++) {
+      const visitor = connect();
+      await write(visitor, "click");
+      clientOf(visitor).giveUp("it leaves without closing its session");
+    }
+    await write(early, "evicted");
+    await write(reader, "late");
+    return { states, isEvicted: clientOf(early).session.id !== id, lines: await early.Logbook("all").query("read") };"""
+
+
+def test_visitors_who_have_left_use_up_neither_sessions_nor_routes(tmp_path):
+    with replica(tmp_path / "data", APP):
+        path = tmp_path / "data/identity.json"
+    identity = json.loads(path.read_text())
+    identity["limits"]["sessions_max"] = 5
+    path.write_text(json.dumps(identity))
+    with (
+        replica(tmp_path / "data", APP, limits=evolve(LIMITS, sessions_routed_max=25)) as running,
+        web_server(tmp_path, f"127.0.0.1:{running.port}", app=APP) as web,
+    ):
+        seen = run_in_node(web, CROWD)
+
+    lines = ["first", *["click"] * 40, "evicted", "late"]
+    assert seen == {"states": ["live"], "isEvicted": True, "lines": lines}

@@ -38,6 +38,8 @@ class World {
   sockets = new Set();
   visitors = new Set();
   index = 0;
+  evictedIndex = 0;
+  opens = [];                   // each repeats an evictable OPEN
   cluster = "c1";
   isServerUp = true;
   isClusterUp = true;
@@ -47,7 +49,7 @@ class World {
   constructor(seed) {
     this.seed = seed * 7919 + 1;
     this.waitsForLogin = seed % 2 === 1;
-    this.features = seed % 3 ? ["sessions"] : [];  // or an older web server
+    this.features = [[], ["sessions"]][seed % 5] ?? ["sessions", "eviction"];  // Some web servers are older.
     this.admitsGuests = this.random() < 0.5;
     this.hasOneUser = this.random() < 0.3;
     this.rotatesTokens = !this.hasOneUser && this.random() < 0.5;
@@ -128,8 +130,10 @@ class World {
       return view.buffer;
     };
     if (type === 2) {
-      this.sessions.set(socket.address, replies ?? []);
-      return socket.deliver(reply(0));
+      const { address } = socket, since = id === 1 && this.features.includes("eviction") ? number : null;
+      if (since !== null) this.opens.push(() => this.open(address, since));
+      number = 0;
+      return socket.deliver(reply(this.open(address, since) ? 0 : SESSION_EXPIRED));
     }
     if (!replies) return socket.deliver(reply(SESSION_EXPIRED));
     if (number > replies.length + 1) return socket.deliver(reply(OUT_OF_ORDER));
@@ -142,6 +146,22 @@ class World {
       replies.push(this.canReadReplies ? reply(0) : reply(ANSWER_FORGOTTEN, "the web server cannot decode it"));
     }
     socket.deliver(replies[number - 1]);
+  }
+
+  open(address, since) {
+    if (this.sessions.has(address)) return true;
+    if (since !== null && since < this.evictedIndex) return false;
+    this.sessions.set(address, Object.assign([], { openedIndex: since === null ? 0 : ++this.index }));
+    return true;
+  }
+
+  /** Unlike an expiry, it may come at any moment, and late copies of OPEN may follow. */
+  evictSessions() {
+    for (const [address, { openedIndex }] of this.sessions) {
+      if (openedIndex) this.sessions.delete(address);
+      this.evictedIndex = Math.max(this.evictedIndex, openedIndex);
+    }
+    for (const repeat of this.opens) repeat();
   }
 
   setServer(isUp) {
@@ -173,6 +193,7 @@ class World {
       [`token service up: ${isUp}`, () => { this.areTokensUp = isUp; }],
       ["connections drop", () => this.sockets.forEach(socket => socket.drop())],
       ["idle sessions expire", () => this.expireSessions()],
+      ...Array(2).fill(["sessions are evicted", () => this.evictSessions()]),
       ["the machine sleeps", () => this.sleep()],
     ];
     const [text, action] = this.pick(steps);
@@ -182,6 +203,7 @@ class World {
 
   /** It takes an hour without commands, so none that has been opened but not yet used is affected. */
   expireSessions() {
+    this.opens = [];
     for (const [address, replies] of this.sessions) if (replies.length) this.sessions.delete(address);
   }
 
@@ -192,10 +214,10 @@ class World {
     for (const socket of this.sockets) socket.isForgotten = true;
   }
 
-  /** Between its calls, a page sleeps, or its session expires unnoticed. No call fails, and it stays the same visitor. */
+  /** Between its calls, a page sleeps, or its session ends unnoticed. No call fails, and it stays the same visitor. */
   async playIdleHours() {
     const [tab] = this.tabs;
-    this.features = ["sessions"];
+    this.features = ["sessions", "eviction"];
     this.setServer(true);
     this.setCluster(true);
     tab.renew("ann");
@@ -204,7 +226,7 @@ class World {
       for (let count = this.pick([1, 2, 6]); count > 0; count--) tab.call();
       await this.run(10_000);
       if (round === 0) this.visitors = new Set([...this.visitors].slice(-1));
-      this.pick([() => this.sleep(), () => this.expireSessions()])();
+      this.pick([() => this.sleep(), () => this.expireSessions(), () => this.evictSessions()])();
       if (this.random() < 0.3) tab.reload();
     }
     assert.deepEqual(this.order, [...this.calls.keys()]);
@@ -247,6 +269,10 @@ class World {
     this.setCluster(true);
     for (const tab of this.tabs) if (!tab.user) tab.renew("ann");
     await this.run(35_000);
+    for (const tab of this.hasOneUser ? this.tabs : []) {
+      const order = this.order.filter(at => this.calls[at].tab === tab);
+      assert.deepEqual(order, [...order].sort((a, b) => a - b), "a tab's calls ran out of order");
+    }
   }
 
   /** A tab is duplicated while it shows another page, and the copy returns to the app after the original has closed. */
@@ -270,6 +296,31 @@ class World {
     this.canReadReplies = false;
     await call(1);
     assert(this.calls.every(({ runs }) => runs.length === 1), "a call has not run exactly once");
+  }
+
+  /** A tab is duplicated with an unsent command. The original runs it and is evicted, and then the copy takes over. */
+  async playEvictedCopy() {
+    const [tab] = this.tabs;
+    this.features = ["sessions", "eviction"];
+    this.setServer(true);
+    this.setCluster(true);
+    tab.renew("ann");
+    await this.run(5000);
+    if (this.random() < 0.5) tab.call();
+    await this.run(5000);
+    this.setCluster(false);
+    await this.run(100);
+    tab.call();
+    await this.run(100);
+    const copy = { ...tab.items };
+    this.setCluster(true);
+    await this.run(5000);
+    this.evictSessions();
+    tab.items = copy;
+    tab.reload(tab.user, true);
+    tab.call();
+    await this.run(10_000);
+    assert.deepEqual(this.calls.slice(-2).map(({ told }) => told.join()), ["ran,resumed Unknown", "ran"]);
   }
 
   /** A login ends during an outage, and some user logs in later. Reloads and an idle hour may come in between. */
@@ -489,7 +540,7 @@ class Tab {
   call() {
     const { world, page } = this, at = world.calls.length, form = { text: `text ${at}` };
     const owners = page.token ? [this.user] : this.named === "" ? null : [this.user, this.named];
-    world.calls.push({ runs: [], told: [], owners });
+    world.calls.push({ runs: [], told: [], owners, tab: this });
     this.app.Room("hall").ask(`call${at}`, form).then(() => "ran", error => error.name).then(outcome => page.isAlive && this.tell(at, outcome));
     form.text = "";
   }
@@ -517,7 +568,7 @@ for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); see
   try {
     await (seed % 25 ? world.play() : world.playOutdatedCopy());
     world.check(totals);
-    for (const story of ["playEndedLogin", "playCallAfterLogout", "playRestore", "playIdleHours", "playLostCommand"]) {
+    for (const story of ["playEndedLogin", "playCallAfterLogout", "playRestore", "playIdleHours", "playLostCommand", "playEvictedCopy"]) {
       world = new World(seed);
       await world[story]();
       world.check(totals);

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from campaign_length import rounds
 
+from leftfold.runtime.client.session_states import TRANSITIONS, State, Trigger
 from leftfold.runtime.web.script import FOLDER
 
 MODEL = Path(__file__).with_name("outbox_model.mjs")
@@ -23,6 +24,15 @@ def test_each_call_runs_once_as_its_user_or_is_reported(count):
     outcomes = node(MODEL, FOLDER, "0", str(count))
 
     assert {"ran", "resumed ran", "CallerChanged", "resumed CallerChanged"} <= outcomes.keys()
+
+
+def test_a_page_has_the_states_and_transitions_of_a_python_client():
+    script = f"import {{ TRANSITIONS }} from {json.dumps(str(FOLDER / 'leftfold-session.js'))};"
+    table = node("--input-type=module", "-e", script + "console.log(JSON.stringify(TRANSITIONS));")
+
+    assert "OPEN" in table
+    for state, row in table.items():
+        assert row == {name: TRANSITIONS[State[state]][Trigger[name]].name for name in row}
 
 
 def with_values(body):
