@@ -69,6 +69,9 @@ MAY_SKIP_ON_CI = {
 """The tests that may skip on CI, and what they need. The CI machine may lack a privilege, but not
 test data or any other package, since .ci/run installs those."""
 
+# A busy machine would add lines of the slow log to any output.
+os.environ["LEFTFOLD_RECORDING"] = "metrics"
+
 
 def pytest_configure() -> None:
     """Keep property tests from failing on a slow machine, and restore the default signal handlers: a

@@ -43,7 +43,8 @@ void gateway_time_request(struct gateway *gateway, const uint8_t *slot)
     }
     uint64_t id = id_of(slot, is_query), place = id % TIMED_REQUESTS_MAX;
     if (times->ids[place]) {
-        times->unplaced[is_query] += times->ids[place] != id;
+        uint32_t *count = latest ? &latest->count : &times->unplaced[is_query];
+        *count += times->ids[place] != id;
         return;
     }
     times->ids[place] = id;

@@ -4,7 +4,8 @@ C writes the first two into the metrics file, once for each batch: a ring end kn
 written, read and released (shm/ring.h), and a doorbell when its process fell asleep and woke
 (shm/waiting.h). Metrics that only one process has are recorded in that process's own modules.
 
-With LEFTFOLD_RECORDING=off these metrics stay at zero, which allows their cost to be measured.
+With LEFTFOLD_RECORDING=off these metrics stay at zero, which allows their cost to be measured. With
+`metrics`, only the slow log is off, so the output does not depend on how busy the machine is.
 """
 
 import gc
@@ -15,6 +16,7 @@ from collections.abc import Iterable
 from attrs import define, field
 
 from ...shm import CONSUMER_FIGURES, DOORBELL_COUNTS, Counters, Histogram, Schema
+from ..replica.config import ReplicaConfig
 from ..replica.environment import RECORDING
 from ..replica.shared_memory import Attachment
 from ..replica.topology import CONSENSUS, GATEWAY, PROCESSES, rings_of
@@ -22,7 +24,7 @@ from . import hop_times
 from .entry_times import TRACED_HISTOGRAMS, WORDS, follow, table_name_of
 
 VARIABLE = RECORDING
-OFF = "off"
+OFF, METRICS_ONLY = "off", "metrics"
 
 DOORBELL = ("waits", "parks", "timeouts", "timeout_rescues", "spurious", "rings", "spun")
 """The counts of a doorbell, in the order of `struct doorbell_counts` (shm/doorbell.h)."""
@@ -68,6 +70,11 @@ def merge_schemas(schemas: Iterable[Schema]) -> Schema:
 def is_recording() -> bool:
     """Return whether metrics are recorded; see the module docstring."""
     return os.environ.get(VARIABLE) != OFF
+
+
+def slow_ms_of(config: ReplicaConfig) -> int:
+    """Return the threshold of the slow log, or 0 if that is off."""
+    return 0 if os.environ.get(VARIABLE) in (OFF, METRICS_ONLY) else config.slow_ms
 
 
 def record(process: str, attachment: Attachment, counters: Counters) -> None:

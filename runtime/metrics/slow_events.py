@@ -12,8 +12,6 @@ import msgspec
 
 from ...actors.protocol.plain_text import one_line
 
-SLOW_MS = 100
-"""The default threshold."""
 CORE_WAIT = "wait for a core"
 
 
@@ -44,6 +42,12 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     def is_replayable(self) -> bool:
         """Whether the log has this call."""
         return "." in (self.position or "")
+
+    def remedy(self, directory: object) -> str:
+        """The command that finds the slow code, if there is any."""
+        if self.is_replayable:
+            return f"leftfold replay {directory} --to {self.position} --profile"
+        return f"leftfold profile {directory}" if self.method else ""
 
     def line(self) -> str:
         """The time and the sentence."""

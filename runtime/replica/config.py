@@ -194,6 +194,8 @@ class ReplicaConfig:
     follower_logs: bool = False
     """Whether handlers log and trace on a follower too."""
     query_budget_ms: int = 5_000
+    slow_ms: int = 100
+    """The threshold of the slow log; 0 turns it off."""
     hung_ms: int = 90_000
     """A process that has not run for this long is killed (runtime/supervisor/watchdog.py). It exceeds
     every wait that has a limit of its own."""

@@ -386,6 +386,8 @@ def _run_logic(context: ProcessContext) -> int:
         on_replay=replay_output.switch,
     )
     process.query_guard.install()
+    process.slow_calls.slow_ms = recording.slow_ms_of(config)
+    os.register_at_fork(after_in_child=lambda: process.machine.stopwatch.detach())  # (I1)
     role = Counters.attach(directory / "counters", CONSENSUS, protected=True).counters["role"]
     leader = list(Role).index(Role.LEADER)
     process.failure_reports.is_leader = lambda: role.value == leader

@@ -39,6 +39,8 @@ from ...shm import Counters, memory_file
 from ..errors import LeftfoldReplaced, OperatorError
 from ..gateway.listeners import Ports, require_addresses, reserved_ports
 from ..metrics import definitions as metrics
+from ..metrics.recording import slow_ms_of
+from ..metrics.slow_events import SlowEvent
 from ..protocol import log_line
 from ..protocol.release import Release
 from ..replica import acknowledged, start_options
@@ -64,6 +66,7 @@ from . import crash_counter
 from .audit_log import erase_keys, write_audit
 from .forked_process import ForkedProcess, Template, fork_processes, pidfd_open
 from .sd_notify import Notifier
+from .slow_log import SlowLog
 from .stalls import Stalls
 from .started_code import APP_REPLACED, StartedCode
 from .watchdog import Watchdog
@@ -204,6 +207,10 @@ class Supervisor:
     memory: SharedMemory | None = field(default=None, init=False)
     placement: Placement = field(init=False)
     wake: int = field(default=-1, init=False)
+    slow_log: SlowLog = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.slow_log = SlowLog(self.config.directory, slow_ms_of(self.config), self._show_slow)
 
     def run(self) -> int:
         """Run until a signal or a failure stops the replica.
@@ -256,6 +263,7 @@ class Supervisor:
             self.position = memory_file("leftfold position")
             self.running_command = RunningCommand.create(Path(f"/proc/self/fd/{self.position}"))
             self.stalls = Stalls(self.config, self.running_command, self.observer)
+            self.slow_log.load()
             remove_leftovers(directory)
             acknowledged.create(directory)
             _create_counters(directory / "counters")
@@ -442,14 +450,18 @@ class Supervisor:
                 check_at = now + WATCH_S
                 self.placement.poll()
                 idle_sync.poll(now)
+                self.slow_log.poll()
                 watchdog.poll({name: child.process for name, child in self.children.items()})
             if self.gateway_spins != watchdog.gateway_spins:
                 self.gateway_spins = watchdog.gateway_spins
                 self._write_record()
-            before = self.stalls.stuck, self.stalls.migration
-            self.stalls.poll(now, self.children[LOGIC].process.send_signal, served=self.served)
-            if (self.stalls.stuck, self.stalls.migration) != before:
-                self._write_record()
+            self._poll_stalls(now)
+
+    def _poll_stalls(self, now_s: float) -> None:
+        before = self.stalls.stuck, self.stalls.migration
+        self.stalls.poll(now_s, self.children[LOGIC].process.send_signal, served=self.served)
+        if (self.stalls.stuck, self.stalls.migration) != before:
+            self._write_record()
 
     def _is_displaced(self) -> bool:
         return self.lock >= 0 and is_displaced(self.config.directory, self.lock)
@@ -493,6 +505,10 @@ class Supervisor:
 
     def _warn(self, sentence: str) -> None:
         self.observer("warning", {"sentence": sentence})
+
+    def _show_slow(self, fields: dict[str, Any]) -> None:
+        self._write_record()
+        self.observer("slow", fields)
 
     def _read_output(self, child: Child) -> None:
         """Pass on the lines that a process has printed."""
@@ -578,9 +594,7 @@ class Supervisor:
             case {"member_keys": encoded}:
                 save_member_keys(self.config.directory, bytes.fromhex(encoded))
             case {"expired_ns": time_ns}:
-                for message in erase_keys(self.config.directory, time_ns):
-                    self._warn(message)
-                self.observer("expired", {})
+                self._expire(time_ns)
             case {"fatal": message}:
                 if self.failure is None:
                     self.failure = message
@@ -589,6 +603,8 @@ class Supervisor:
 
     def _take_report_on_the_app(self, child: Child, report: dict[str, Any]) -> None:
         match report:
+            case {"slow": fields}:
+                self.slow_log.add(SlowEvent(**fields))
             case {"started": fields}:
                 self.code.keep(**fields)
             case {"code_changed": _}:
@@ -606,6 +622,13 @@ class Supervisor:
                     self._warn(message)
             case _:
                 raise AssertionError(f"{child.name} reported {report}")
+
+    def _expire(self, time_ns: int) -> None:
+        for message in erase_keys(self.config.directory, time_ns):
+            self._warn(message)
+        self.slow_log.expire(time_ns)
+        self._write_record()
+        self.observer("expired", {})
 
     def _restart(self, message: str, failure: str | None) -> None:
         """Start a new generation. A repair passes the `failure` to report if repairs do not
@@ -629,6 +652,8 @@ class Supervisor:
         crash_counter.note_ready(self.config.directory, fields["index"])
         pids = {name: child.process.pid for name, child in self.children.items()}
         self.placement.begin(pids, self.config.directory / "counters")
+        with reporting("The start of the slow log", self._warn):
+            self.slow_log.begin(pids)
         self._publish("ready", **fields)
         self.observer("ready", {**fields, "address": self.address})
 
@@ -690,6 +715,7 @@ class Supervisor:
             "quarantined": self.quarantined,
             "ids": self.ids,
             "handlers": self.handlers,
+            "slow": self.slow_log.latest(),
             "stuck": self.stalls.stuck,
             "gateway_spins": self.gateway_spins,
             "migration": self.stalls.migration,

@@ -32,8 +32,8 @@ from ..benchmarks.measure import ring_latency
 from ..benchmarks.measure.report import machine, print_report
 from ..benchmarks.replica import sync_alone
 from ..benchmarks.rivals.redis_server import LOOPBACK, benchmark, missing, synced_server
+from ..metrics.durations import format_ns
 from ..metrics.percentile_curves import Curve, plot, shown_percents, svg_of
-from ..metrics.tables import format_ns
 from ..replicas.child_process import Child
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import between

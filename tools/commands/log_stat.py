@@ -8,6 +8,7 @@ zeros are not counted.
 
 import sys
 from collections import defaultdict
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -18,6 +19,7 @@ from rich.console import Console
 from rich.table import Table
 
 from ...actors import App
+from ...actors.machine.requests.system import inner_command
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...actors.system_messages.system_requests import SYSTEM
@@ -65,9 +67,11 @@ def stat(
     history = open_history(directory, parse_position(from_)[0] if from_ else BEGINNING)
     first = parse_position(from_)[0] if from_ else history.first
     last = parse_position(to)[0] if to else history.last
-    usage = count(history, max(first, history.first), min(last, history.last))
     decoders = decoders_of(history, app)
-    report = usage.report(None if decoders is None else decoders.at(last))
+    last_app = None if decoders is None else decoders.at(last)
+    ids = None if last_app is None else last_app.ids
+    usage = count(history, max(first, history.first), min(last, history.last), ids)
+    report = usage.report(last_app)
     if json:
         sys.stdout.buffer.write(json_for_terminals(msgspec.json.encode(report)) + b"\n")
         sys.stdout.buffer.flush()
@@ -195,8 +199,8 @@ def _largest(shares: "defaultdict[Any, Share]") -> list[tuple[Any, Share]]:
     return sorted(shares.items(), key=lambda item: (-item[1].slot_bytes, item[0]))
 
 
-def count(history: History, first: int, last: int) -> Usage:
-    """Count the entries from `first` to `last`."""
+def count(history: History, first: int, last: int, ids: Mapping[str, int] | None = None) -> Usage:
+    """Count the entries from `first` to `last`. `ids` are those that the log has assigned."""
     usage = Usage(first, last)
     entry_bytes = 0
     with progress("counting", max(0, last - first + 1), "entries") as advance:
@@ -205,7 +209,7 @@ def count(history: History, first: int, last: int) -> Usage:
             usage.entries[kind] = usage.entries.get(kind, 0) + 1
             entry_bytes += ENTRY_HEADER_BYTES + padded(len(body))
             if entry.kind == EntryKind.COMMANDS:
-                _count_commands(usage, body)
+                _count_commands(usage, body, ids or {})
             else:
                 usage.other_bytes += padded(len(body))
             advance(entry.index - first)
@@ -220,14 +224,18 @@ def count(history: History, first: int, last: int) -> Usage:
     return usage
 
 
-def _count_commands(usage: Usage, body: memoryview) -> None:
+def _count_commands(usage: Usage, body: memoryview, ids: Mapping[str, int]) -> None:
     for kind, tag, slot in slots_of(body):
-        _, _, _, session, _, _, key_bytes, _ = COMMAND.unpack_from(slot)
+        _, _, _, session, _, _, key_bytes, version = COMMAND.unpack_from(slot)
         size = len(slot)
         if kind != SlotType.COMMAND:
             usage.openings[SESSION_KINDS[SlotType(kind)]].add(0, padded(size))
             continue
         body_bytes = size - COMMAND.size - key_bytes
+        if tag == SYSTEM and (
+            inner := inner_command(tag, version, bytes(slot[size - body_bytes :]), ids)
+        ):
+            tag = inner.message_id
         usage.messages[tag].add(body_bytes, padded(size))
         usage.sessions[session].add(body_bytes, padded(size))
         usage.key_bytes += key_bytes

@@ -9,6 +9,7 @@ collects the data, and profile.html draws it.
 import json
 import os
 import platform
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -17,11 +18,15 @@ from typing import Annotated, Any
 from attrs import asdict, define, field
 from cyclopts import Parameter
 
+from ...actors.protocol.plain_text import one_line
 from ...runtime.errors import OperatorError
+from ...runtime.metrics.slow_events import slow_events
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, PROCESSES
 from ...shm import HistogramSnapshot
+from ..metrics.diagnosis import UNSEEN, diagnosis
+from ..metrics.durations import NOTICEABLE_NS, SLOW_NS
 from ..metrics.flame_graph import MISSING, Flame, Flames, find
-from ..metrics.handler_times import measure_handlers
+from ..metrics.handler_times import measure_logic
 from ..metrics.sample import END_TO_END, HOPS, Reading, Window, summarize, take_reading
 from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
@@ -60,10 +65,14 @@ def profile(
             f"The replica in {directory} is not running: start it, or read its last metrics with "
             "`leftfold stat`."
         )
+    if not no_flames and find() is None:
+        print(f"leftfold: The page will have no flame graphs. {MISSING}", file=sys.stderr)
+    data = observe(first, seconds, flames=not no_flames)
     try:
-        output.write_text(page_of(observe(first, seconds, flames=not no_flames)))
+        output.write_text(page_of(data))
     except OSError as error:
         raise OperatorError(f"Cannot write {output}: {error.strerror}.") from None
+    print(one_line(data["diagnosis"]))
     print(f"{output}: {output.stat().st_size / 1024:.0f} KiB. Open it in a browser.")
 
 
@@ -117,7 +126,15 @@ def observe(first: Reading, seconds: float, *, flames: bool) -> dict[str, Any]:
         "hops": [_hop(window, hop) for hop in HOPS],
         "curves": [_curve(window, *item) for item in _curves()],
         "series": asdict(series),
-        "handlers": [asdict(item) for item in measure_handlers(window)],
+        "handlers": [asdict(item) | {"label": item.label} for item in measure_logic(window)],
+        "diagnosis": diagnosis(window),
+        "unseen": UNSEEN,
+        "highlights": {"slow": SLOW_NS, "noticeable": NOTICEABLE_NS},
+        "slow": [
+            [event.line(), event.remedy(first.directory)]
+            for event in slow_events(last.status)
+            if event not in slow_events(first.status)
+        ],
         "flames": {name: asdict(_flame(stacks, name, flames=flames)) for name in PROCESSES},
     }
 
@@ -149,6 +166,7 @@ def _process(window: Window, name: str) -> dict[str, Any]:
         "name": name,
         "pid": window.after.status["pids"].get(name),
         "cpu_percent": window.cpu_percent(name),
+        "core_wait_percent": window.core_wait_percent(name),
         "awake_percent": window.awake_percent(name),
         "wakes_per_s": window.wakes_per_s(name),
         "collections": window.histogram(name, "gc_ns").count,

@@ -115,6 +115,7 @@ def run(
         Annotated[float, between(0.25, 64 * TIB / GIB)] | None, LIMITS
     ] = None,
     disk_max_gib: Annotated[Annotated[float, between(0.25, TIB / GIB)] | None, LIMITS] = None,
+    slow_ms: Annotated[int, between(0, 1_000 * DAY_S), LIMITS] = 100,
     handler_budget_ms: Annotated[int, between(1, 1_000 * DAY_S), LIMITS] = 1_000,
     query_budget_ms: Annotated[int, between(1, 1_000 * DAY_S), LIMITS] = 5_000,
     drain_s: Annotated[Seconds, LIMITS] = 10.0,
@@ -183,6 +184,8 @@ def run(
         How the replica's processes are assigned to cores: shared (for machines with few cores),
         spread (the kernel chooses) or dedicated (one core each). Default: depends on the number of
         cores.
+    slow_ms
+        Log each call, sync or pause that takes at least this long. 0 turns the slow log off.
     handler_budget_ms
         Print the stack of a handler that runs for longer than this. After five times as long, the
         replica is considered stuck and no longer reports ready.
@@ -368,6 +371,7 @@ def run(
         query_budget_ms=query_budget_ms,
         follower_logs=follower_logs,
         placement=placement,
+        slow_ms=slow_ms,
         handler_budget_ms=handler_budget_ms,
         drain_s=drain_s,
         snapshot_log_bytes=int(snapshot_log_mib * MIB),

@@ -11,13 +11,16 @@ from typing import Annotated
 
 from attrs import asdict
 from rich.console import Group
+from rich.text import Text
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.topology import PROCESSES
-from ..metrics.handler_times import measure_handlers
+from ..metrics.diagnosis import diagnosis
+from ..metrics.handler_times import measure_handlers, measure_logic
 from ..metrics.hdr_histogram import Interval, write
 from ..metrics.sample import Window, report_of, take_reading
 from ..metrics.tables import handlers_table, headline, hops_table, processes_table, rings_table
+from ..replicas.event_text import slow_lines
 from ..replicas.find_cluster import find_cluster
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import between
@@ -52,8 +55,13 @@ def stat(
     if hdr is not None:
         _write_hdr(hdr, window)
     if json:
-        handlers = [asdict(handler) for handler in measure_handlers(window)]
-        print(json_module.dumps(report_of(window) | {"handlers": handlers}, indent=2))
+        report = report_of(window) | {
+            "handlers": [asdict(handler) for handler in measure_handlers(window)],
+            "activities": [asdict(time) for time in measure_logic(window) if time.is_activity],
+            "diagnosis": diagnosis(window),
+            "slow": window.after.status.get("slow", []),
+        }
+        print(json_module.dumps(report, indent=2))
         return
     stdout_console().print(
         Group(
@@ -62,6 +70,7 @@ def stat(
             hops_table(window),
             rings_table(window),
             handlers_table(window),
+            *map(Text, slow_lines(window.after.status, directory)),
         )
     )
 

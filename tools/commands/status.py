@@ -33,7 +33,7 @@ from ..history.history_status import history_status, past_lines
 from ..replicas.admin_client import AdminClient, address_of, is_running, recorded_address
 from ..replicas.backlog_lines import certificate_lines, effect_lines, hold_lines, token_lines
 from ..replicas.backup_record import backup_lines, backup_status
-from ..replicas.event_text import quarantine_lines
+from ..replicas.event_text import quarantine_lines, slow_lines
 from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import damaged_batch
 from ..replicas.fix_record import fix_lines, fix_status
@@ -154,6 +154,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "generation": record["generation"],
         "error": record.get("error"),
         "failures": record.get("failures"),
+        "slow": record.get("slow", []),
         "jobs": record.get("jobs"),
         "backlogs": record.get("backlogs") if alive.get("supervisor") else None,
         "quarantined": record.get("quarantined"),
@@ -373,7 +374,7 @@ def _headline(report: dict[str, Any]) -> Text:
             "rates: "
             + ", ".join(f"{rate:.0f} {name}/s" for name, rate in report["rates_per_s"].items())
         )
-    return Text("\n".join(lines))
+    return Text("\n".join([*lines, *slow_lines(report, report["directory"])]))
 
 
 def _processes_line(processes: dict[str, Any]) -> str:

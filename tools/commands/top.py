@@ -32,6 +32,7 @@ from ..metrics.tables import (
     hops_table,
     processes_table,
     rings_table,
+    slow_table,
 )
 from ..replicas.find_cluster import find_cluster
 from ..replicas.lasting_path import lasting_path
@@ -39,13 +40,13 @@ from ..terminal.console import PlainConsole
 from ..terminal.option_ranges import DAY_S, between
 from .status import ask_replica, other_offer
 
-HANDLERS_SHOWN, HANDLERS_SHOWN_SHORT = 8, 5
+HANDLERS_SHOWN, HANDLERS_SHOWN_SHORT = 8, 4
 """How many handlers are shown along with other tables, in a tall and in a short terminal."""
 SHORT_LINES = 40
 BUILD_POLL_S = 5.0
 """How often the replica is asked for its active build."""
 QUIT = b"qQ\x03\x1b"
-TABLES = {"h": "handlers", "w": "waits per hop", "p": "processes", "r": "rings"}
+TABLES = {"h": "handlers", "w": "waits per hop", "s": "slow log", "p": "processes", "r": "rings"}
 """The tables by their hotkeys, most important first."""
 
 
@@ -109,7 +110,10 @@ def render(console: Console, window: Window, chosen: str = "", build: str = "") 
     shown: list[Table] = []
     for key in sorted(TABLES, key=lambda key: key != chosen):
         handlers = HANDLERS_SHOWN_SHORT if console.height < SHORT_LINES else HANDLERS_SHOWN
-        table = _table(console, window, key, free_lines - 1 if key == chosen else handlers)
+        rows = free_lines - 1 if key == chosen else min(handlers, free_lines - 1)
+        table = _table(console, window, key, rows)
+        if key == "s" != chosen and not table.row_count:
+            continue
         if table.row_count < free_lines:
             free_lines -= table.row_count + 1
             shown.append(table)
@@ -122,11 +126,12 @@ def render(console: Console, window: Window, chosen: str = "", build: str = "") 
     return Group(*parts, Text(f"{keys}  q: quit", style="dim", no_wrap=True))
 
 
-def _table(console: Console, window: Window, key: str, handlers: int) -> Table:
+def _table(console: Console, window: Window, key: str, rows: int) -> Table:
     """The table with this hotkey, in the widest form that fits the terminal."""
     builders: dict[str, Callable[[bool], Table]] = {
-        "h": lambda wide: handlers_table(window, max(1, handlers), wide=wide),
+        "h": lambda wide: handlers_table(window, max(1, rows), wide=wide),
         "w": lambda wide: hops_table(window, wide=wide),
+        "s": lambda wide: slow_table(window, max(1, rows), wide=wide),
         "p": lambda wide: processes_table(window, wide=wide),
         "r": lambda wide: rings_table(window, wide=wide),
     }

@@ -22,14 +22,16 @@ from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.entry_times import TRACED_HISTOGRAMS, table_name_of, took_ns
 from ...runtime.protocol.slots import EntryHeader, slots_of
+from ...runtime.supervisor.supervisor import read_status
 from ..history.checked_replay import CONSEQUENCE
 from ..history.comparing.comparison import Side
 from ..history.decoding import Line, decoders_of, lines_of
 from ..history.log_position import POSITION, parse_position
 from ..history.log_reader import BEGINNING, TOO_OLD, History, open_history
 from ..history.outputs import command_text, output_text
+from ..metrics.durations import format_ns
 from ..metrics.hops import Trails, by_duration, hops_of, read_trails, waterfall
-from ..metrics.tables import format_ns
+from ..replicas.event_text import slow_lines
 from ..replicas.find_cluster import find_cluster
 from ..replicas.status_file import read_counters
 from ..terminal.console import stdout_console
@@ -157,8 +159,15 @@ def _show_recent(directory: Path, trails: list[Trails], *, as_json: bool) -> Non
                 "to reply"
             )
             stdout_console().print(title, waterfall(hops), "")
+    # The slowest entry has often only waited, and the trails have neither queries nor old entries.
+    leader = max(trails, key=lambda trail: max(trail.sequenced_ns, default=0)).directory
+    status = read_status(leader)
     if as_json:
-        _print_json(report)
+        _print_json(report | {"slow": status.get("slow", [])})
+    elif lines := [*slow_lines(status, leader)]:
+        print(
+            "An entry may only have waited for something else. The latest causes:", *lines, sep="\n"
+        )
 
 
 def _print_json(report: dict[str, Any]) -> None:

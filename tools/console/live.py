@@ -10,9 +10,12 @@ from attrs import define, field
 
 from ...runtime.errors import OperatorError
 from ...runtime.logic.jobs import job_lines
+from ...runtime.metrics.slow_events import slow_events
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, LOGIC, PROCESSES
-from ..metrics.handler_times import handler_counts, measure_handlers
-from ..metrics.sample import HOPS, Reading, Window, take_reading
+from ..metrics.diagnosis import UNSEEN, busy_share, diagnosis, longest_request_ns
+from ..metrics.durations import NOTICEABLE_NS, SLOW_NS
+from ..metrics.handler_times import measure_logic
+from ..metrics.sample import HOPS, Hop, Reading, Window, take_reading
 from .values import Row
 
 ROLES = ("follower", "pre-candidate", "candidate", "leader")
@@ -20,7 +23,13 @@ WINDOW_NS_MIN, WINDOW_NS_MAX = 500_000_000, 10_000_000_000
 HANDLERS_SHOWN = 12
 HISTORY_S = 300
 SAMPLE_S = 1.0
-CHARTS = "commands_per_s", "latency_ns", "logic_percent", "connections", "pages", "live_queries"
+RECENT_SAMPLES = 10
+"""The tables cover this many samples, so that a spike stays long enough to be read."""
+SLOW_SHOWN = 8
+CHARTS = (
+    *("commands_per_s", "latency_ns", "query_latency_ns", "logic_percent"),
+    *("connections", "pages", "live_queries"),
+)
 
 
 @define
@@ -32,6 +41,9 @@ class Live:
     _lock: threading.Lock = field(factory=threading.Lock, init=False)
     _history: deque[tuple[float, Row]] = field(
         factory=lambda: deque[tuple[float, Row]](maxlen=int(HISTORY_S / SAMPLE_S)), init=False
+    )
+    _recent: deque[Reading] = field(
+        factory=lambda: deque[Reading](maxlen=RECENT_SAMPLES), init=False
     )
     _sampled: Reading | None = field(default=None, init=False)
 
@@ -48,30 +60,30 @@ class Live:
         point: Row = dict.fromkeys(CHARTS)
         if before is not None and now is not None and now.alive:
             window = Window(before, now)
-            latency_ns = sum(
-                window.histogram(hop.process, name).percentile(50)
-                for hop in HOPS
-                for name in (hop.wait_histogram, hop.service_histogram)
-            )
             point = {
                 "commands_per_s": window.rate(CONSENSUS, "commands"),
-                "latency_ns": latency_ns or None,
-                "logic_percent": window.cpu_percent(LOGIC),
+                "latency_ns": window.histogram(GATEWAY, "latency_ns").p99 or None,
+                "query_latency_ns": window.histogram(GATEWAY, "query_latency_ns").p99 or None,
+                "logic_percent": 100 * busy_share(window),
                 "connections": now.counter(GATEWAY, "connections"),
             } | _web_load(now)
         with self._lock:
             self._history.append((now_s, point))
+            if now is not None and now.alive:
+                self._recent.append(now)
+            else:
+                self._recent.clear()
 
     def report(self, cluster: list[Path]) -> Row:
         """Rates since the last call. Without traffic, times are those since the replica started."""
         with self._lock:
             window = self._window(self.directory)
-            since_start = Window(window.after, window.after)
-            is_busy = handler_counts(window.before) != handler_counts(window.after)
-            timed = window if is_busy else since_start
-            status = window.after.status
-            handlers = measure_handlers(timed)
-            handlers.sort(key=lambda handler: -(handler.each_ns or 0))
+            now, status = window.after, window.after.status
+            before = min([window.before, *self._recent], key=lambda reading: reading.at_ns)
+            recent = Window(before, now)
+            is_busy = (
+                any(not row.is_activity for row in measure_logic(recent)) and before is not now
+            )
             return {
                 "replicas": [
                     row
@@ -86,24 +98,22 @@ class Live:
                     point | {"age_s": time.monotonic() - at_s} for at_s, point in self._history
                 ],
                 "processes": [
-                    {"name": name, "cpu_percent": window.cpu_percent(name)} for name in PROCESSES
-                ],
-                "hops": [
-                    {"name": hop.name, "process": hop.process}
-                    | {
-                        f"{part}_p{percent}_ns": timed.histogram(hop.process, name).percentile(
-                            percent
-                        )
-                        for part, name in (
-                            ("wait", hop.wait_histogram),
-                            ("work", hop.service_histogram),
-                        )
-                        for percent in (50, 99)
+                    {
+                        "name": name,
+                        "cpu_percent": window.cpu_percent(name),
+                        "core_wait_percent": window.core_wait_percent(name),
                     }
-                    for hop in HOPS
+                    for name in PROCESSES
                 ],
-                "handlers": [attrs.asdict(handler) for handler in handlers[:HANDLERS_SHOWN]],
-            }
+                "slow": [
+                    {
+                        "began_s": event.began_s,
+                        "text": event.sentence(),
+                        "remedy": event.remedy(self.directory),
+                    }
+                    for event in slow_events(status)[::-1][:SLOW_SHOWN]
+                ],
+            } | _times(recent if is_busy else Window(now, now))
 
     def _window(self, directory: Path) -> Window:
         now, last = take_reading(directory), self._windows.get(directory)
@@ -131,6 +141,29 @@ class Live:
             "entries_per_s": window.rate(LOGIC, "entries"),
             "connections": now.counter(GATEWAY, "connections") if now.alive else 0,
         } | _web_load(now)
+
+
+def _times(window: Window) -> Row:
+    """Where the time went."""
+    rows = [attrs.asdict(row) | {"label": row.label} for row in measure_logic(window)]
+    return {
+        "timed_s": window.seconds,
+        "diagnosis": diagnosis(window),
+        "longest_ns": longest_request_ns(window),
+        "unseen": UNSEEN,
+        "highlights": {"slow": SLOW_NS, "noticeable": NOTICEABLE_NS},
+        "hops": [_hop(window, hop) for hop in HOPS],
+        "handlers": [row for row in rows if not row["is_activity"]][:HANDLERS_SHOWN],
+        "activities": [row for row in rows if row["is_activity"]],
+    }
+
+
+def _hop(window: Window, hop: Hop) -> Row:
+    row: Row = {"name": hop.name, "process": hop.process}
+    for part, name in ("wait", hop.wait_histogram), ("work", hop.service_histogram):
+        histogram = window.histogram(hop.process, name)
+        row |= {f"{part}_{at}_ns": getattr(histogram, at) for at in ("p50", "p99", "max")}
+    return row
 
 
 def _web_load(reading: Reading) -> Row:

@@ -1,7 +1,9 @@
 """A replica's metrics, read from its memory-mapped counters, for people and for other tools.
 
 sample.py             one reading, and the window between two
-handler_times.py      how often each handler was called, and how long it took
+handler_times.py      where logic's time went
+diagnosis.py          one sentence on where the slowest requests spent their time
+durations.py          durations as text, with the long ones highlighted
 hops.py               the path of one entry through the processes of a cluster
 tables.py             the metrics as tables in a terminal
 percentile_curves.py  percentile curves, in a terminal and as SVG

@@ -332,7 +332,7 @@ groups:
           summary: "The handlers of {{ $labels.instance }} make no progress."
           runbook: docs/operations/monitoring.md#leftfoldhandlersstalled
       - alert: LeftfoldHandlersBusy
-        expr: sum by (job, instance) (rate(leftfold_handler_seconds_total[5m])) > 0.8
+        expr: sum by (job, instance) (rate(leftfold_logic_busy_seconds_total[5m])) > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:

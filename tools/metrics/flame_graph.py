@@ -4,9 +4,11 @@ py-spy is optional. If it is missing, or may not read the stacks (it needs ptrac
 reason is shown instead of the graph.
 """
 
+import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -15,7 +17,13 @@ from attrs import define, frozen
 
 RATE_PER_S = 99
 GRACE_S = 30.0
-MISSING = "py-spy is not installed: pip install py-spy, and profile again."
+MISSING = "py-spy is not installed: install the extra `leftfold[profile]`, and profile again."
+FRAME = re.compile(r"(.*?) \((.*)\)")
+PACKAGES = Path(__file__).parents[2]
+OWN_FOLDERS = tuple(f"{PACKAGES / name}/" for name in ("actors", "raft", "runtime", "shm", "tools"))
+BUNDLED_APPS = f"{PACKAGES / 'actors' / 'examples'}/"
+LIBRARY_FOLDERS = ("<", sysconfig.get_path("stdlib"), sysconfig.get_path("purelib"))
+APP, LIBRARY, LEFTFOLD = "app", "library", "leftfold"
 
 
 @frozen
@@ -45,7 +53,7 @@ class Flames:
                     [
                         *(program, "record", "--pid", str(pid), "--format", "raw", "--function"),
                         *("--rate", str(RATE_PER_S), "--duration", str(max(1, round(seconds)))),
-                        *("--output", str(directory / name), "--nonblocking"),
+                        *("--output", str(directory / name), "--nonblocking", "--full-filenames"),
                     ],
                     stdin=subprocess.DEVNULL,
                     stdout=subprocess.DEVNULL,
@@ -87,7 +95,7 @@ def find() -> str | None:
 def tree_of(text: str) -> dict[str, Any]:
     """Build a tree from lines of `frame;frame;frame count`.
 
-    A node has a name, children, and a value: its own samples plus those of its descendants.
+    A node has a name, an owner, children, and a value: its own samples plus those of its descendants.
     """
     root: dict[str, Any] = {"name": "all", "value": 0, "children": {}}
     for line in text.splitlines():
@@ -96,10 +104,31 @@ def tree_of(text: str) -> dict[str, Any]:
             continue
         node = root
         node["value"] += int(count)
-        for frame in stack.split(";"):
-            node = node["children"].setdefault(frame, {"name": frame, "value": 0, "children": {}})
+        for name, owner in _frames_of(stack):
+            new: dict[str, Any] = {"name": name, "owner": owner, "value": 0, "children": {}}
+            node = node["children"].setdefault(name, new)
             node["value"] += int(count)
     return _with_sorted_children(root)
+
+
+def _frames_of(stack: str) -> list[tuple[str, str]]:
+    """The names and owners of a stack's frames, without those that only start the process. Where
+    leftfold calls the app, the last of its frames stands for all."""
+    frames = stack.split(";")
+    start = max((at for at, frame in enumerate(frames) if "child_main.py" in frame), default=0)
+    named = [_name_and_owner(frame) for frame in frames[start:]]
+    first = next((at for at, (_, owner) in enumerate(named) if owner == APP), 0)
+    return named[max(0, first - 1) :]
+
+
+def _name_and_owner(frame: str) -> tuple[str, str]:
+    if not (match := FRAME.fullmatch(frame)):
+        return frame, LIBRARY
+    function, place = match.groups()
+    name = f"{function} ({Path(place).name})"
+    if place.startswith(OWN_FOLDERS):
+        return name, APP if place.startswith(BUNDLED_APPS) else LEFTFOLD
+    return name, LIBRARY if place.startswith(LIBRARY_FOLDERS) else APP
 
 
 def _with_sorted_children(node: dict[str, Any]) -> dict[str, Any]:

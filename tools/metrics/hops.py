@@ -16,7 +16,7 @@ from rich.table import Table
 from ...runtime.metrics import entry_times, hop_times
 from ...runtime.metrics.hop_times import Row
 from ...shm import Counters, ShmError
-from .tables import format_ns
+from .durations import format_ns
 
 LEADER_STEPS = {
     "ingress": ("consensus", "sequences it"),

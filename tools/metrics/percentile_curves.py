@@ -10,7 +10,7 @@ from xml.sax.saxutils import escape
 
 from attrs import field, frozen
 
-from .tables import format_ns
+from .durations import format_ns
 
 MARKS = "●○▲△■□"
 COLORS = ("#1f6feb", "#d1242f", "#1a7f37", "#9a6700", "#8250df", "#57606a")

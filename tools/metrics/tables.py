@@ -12,13 +12,16 @@ from rich.text import Text
 from ...actors.protocol.plain_text import one_line
 from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.jobs import job_lines
+from ...runtime.metrics.slow_events import slow_events
 from ...runtime.replica.config import KIB, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, RINGS
 from ...shm import HistogramSnapshot
 from ..replicas.backlog_lines import effect_lines
 from ..replicas.event_text import quarantine_lines
 from ..replicas.health import lag_line, memory_line
-from .handler_times import HandlerTime, measure_handlers
+from .diagnosis import UNSEEN, diagnosis, longest_request_ns
+from .durations import format_ns, highlighted, style_of
+from .handler_times import measure_logic
 from .sample import END_TO_END, HOPS, Window
 
 RATES = (
@@ -29,7 +32,9 @@ RATES = (
     ("frames out", GATEWAY, "frames_out"),
 )
 """The counters that are shown as rates."""
-NAME_CHARACTERS = 30
+ONLY_WIDE = ("sequenced to durable", "sequenced to applied", "write")
+"""The rows that a narrow table of hops leaves out, since such a terminal is usually short too."""
+NAME_CHARACTERS = 28
 """The maximum length of a name in a narrow table."""
 
 
@@ -54,14 +59,17 @@ def headline(window: Window) -> Text:
     if window.seconds:
         lines.append("  ".join(rates))
     style = "bold" if after.alive else "bold red"
-    return Text("\n".join(map(one_line, lines)), style=style)
+    text = Text("\n".join(map(one_line, lines)), style=style)
+    text.append(f"\n{one_line(diagnosis(window))}", style_of(longest_request_ns(window)))
+    text.append(f"\n{UNSEEN}", "not bold dim")
+    return text
 
 
 def processes_table(window: Window, *, wide: bool = True) -> Table:
-    """Each process: CPU time, time awake, wake-ups, garbage collections."""
+    """Each process: CPU time, waits for a core, time awake, wake-ups, garbage collections."""
     awake_for = ("awake for p50", "p99") if wide else ()
     table = _table(
-        "process", "pid", numeric=("CPU", "awake", "wakes/s", *awake_for, "gc", "gc max")
+        "process", "pid", numeric=("CPU", "no core", "awake", "wakes/s", *awake_for, "gc", "gc max")
     )
     for name in PROCESSES:
         awake = window.histogram(name, "awake_ns")
@@ -71,11 +79,12 @@ def processes_table(window: Window, *, wide: bool = True) -> Table:
             name,
             f"{pid}" if name in window.after.cpu_ns else f"{pid} (gone)" if pid else "-",
             _percent(window.cpu_percent(name)),
+            _percent(window.core_wait_percent(name)),
             _percent(window.awake_percent(name)),
             f"{window.wakes_per_s(name):,.0f}" if window.seconds else "-",
             *((_time(awake, 50), _time(awake, 99)) if wide else ()),
             f"{collections.count:,}",
-            format_ns(collections.max) if collections.count else "-",
+            highlighted(collections.max) if collections.count else "-",
         )
     return table
 
@@ -87,35 +96,22 @@ def hops_table(window: Window, *, wide: bool = True) -> Table:
             ("wait p50", "p99", "p99.9", "max"),
             ("service p50", "p99", "p99.9", "max"),
         )
-        table = _table("hop", "process", numeric=("batches", *waiting, *serving))
+        table = _table("hop", "process", numeric=("count", *waiting, *serving))
     else:
-        table = _table("hop", numeric=("batches", "wait p50", "p99", "service p50", "p99"))
-    columns = slice(None) if wide else slice(2)
-    for hop in HOPS:
-        wait_cells = _percentile_cells(window.histogram(hop.process, hop.wait_histogram))[columns]
-        service = window.histogram(hop.process, hop.service_histogram)
-        process_cell = [hop.process] if wide else []
-        table.add_row(
-            hop.name,
-            *process_cell,
-            f"{service.count:,}",
-            *wait_cells,
-            *_percentile_cells(service)[columns],
-        )
-    for name, process, metric in (
-        *END_TO_END,
-        ("write", JOURNAL, "write_ns"),
-        ("fsync", JOURNAL, "fsync_ns"),
-    ):
-        histogram = window.histogram(process, metric)
-        process_cell, wait_cells = ([process], [""] * 4) if wide else ([], [""] * 2)
-        table.add_row(
-            name,
-            *process_cell,
-            f"{histogram.count:,}",
-            *wait_cells,
-            *_percentile_cells(histogram)[columns],
-        )
+        table = _table("hop", numeric=("wait p99", "max", "service p50", "p99", "max"))
+    rows = [(hop.name, hop.process, hop.wait_histogram, hop.service_histogram) for hop in HOPS]
+    spans = (*END_TO_END, ("write", JOURNAL, "write_ns"), ("fsync", JOURNAL, "fsync_ns"))
+    rows += [(name, process, None, metric) for name, process, metric in spans]
+    for name, process, wait_metric, service_metric in rows:
+        service = window.histogram(process, service_metric)
+        waits = _percentile_cells(window.histogram(process, wait_metric))
+        if wait_metric is None and name != HOPS[0].name:
+            waits = [Text()] * len(waits)
+        p50, p99, p999, longest = _percentile_cells(service)
+        if wide:
+            table.add_row(name, process, f"{service.count:,}", *waits, p50, p99, p999, longest)
+        elif name not in ONLY_WIDE:
+            table.add_row(name, waits[1], waits[3], p50, p99, longest)
     return table
 
 
@@ -145,18 +141,33 @@ def rings_table(window: Window, *, wide: bool = True) -> Table:
 
 
 def handlers_table(window: Window, limit: int | None = None, *, wide: bool = True) -> Table:
-    """Each handler that was called; those that take the most time first."""
-    share = "of the time" if window.seconds else "of all handlers"
-    message = ["message"] if wide else []
-    table = _table("handler", *message, numeric=("calls", "calls/s", "each", share))
-    for handler in measure_handlers(window)[:limit]:
+    """Logic's time by method and other activity, the largest share first."""
+    times = measure_logic(window)[:limit]
+    share = "of the time" if window.seconds else "of all work"
+    has_messages = wide and any(time.handler not in (time.message, "-") for time in times)
+    rates = ["calls/s", "slow"] if wide else []
+    names = ["handler", "message"] if has_messages else ["handler"]
+    table = _table(*names, numeric=("calls", *rates, "each", "max ever", share))
+    for handler in times:
+        rate = "-" if handler.calls_per_s is None else f"{handler.calls_per_s:,.0f}"
         table.add_row(
-            *((handler.handler, handler.message) if wide else (_shortened(handler),)),
+            Text(handler.label if wide else _shortened(handler.label)),
+            *(["" if handler.is_activity else handler.message] if has_messages else []),
             f"{handler.calls:,}",
-            "-" if handler.calls_per_s is None else f"{handler.calls_per_s:,.0f}",
-            "-" if handler.each_ns is None else format_ns(handler.each_ns),
+            *([rate, f"{handler.slow_calls:,}"] if wide else []),
+            "-" if handler.each_ns is None else highlighted(handler.each_ns),
+            highlighted(handler.max_ns) if handler.max_ns else "-",
             f"{handler.share:.1%}",
         )
+    return table
+
+
+def slow_table(window: Window, limit: int, *, wide: bool = True) -> Table:
+    """The latest lines of the slow log, the newest first."""
+    table = _table("slow log", numeric=())
+    for event in slow_events(window.after.status)[::-1][:limit]:
+        clock = time.strftime("%H:%M:%S", time.gmtime(event.began_s))
+        table.add_row(Text(event.line() if wide else f"{clock} {event.sentence()}"))
     return table
 
 
@@ -169,9 +180,8 @@ def _table(*headings: str, numeric: Sequence[str]) -> Table:
     return table
 
 
-def _shortened(handler: HandlerTime) -> str:
-    """The handler's name, or else the message's, shortened to its more informative end."""
-    name = handler.message if handler.handler == "-" else handler.handler
+def _shortened(name: str) -> str:
+    """A name, shortened to its more informative end."""
     return name if len(name) <= NAME_CHARACTERS else f"…{name[1 - NAME_CHARACTERS :]}"
 
 
@@ -179,27 +189,15 @@ def _sizes(histogram: HistogramSnapshot) -> tuple[int, int, int]:
     return histogram.p50, histogram.p99, histogram.max
 
 
-def _percentile_cells(histogram: HistogramSnapshot) -> list[str]:
+def _percentile_cells(histogram: HistogramSnapshot) -> list[Text]:
     if not histogram.count:
-        return ["-"] * 4
+        return [Text("-")] * 4
     values = (histogram.p50, histogram.p99, histogram.p999, histogram.max)
-    return [format_ns(value) for value in values]
+    return [highlighted(value) for value in values]
 
 
 def _time(histogram: HistogramSnapshot, percent: float) -> str:
     return format_ns(histogram.percentile(percent)) if histogram.count else "-"
-
-
-def format_ns(value: float) -> str:
-    """A time with about three digits."""
-    for factor, unit in ((1e9, "s"), (1e6, "ms"), (1e3, "µs")):
-        if value >= factor:
-            return (
-                f"{value / factor:.3g} {unit}"
-                if value < 1e3 * factor
-                else f"{value / factor:.0f} {unit}"
-            )
-    return f"{value:.0f} ns"
 
 
 def _bytes(value: float) -> str:

@@ -9,8 +9,11 @@ from pathlib import Path
 from traceback import format_list
 from typing import Any
 
+import msgspec
+
 from ...actors.protocol.failure import Code
 from ...actors.protocol.plain_text import one_line
+from ...runtime.metrics.slow_events import SlowEvent, slow_events
 from ...runtime.replica.config import MIB
 from ...runtime.replica.out_of_memory import ending_of
 from ...runtime.supervisor.stalls import SLICE, message_name
@@ -18,6 +21,7 @@ from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING
 
 FRAMES_HEADER = "The handler's stack (most recent call last):\n"
 """Not Python's usual header, so that a search of the output for that finds only real crashes."""
+SLOW_SHOWN = 5
 LOGGING_LEVELS = {"WARNING": WARNING, "ERROR": ERROR, "CRITICAL": ERROR}
 
 
@@ -32,6 +36,10 @@ def messages_of(event: str, fields: dict[str, Any], directory: Path) -> Iterator
             yield f"The {process} process {how}; all four are restarting from the log.", WARNING
         case "overrun":
             yield from _overrun(fields)
+        case "slow":
+            slow = msgspec.convert(fields, SlowEvent)
+            remedy = f" To see why: {slow.remedy(directory)}" if slow.method else ""
+            yield f"Slow: {slow.sentence()}.{remedy}", NOTICE
         case "draining":
             remedy = "Press Ctrl-C again to stop immediately."
             yield f"Stopping: finishing the commands that were accepted. {remedy}", INFO
@@ -51,7 +59,7 @@ def messages_of(event: str, fields: dict[str, Any], directory: Path) -> Iterator
             yield f"{fields['process']}: {fields['line']}", INFO
         case "lost":
             count = fields["events"]
-            yield f"{count} messages were dropped: nobody was reading the output.", WARNING
+            yield f"{count} messages were dropped: the output could not keep up.", WARNING
         case "role":
             leader = f"replica {fields['leader']} leads" if fields["leader"] else "no leader"
             yield f"{fields['role'].capitalize()} in term {fields['term']}; {leader}.", INFO
@@ -124,6 +132,15 @@ def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Ite
         )
     if count > len(records):
         yield f"{count - len(records)} more actors are quarantined."
+
+
+def slow_lines(status: dict[str, Any], directory: object) -> Iterator[str]:
+    """The latest lines of the slow log, and how to look into the longest of their calls."""
+    events = slow_events(status)[-SLOW_SHOWN:]
+    for event in events:
+        yield f"slow: {event.line()}"
+    if calls := [event for event in events if event.method]:
+        yield f"to see why: {max(calls, key=lambda call: call.took_ms).remedy(directory)}"
 
 
 def breakpoint_text(fields: dict[str, Any], directory: object) -> str:

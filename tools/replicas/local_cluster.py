@@ -379,8 +379,13 @@ class Members:
                     yield key.data, {"event": "ended", "code": _exit_code(member)}
 
     def _keep_output(self, replica: LocalReplica, event: dict[str, Any]) -> None:
-        """Add handlers' output, tracebacks and stacks to the replicas' error file."""
-        if self.errors is None or event["event"] not in ("output", "handler_failed", "overrun"):
+        """Add handlers' output, tracebacks, stacks and slow calls to the replicas' error file."""
+        if self.errors is None or event["event"] not in (
+            "output",
+            "handler_failed",
+            "overrun",
+            "slow",
+        ):
             return
         for message, _ in messages_of(event["event"], event, replica.directory):
             line = f"{event['time']} replica {replica.id}, {message}\n"

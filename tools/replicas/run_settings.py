@@ -41,7 +41,7 @@ SHARED = (
     *("forget-after", "keep-history", "keep-before-release"),
     *("snapshot-log-mib", "snapshot-replay-s", "snapshot-at-stop"),
     *("memory-max-gib", "disk-max-gib"),
-    *("handler-budget-ms", "query-budget-ms", "drain-s", "placement", "election-ms"),
+    *("slow-ms", "handler-budget-ms", "query-budget-ms", "drain-s", "placement", "election-ms"),
     *("any-build", "follower-logs", "fast-path"),
 )
 """The settings that suit every replica of an app, wherever it runs and whichever cluster it is in."""

@@ -1,8 +1,11 @@
-"""Shows events from a background thread, so that a replica never waits for its output's reader.
+"""Shows events from a background thread, so that a replica does not depend on its output's reader.
 
 A terminal may be paused with Ctrl-S, a pipe's reader may hang, and a log's disk may be full. Up to
 EVENTS_MAX events are then queued. Later ones are dropped, and their number is reported once there
 is a reader again. A closed or full stream loses only the lines written in the meantime.
+
+A burst can also fill the queue before the thread has had a turn. So a full queue gets one short
+chance to drain before anything is dropped.
 """
 
 import os
@@ -19,6 +22,7 @@ from attrs import define, field
 from ...runtime.replica.reporting import reporting
 
 EVENTS_MAX = 1024
+DRAIN_S = 0.25
 CLOSE_TIMEOUT_S = 2.0
 """How long `close` waits for a reader."""
 
@@ -36,6 +40,7 @@ class BackgroundOutput:
     )
     _changed: threading.Condition = field(factory=threading.Condition, init=False)
     _dropped: int = field(default=0, init=False)
+    _keeps_up: bool = field(default=True, init=False)
     _busy: bool = field(default=False, init=False)
     _closed: bool = field(default=False, init=False)
 
@@ -43,8 +48,14 @@ class BackgroundOutput:
         threading.Thread(target=self._run, name="output", daemon=True).start()
 
     def put(self, event: str, fields: dict[str, Any]) -> None:
-        """Queue an event. Never blocks."""
+        """Queue an event. Blocks only briefly, and not again for a reader that was too slow."""
         with self._changed:
+            if not self._events:
+                self._keeps_up = True
+            elif len(self._events) >= EVENTS_MAX and self._keeps_up:
+                self._keeps_up = self._changed.wait_for(
+                    lambda: len(self._events) <= EVENTS_MAX // 2, DRAIN_S
+                )
             if len(self._events) >= EVENTS_MAX:
                 self._dropped += 1
                 return

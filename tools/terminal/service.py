@@ -96,7 +96,7 @@ class Service:
         if level == "lost":
             level, fields = (
                 "warning",
-                {"text": f"{fields['events']} lines were dropped: nobody was reading."},
+                {"text": f"{fields['events']} lines were dropped: the output could not keep up."},
             )
         if self._as_json:
             line = json.dumps({"time": time_text(at_s), "level": level, **fields})

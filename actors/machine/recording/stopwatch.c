@@ -9,7 +9,7 @@
 #define CLOCK_MONOTONIC_COARSE CLOCK_MONOTONIC
 #endif
 
-enum { LAP_CALLS_MAX = 16, FIRST_ACTIVITY_ID = 1 << 16 };
+enum { LAP_CALLS_MAX = 32, FIRST_ACTIVITY_ID = 1 << 16 };
 /* Reading the CPU time takes a system call, so it may be this much out of date. */
 enum { CPU_EVERY_NS = 1000000 };
 /* A burst ends once the thread has been idle for a tenth of the time that it has worked. */
@@ -90,7 +90,8 @@ static void judge_lap(struct stopwatch *self, uint64_t now_ns)
 
 /* Laps */
 
-static void next_lap(struct stopwatch *self, size_t next_row, int is_live)
+/* Not inlined, so that the calls which share a lap need not save its registers. */
+__attribute__((noinline)) static void next_lap(struct stopwatch *self, size_t next_row, int is_live)
 {
     struct time_row *row = &self->rows[self->running.row];
     uint64_t now_ns = stopwatch_now_ns(), took_ns = now_ns - self->lap_began_ns;

@@ -105,8 +105,8 @@ def test_the_page_of_a_replica_under_load_draws_everything_in_a_browser(
     assert elements.count("latencies", "tr") == 1 + len(content["curves"])
     assert content["commands"] > 0
     assert max(content["series"]["commands_per_s"]) > 0
-    assert content["handlers"][0]["message"] == "Transfer"
-    assert "Transfer" in elements.text["handlers"]
+    assert "Transfer" in [handler["message"] for handler in content["handlers"]]
+    assert "Ledger.transfer" in elements.text["handlers"]
     for curve in content["curves"]:
         shares = [share for share, _ in curve["points"]]
         values = [value for _, value in curve["points"]]
@@ -124,7 +124,7 @@ def test_the_page_of_a_replica_under_load_draws_everything_in_a_browser(
         assert "Machine.apply" in json.dumps(content["flames"]["logic"]["tree"]) or (
             "apply" in json.dumps(content["flames"]["logic"]["tree"])
         )
-        assert elements.count("flames", "g", "frame") > 3
+        assert elements.count("flames", "g", "frame") >= 3
 
 
 def test_the_page_loads_nothing_external_and_escapes_its_data(tmp_path: Path) -> None:
@@ -166,6 +166,17 @@ def test_a_py_spy_permission_error_is_explained(tmp_path: Path) -> None:
 
     assert graphs["logic"].tree is None
     assert "SYS_PTRACE" in graphs["logic"].reason
+
+
+def test_one_frame_of_leftfold_stays_below_those_of_the_app() -> None:
+    own = ";".join(f"{name} ({flames.__file__}:1)" for name in ("run", "work", "apply"))
+    node = tree_of(f"{own};checkout (/srv/shop.py:7);dumps ({json.__file__}:2) 1")
+
+    frames = []
+    while node["children"]:
+        (node,) = node["children"]
+        frames.append((node["name"].split()[0], node["owner"]))
+    assert frames == [("apply", "leftfold"), ("checkout", "app"), ("dumps", "library")]
 
 
 def test_stacks_become_a_tree_whose_parts_add_up() -> None:

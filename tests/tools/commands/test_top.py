@@ -239,9 +239,9 @@ def busy(tmp_path_factory: pytest.TempPathFactory) -> Reading:
                 for value in (111_000_000, 888_000_000) if name.endswith("_ns") else (300_000,):
                     histogram.record_n(value, 10**9)
             if process == LOGIC:
-                words = counters.words["handlers"]
+                words = counters.words["times"]
                 for row in range(20):
-                    words[4 * row : 4 * row + 4] = array("Q", [row + 1, 10**9, 10**9, 10**15])
+                    words[8 * row : 8 * row + 4] = array("Q", [row + 1, 10**9, 10**15, 10**9])
     pids = dict.fromkeys(("supervisor", *PROCESSES), 4_000_000)
     status = {"state": "ready", "generation": 1, "app": "shop:app", "pids": pids}
     (tmp_path / "replica.json").write_text(json.dumps(status))
@@ -259,14 +259,14 @@ def test_top_truncates_no_number_and_keeps_the_handlers_visible(
     with console.capture() as captured:
         console.print(render(console, Window(busy, busy), chosen))
     lines = captured.get().splitlines()
-    first = {"h": "handler ", "w": "hop ", "p": "process ", "r": "ring "}
+    first = {"h": "handler ", "w": "hop ", "p": "process ", "r": "ring ", "s": "slow log"}
     headings = [line for line in lines if line.startswith(tuple(first.values()))]
 
     assert len(lines) <= rows and max(map(len, lines)) <= columns
     assert not re.search(r"[\d.]…", captured.get())
     assert headings[0].startswith(first[chosen or "h"])
     assert size != (80, 24) or chosen not in ("", "h", "p") or "message 1 " in captured.get()
-    assert size != (200, 80) or len(headings) == 4
+    assert size != (200, 80) or len(headings) == 4 + (chosen == "s")
 
 
 @pytest.mark.campaign

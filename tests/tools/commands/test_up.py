@@ -505,7 +505,7 @@ def test_up_shows_the_warnings_that_run_shows_but_not_its_routine_events(tmp_pat
     )
 
     assert [line.partition("replica 1  ")[2] for line in text.splitlines()] == [
-        "3 messages were dropped: nobody was reading the output.",
+        "3 messages were dropped: the output could not keep up.",
         "The disk is nearly full.",
         f"has been in one handler for 10 ms (stack in {tmp_path}/cluster/output.txt)",
         f"is converting its state for another build (stack in {tmp_path}/cluster/output.txt)",

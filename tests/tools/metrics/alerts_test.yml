@@ -54,8 +54,7 @@ tests:
       - {series: 'leftfold_consensus_commit_index{job="bank", instance="1"}', values: "50000x40"}
       - {series: 'leftfold_logic_applied_index{job="bank", instance="1"}', values: "50000x40"}
       - {series: 'leftfold_logic_applied_index{job="bank", instance="3"}', values: "100x40"}
-      - {series: 'leftfold_handler_seconds_total{job="bank", instance="1", handler="a"}', values: "0+15x40"}
-      - {series: 'leftfold_handler_seconds_total{job="bank", instance="1", handler="b"}', values: "0+12x40"}
+      - {series: 'leftfold_logic_busy_seconds_total{job="bank", instance="1"}', values: "0+27x40"}
     promql_expr_test:
       - expr: count by (alertname, job, instance) (ALERTS{alertstate="firing"})
         eval_time: 18m

@@ -23,6 +23,18 @@ sys.exit(opened < 3)
 """
 
 
+def test_a_burst_loses_nothing_if_the_reader_keeps_up(monkeypatch) -> None:
+    for name in ("DRAIN_S", "CLOSE_TIMEOUT_S"):
+        monkeypatch.setattr(f"{BackgroundOutput.__module__}.{name}", 60)
+    shown: list[str] = []
+    output = BackgroundOutput(lambda event, *_: shown.append(event))
+    for _ in range(10 * EVENTS_MAX):
+        output.put("said", {})
+    output.close()
+
+    assert shown == ["said"] * 10 * EVENTS_MAX
+
+
 def test_events_are_queued_while_the_reader_blocks_and_dropped_ones_are_counted() -> None:
     shown: list[Any] = []
     reads, stuck = threading.Event(), threading.Event()

@@ -1,6 +1,6 @@
 // The Live tab: charts and tables of what the replicas measure. console.js fetches the figures.
 
-import { badge, chart, count, duration, empty, h, link, table } from "./dom.js";
+import { badge, chart, count, duration, empty, h, link, table, time } from "./dom.js";
 
 const FAILURES_MAX = 8;
 
@@ -8,13 +8,20 @@ const card = (title, content) => h("div.card", {}, h("h3", {}, title), content);
 const tableCard = (title, headings, rows) => card(title, table("table.grid", headings, rows));
 const percent = (value) => (value === null ? "–" : `${Number(value.toFixed(1))} %`);
 
+function highlighted({ highlights }, ns, text = duration(ns)) {
+  return h("span", { className: Object.keys(highlights).find((name) => ns >= highlights[name]) ?? "" }, text);
+}
+
 export function liveCards(live, failures, openStep) {
-  const since = live.recent ? "last second" : "since the start";
+  const since = live.recent ? `last ${Math.round(live.timed_s)} s` : "since the start";
   return [
-    charts(live),
+    h("div", {},
+      h("p", {}, highlighted(live, live.longest_ns, live.diagnosis), " ", h("span.dim", {}, live.unseen)),
+      charts(live)),
     replicasCard(live.replicas),
-    latencyCard(live.hops, since),
-    handlersCard(live.handlers, since),
+    latencyCard(live, since),
+    handlersCard(live, since),
+    live.slow.length > 0 && slowCard(live.slow),
     cpuCard(live.processes),
     live.members.length > 1 && membersCard(live.members),
     live.jobs.length > 0 && card("Jobs", live.jobs.map((line) => h("p", {}, line))),
@@ -28,8 +35,9 @@ function charts({ history, history_s }) {
   const hasPages = history.some(({ pages }) => pages);
   return h("div.charts", {},
     trend("Commands per second", "commands_per_s", count),
-    trend("Latency of a batch", "latency_ns", duration),
-    trend("CPU of logic", "logic_percent", percent, 100),
+    trend("Commands, p99", "latency_ns", duration),
+    trend("Queries, p99", "query_latency_ns", duration),
+    trend("Logic busy", "logic_percent", percent, 100),
     trend("Connections", "connections", count),
     hasPages && [trend("Pages", "pages", count), trend("Live queries", "live_queries", count)]);
 }
@@ -52,31 +60,44 @@ function replicasCard(replicas) {
   return tableCard("Replicas", ["Replica", "State", "Role", "Term", ...Object.values(counts)], rows);
 }
 
-function latencyCard(hops, since) {
-  const total = hops.reduce((sum, hop) => sum + hop.wait_p50_ns + hop.work_p50_ns, 0) || 1;
+function slowCard(events) {
+  const rows = events.map(({ began_s, text, remedy }) =>
+    [time(1000 * began_s), h("div.wrapped", {}, text, remedy && h("div.dim", {}, h("code", {}, remedy)))]);
+  return h("div.whole-row", {}, tableCard("Slow log", null, rows));
+}
+
+function latencyCard(live, since) {
+  const total = live.hops.reduce((sum, hop) => sum + hop.wait_p99_ns + hop.work_p99_ns, 0) || 1;
   let elapsed = 0;
   const bar = (hop) => {
     const [wait, work] = [h("span.wait"), h("span.work")];
     wait.style.marginLeft = `${(100 * elapsed) / total}%`;
-    wait.style.width = `${(100 * hop.wait_p50_ns) / total}%`;
-    work.style.width = `${(100 * hop.work_p50_ns) / total}%`;
-    elapsed += hop.wait_p50_ns + hop.work_p50_ns;
+    wait.style.width = `${(100 * hop.wait_p99_ns) / total}%`;
+    work.style.width = `${(100 * hop.work_p99_ns) / total}%`;
+    elapsed += hop.wait_p99_ns + hop.work_p99_ns;
     return h("div.track", {}, wait, work);
   };
-  const rows = hops.map((hop) =>
-    [hop.process, hop.name, bar(hop), ...[hop.wait_p50_ns, hop.work_p50_ns, hop.work_p99_ns].map(duration)]);
-  return tableCard(`Latency of a batch, median, ${since}`, ["Process", "Step", "", "Queued", "Working", "p99"], rows);
+  const rows = live.hops.map((hop) => {
+    const times = [hop.wait_p99_ns, hop.work_p99_ns, Math.max(hop.wait_max_ns, hop.work_max_ns)];
+    return [hop.process, hop.name, bar(hop), ...times.map((ns) => highlighted(live, ns))];
+  });
+  return tableCard(`Latency by step, p99, ${since}`, ["Process", "Step", "", "Queued", "Working", "Max"], rows);
 }
 
-function handlersCard(handlers, since) {
-  const rows = handlers.map(({ handler, message, calls, each_ns }) =>
-    [h("code", {}, handler === "-" ? message : handler), count(calls), duration(each_ns)]);
-  return tableCard(`Slowest handlers, ${since}`, ["Handler", "Calls", "Mean"], rows);
+function handlersCard(live, since) {
+  const rows = [...live.handlers, ...live.activities].sort((a, b) => b.share - a.share).map((row) => [
+    h("code", {}, row.label),
+    percent(100 * row.share),
+    count(row.calls),
+    highlighted(live, row.each_ns),
+    highlighted(live, row.max_ns),
+  ]);
+  return tableCard(`Logic's time, ${since}`, ["Handler", "Share", "Calls", "Mean", "Max ever"], rows);
 }
 
 function cpuCard(processes) {
-  const rows = processes.map((process) => [process.name, percent(process.cpu_percent)]);
-  return tableCard("CPU", ["Process", "Share of a core"], rows);
+  const rows = processes.map((each) => [each.name, percent(each.cpu_percent), percent(each.core_wait_percent)]);
+  return tableCard("CPU", ["Process", "Share of a core", "Waiting for a core"], rows);
 }
 
 function membersCard(members) {

@@ -1,0 +1,194 @@
+"""The slow log: one line for each thing that has held up a process for longer than --slow-ms.
+
+Logic reports its own. Slow syncs, the other processes' collections and waits for a core are found
+here, in the metrics and in /proc, so they cost those processes nothing. The rate of lines is limited,
+and the latest are kept in `replica.json`, also across a restart. A call that does not end is left to
+stalls.py.
+"""
+
+import json
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from attrs import define, field
+
+from ...shm import Counter, Counters, Histogram
+from ..metrics.slow_events import CORE_WAIT, SlowEvent, slow_events
+from ..replica.config import NS_PER_MS, NS_PER_S
+from ..replica.cpu_time import core_wait_ns, cpu_time_ns
+from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL
+
+KEPT_MAX = 50
+BURST_LINES, LINES_PER_S = 20, 1
+HISTOGRAMS = {
+    (JOURNAL, "fsync_ns"): "disk sync",
+    (JOURNAL, "write_ns"): "disk write",
+    **{(process, "gc_ns"): "garbage collection" for process in (GATEWAY, CONSENSUS, JOURNAL)},
+}
+STARVED_SHARE = 0.75
+"""A process that waits for less of the time is only sharing its core."""
+STARVED_NS_MAX = 5 * NS_PER_S
+"""A process that stays starved gets a line for each such wait."""
+
+
+@define(eq=False)
+class HistogramTail:
+    """Finds the new values of a histogram that reach a threshold."""
+
+    histogram: Histogram
+    slow_ns: int
+    _counts: dict[int, int] = field(factory=dict[int, int], init=False)
+    _sum_ns: int = field(default=0, init=False)
+
+    def take(self) -> list[int]:
+        """Those since the last call."""
+        if self.histogram.sum - self._sum_ns < self.slow_ns:
+            return []  # This saves a copy of the buckets.
+        snapshot, before = self.histogram.snapshot(), self._counts
+        self._sum_ns = snapshot.sum
+        self._counts = {ns: count for ns, count in snapshot.counted() if ns >= self.slow_ns}
+        return [ns for ns, count in self._counts.items() for _ in range(count - before.get(ns, 0))]
+
+
+@define(eq=False)
+class Starvation:
+    """Adds up a process's waits for a core, for as long as they take most of its time."""
+
+    polled_ns: int
+    total_wait_ns: int
+    total_cpu_ns: int
+    _wait_ns: int = field(default=0, init=False)
+    _cpu_ns: int = field(default=0, init=False)
+
+    def poll(self, now_ns: int, total_wait_ns: int, total_cpu_ns: int) -> tuple[int, int]:
+        """The wait and the CPU time of a period that has just ended, or else zeros."""
+        wait_ns, cpu_ns = total_wait_ns - self.total_wait_ns, total_cpu_ns - self.total_cpu_ns
+        if not wait_ns and not cpu_ns:
+            self.polled_ns = now_ns
+            return 0, 0  # It may still be waiting: the kernel counts a wait when it ends.
+        is_starved = wait_ns >= STARVED_SHARE * (now_ns - self.polled_ns)
+        self.polled_ns, self.total_wait_ns, self.total_cpu_ns = now_ns, total_wait_ns, total_cpu_ns
+        if is_starved:
+            self._wait_ns += wait_ns
+            self._cpu_ns += cpu_ns
+            if self._wait_ns < STARVED_NS_MAX:
+                return 0, 0
+        period = self._wait_ns, self._cpu_ns
+        self._wait_ns = self._cpu_ns = 0
+        return period
+
+
+@define(eq=False)
+class RateLimit:
+    """A token bucket. An event that is twice as long as all since it was last full always passes."""
+
+    _tokens: float = BURST_LINES
+    _filled_s: float = 0.0
+    _longest_ms: float = 0.0
+    _omitted: int = 0
+
+    def admit(self, event: SlowEvent, now_s: float) -> SlowEvent | None:
+        """The event with the count of those that were omitted before it, unless it is omitted."""
+        self._tokens = min(BURST_LINES, self._tokens + (now_s - self._filled_s) * LINES_PER_S)
+        self._filled_s = now_s
+        if self._tokens == BURST_LINES:
+            self._longest_ms = 0.0
+        if self._tokens < 1 and event.took_ms < 2 * self._longest_ms:
+            self._omitted += 1
+            return None
+        self._tokens -= 1
+        self._longest_ms = max(self._longest_ms, event.took_ms)
+        omitted, self._omitted = self._omitted, 0
+        return msgspec.structs.replace(event, omitted=omitted)
+
+
+@define(eq=False)
+class SlowLog:
+    """That of one replica."""
+
+    directory: Path
+    slow_ms: int
+    """0: nothing is logged."""
+    on_event: Callable[[dict[str, Any]], None]
+    _latest: deque[SlowEvent] = field(factory=lambda: deque[SlowEvent](maxlen=KEPT_MAX), init=False)
+    _limits: dict[str, RateLimit] = field(factory=dict[str, RateLimit], init=False)
+    """By kind, so that a flood of one does not hide another."""
+    _tails: dict[tuple[str, str], HistogramTail] = field(
+        factory=dict[tuple[str, str], HistogramTail], init=False
+    )
+    _starvations: dict[tuple[str, int], Starvation] = field(
+        factory=dict[tuple[str, int], Starvation], init=False
+    )
+    _forget_after_s: Counter | None = field(default=None, init=False)
+
+    def load(self) -> None:
+        """Take over the latest events of the previous run."""
+        with suppress(OSError, ValueError):
+            status = json.loads((self.directory / "replica.json").read_bytes())
+            self._latest.extend(slow_events(status))
+
+    def begin(self, pids: Mapping[str, int]) -> None:
+        """Watch these processes, which have begun to serve."""
+        if not self.slow_ms:
+            return
+        path = self.directory / "counters"
+        for (process, name), kind in HISTOGRAMS.items():
+            histogram = Counters.attach(path, process).histograms[name]
+            self._tails[process, kind] = tail = HistogramTail(histogram, self.slow_ms * NS_PER_MS)
+            tail.take()
+        self._forget_after_s = Counters.attach(path, CONSENSUS).counters["forget_after_s"]
+        with suppress(OSError):  # One has just exited.
+            self._starvations = {
+                (process, pid): Starvation(*_scheduling_of(pid)) for process, pid in pids.items()
+            }
+
+    def poll(self) -> None:
+        """Call this several times a second."""
+        for (process, kind), tail in self._tails.items():
+            for took_ns in tail.take():
+                self.add(_just_ended(process, kind, took_ns))
+        for event in self._core_waits():
+            self.add(event)
+
+    def _core_waits(self) -> Iterator[SlowEvent]:
+        for (process, pid), starvation in self._starvations.items():
+            try:
+                wait_ns, cpu_ns = starvation.poll(*_scheduling_of(pid))
+            except OSError:  # It has exited.
+                continue
+            if wait_ns >= self.slow_ms * NS_PER_MS:
+                yield _just_ended(process, CORE_WAIT, wait_ns, round(cpu_ns / NS_PER_MS, 1))
+
+    def add(self, event: SlowEvent) -> None:
+        """Log an event, if the rate allows."""
+        admitted = self._limits.setdefault(event.kind, RateLimit()).admit(event, time.monotonic())
+        if admitted is None:
+            return
+        self._latest.append(admitted)
+        if self._forget_after_s is None or self._forget_after_s.value:
+            # Nothing can erase them from the output. Before `begin`, the period is not known.
+            admitted = msgspec.structs.replace(admitted, key=None, caller=None)
+        self.on_event(msgspec.to_builtins(admitted))
+
+    def expire(self, time_ns: int) -> None:
+        """Drop the events up to this time, since keys and callers can be personal data."""
+        kept = [event for event in self._latest if event.began_s * NS_PER_S > time_ns]
+        self._latest = deque(kept, KEPT_MAX)
+
+    def latest(self) -> list[dict[str, Any]]:
+        """For `replica.json`."""
+        return msgspec.to_builtins([*self._latest])
+
+
+def _scheduling_of(pid: int) -> tuple[int, int, int]:
+    return time.monotonic_ns(), core_wait_ns(pid), cpu_time_ns(pid)
+
+
+def _just_ended(process: str, kind: str, took_ns: int, cpu_ms: float | None = None) -> SlowEvent:
+    began_s = round(time.time() - took_ns / NS_PER_S, 3)
+    return SlowEvent(began_s, process, kind, round(took_ns / NS_PER_MS, 1), cpu_ms)

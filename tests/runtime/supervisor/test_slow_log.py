@@ -1,0 +1,80 @@
+"""The slow log's own sources, its rate, and what it keeps."""
+
+import json
+import time
+
+import pytest
+
+from leftfold.runtime.metrics.definitions import schema
+from leftfold.runtime.metrics.slow_events import SlowEvent
+from leftfold.runtime.supervisor.slow_log import BURST_LINES, RateLimit, SlowLog, Starvation
+from leftfold.shm import Counters
+from leftfold.tools.replicas.event_text import messages_of
+
+MS = 1_000_000
+CALL = SlowEvent(1.0, "logic", "command", 300, 290, "Cart.checkout", "'whale'", "walt", "7.2")
+
+
+@pytest.fixture
+def lines():
+    return []
+
+
+@pytest.fixture
+def log(tmp_path, lines):
+    Counters.create(tmp_path / "counters", schema())
+    log = SlowLog(
+        tmp_path, 100, lambda event: lines.append(next(messages_of("slow", event, "d"))[0])
+    )
+    log.begin({})
+    return log
+
+
+def test_a_line_names_the_call_and_the_next_step(log, lines):
+    log.add(CALL)
+
+    assert lines == [
+        (
+            "Slow: command Cart.checkout took 300 ms (CPU 290 ms) at 7.2, key 'whale', "
+            "caller 'walt'. To see why: leftfold replay d --to 7.2 --profile"
+        )
+    ]
+
+
+def test_each_slow_sync_leaves_one_line(log, lines):
+    syncs = Counters.attach(log.directory / "counters", "journal").histograms["fsync_ns"]
+    for ms in (90, 301, 90, 90, 301, 1):
+        syncs.record(ms * MS)
+        log.poll()
+
+    assert lines == ["Slow: disk sync took 302 ms in journal."] * 2
+
+
+def test_waits_for_a_core_add_up_only_while_they_take_most_of_the_time():
+    starvation = Starvation(0, 0, 0)
+    polls = [(100, 50, 50), (200, 140, 51), (300, 140, 51), (400, 330, 52), (500, 331, 60)]
+
+    periods = [starvation.poll(*(ms * MS for ms in poll)) for poll in polls]
+
+    assert periods == [(0, 0)] * 4 + [(280 * MS, 2 * MS)]
+
+
+def test_a_flood_is_counted_and_does_not_hide_a_longer_stall():
+    limit = RateLimit()
+
+    assert sum(limit.admit(CALL, 0.0) is not None for _ in range(100)) == BURST_LINES
+    assert limit.admit(SlowEvent(1.0, "logic", "command", 600), 0.0).omitted == 100 - BURST_LINES
+    assert limit.admit(CALL, 2.0) == CALL
+
+
+def test_personal_data_stays_out_of_the_output_and_expires_even_after_a_restart(log, lines):
+    Counters.attach(log.directory / "counters", "consensus").counters["forget_after_s"].set(60)
+    log.add(CALL)
+    (log.directory / "replica.json").write_text(json.dumps({"slow": log.latest()}))
+    restarted = SlowLog(log.directory, 100, print)
+    restarted.load()
+
+    assert "7.2" in lines[0] and "whale" not in lines[0] and "walt" not in lines[0]
+    assert restarted.latest()[0]["caller"] == "walt"
+    restarted.expire(time.time_ns())
+    assert restarted.latest() == []

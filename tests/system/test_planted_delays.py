@@ -1,0 +1,158 @@
+"""Compares a replica's figures with planted delays. A busy machine can only lengthen a delay, so each
+figure must lie between what was planted and what the client measured."""
+
+import asyncio
+import json
+import os
+import signal
+import time
+from pathlib import Path
+
+import pytest
+from delayed import DELAY_S, Cart
+from processes.replica import DEADLINE_S, replica, wait_until
+
+from leftfold import BlockingClient, Client
+from leftfold.actors.machine.recording.activities import TimeRow
+from leftfold.actors.system_messages.web_requests import TrackQuery
+from leftfold.runtime.metrics.slow_events import slow_events
+from leftfold.shm import Counters
+from leftfold.tools.cli import call
+from leftfold.tools.metrics.handler_times import measure_logic
+from leftfold.tools.metrics.sample import Window, take_reading
+from leftfold.tools.replicas.admin_client import AdminClient, address_of
+
+pytestmark = pytest.mark.campaign
+
+DELAY_NS = DELAY_S * 1e9
+REQUESTS = 20
+
+
+@pytest.fixture
+def running(tmp_path, monkeypatch):
+    monkeypatch.delenv("LEFTFOLD_RECORDING")
+    with replica(tmp_path / "replica", "delayed:app") as running:
+        yield running
+
+
+async def stall(running, client, process):
+    """Stop a process, and send commands and queries on one connection without waiting for them.
+    Returns the window, and the sum of each kind's latencies at the client."""
+
+    async def timed(send, message):
+        began_ns = time.monotonic_ns()
+        await send("small", message)
+        return time.monotonic_ns() - began_ns
+
+    def answered():
+        window = Window(before, take_reading(running.directory))
+        return all(window.histogram("gateway", name).count >= REQUESTS for name in kinds) and window
+
+    def writes():
+        return take_reading(running.directory).histogram("gateway", "ingress_claim_ns").count
+
+    kinds = {"latency_ns": (client.ask, Cart.checkout())}
+    if process != "journal":
+        kinds["query_latency_ns"] = client.query, Cart.preview()
+    pid = running.status()["pids"][process]
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        wait_until(lambda: ") T " in Path(f"/proc/{pid}/stat").read_text(), "it has stopped")
+        before, tasks = take_reading(running.directory), {name: [] for name in kinds}
+        for name in sorted([*kinds] * REQUESTS, reverse=True):
+            written = writes()
+            tasks[name].append(asyncio.create_task(timed(*kinds[name])))
+            await asyncio.to_thread(wait_until, lambda n=written: writes() > n, "it is read")
+        await asyncio.sleep(DELAY_S)
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    sums_ns = {name: sum(await asyncio.gather(*each)) for name, each in tasks.items()}
+    await client.query("small", Cart.preview())  # Logic has then released the ring.
+    return wait_until(answered, "all are counted"), sums_ns
+
+
+def delayed_in(histogram):
+    return sum(count for ns, count in histogram.counted() if ns >= DELAY_NS)
+
+
+@pytest.mark.parametrize(
+    ("process", "ring"), [("consensus", "ingress"), ("journal", "persist"), ("logic", "apply")]
+)
+def test_all_requests_behind_a_stall_count_and_its_hop_shows_their_waits(running, process, ring):
+    async def main():
+        async with Client(port=running.port, deadline_s=DEADLINE_S) as client:
+            await client.ask("small", Cart.checkout())
+            await client.query("small", Cart.preview())
+            return await stall(running, client, process)
+
+    window, sums_ns = asyncio.run(main())
+
+    for name, client_ns in sums_ns.items():
+        latencies = window.histogram("gateway", name)
+        assert delayed_in(latencies) >= REQUESTS
+        assert latencies.sum <= 1.25 * client_ns  # Some share the time of an earlier one.
+    waits = window.histogram(process, f"{ring}_wait_ns")
+    # Later rings get only what consensus passes on meanwhile.
+    assert delayed_in(waits) >= (REQUESTS if ring == "ingress" else 1)
+    assert waits.max <= 1.02 * window.seconds * 1e9
+
+
+def test_each_slow_call_is_counted_once_and_leaves_one_line(running, capsys):
+    def lines():
+        events = slow_events(running.status())
+        return [e for e in events if e.key == "'whale'" and not e.burst_calls and e.method in slow]
+
+    slow = {
+        "Cart.checkout": ("command", "walt"),
+        "Cart.guarded": ("command", "walt"),
+        "Cart.preview": ("query", "walt"),
+        "Cart.follow": ("live query", "walt"),
+        "Cart.remind": ("timer", None),
+    }
+    with BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client:
+        client.ask_many([("small", Cart.checkout())] * 500)
+        before = take_reading(running.directory)
+        client.ask("whale", Cart.checkout(), caller="walt")
+        client.ask("whale", Cart.guarded(), caller="walt")
+        client.query("whale", Cart.preview(), caller="walt")
+        (id,) = (
+            id for id, names in running.status()["handlers"].items() if "follow" in names[0][2]
+        )
+        with AdminClient(address_of(running.directory), DEADLINE_S) as admin:
+            admin.query(TrackQuery(int(id), 0, b"whale", b"\x80", "walt"))
+        client.ask("whale", Cart.remind_soon())
+        wait_until(lambda: len(lines()) >= len(slow), "a line for each", lambda: str(lines()))
+    window = Window(before, take_reading(running.directory))
+
+    assert [(line.method, (line.kind, line.caller)) for line in lines()] == [*slow.items()]
+    times = {row.handler: row for row in measure_logic(window)}
+    for line in lines():
+        row = times[line.method]
+        assert line.cpu_ms < DELAY_S * 1e3 <= line.took_ms <= row.max_ns / 1e6 + 0.1
+        assert (row.calls, row.is_live) == (1, line.kind == "live query")
+        assert DELAY_NS <= row.each_ns <= window.seconds * 1e9 - (len(slow) - 1) * DELAY_NS
+        assert line.is_replayable == ("query" not in line.kind)
+
+    call(["status", str(running.directory), "--json"])
+    assert {*slow} <= {each.get("method") for each in json.loads(capsys.readouterr().out)["slow"]}
+    assert call(["log", "stat", str(running.directory)]) == 0
+    assert "guarded" in capsys.readouterr().out, "it was sent for a caller"
+
+
+def test_the_rows_of_logic_add_up_to_the_time_that_has_passed(running):
+    def start_ns():
+        """When the stopwatch was at zero, according to its rows."""
+        copy, again = words.tolist(), words.tolist()
+        spent_ns, since_ns = (
+            sum(copy[TimeRow._fields.index(name) :: len(TimeRow._fields)])
+            for name in ("spent_ns", "running_since_ns")
+        )
+        return copy == again and since_ns and since_ns - spent_ns
+
+    words = Counters.attach(running.directory / "counters", "logic").words["times"]
+    before_ns = wait_until(start_ns, "a steady reading")
+    with BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client:
+        client.ask_many([(key, Cart.checkout()) for key in ["small"] * 999 + ["whale"]])
+        client.query("small", Cart.preview())
+
+    assert wait_until(start_ns, "a steady reading") == before_ns

@@ -1,0 +1,72 @@
+"""Says in one sentence where the time of a window's slowest requests went, for all displays."""
+
+from ...runtime.replica.topology import GATEWAY, JOURNAL, LOGIC
+from .durations import NOTICEABLE_NS, format_ns
+from .handler_times import measure_logic
+from .sample import HOPS, Window
+
+UNSEEN = "Time in clients, the network and unread sockets is not included."
+LATENCIES = {"commands": "latency_ns", "queries": "query_latency_ns"}
+SATURATED_SHARE = 0.8
+WAIT_PER_RUN_MAX = 4
+"""If logic waits for a core this much longer than it runs, its methods are not to blame."""
+
+
+def longest_request_ns(window: Window) -> int:
+    """Of the commands and queries that were answered."""
+    return max(window.histogram(GATEWAY, name).max for name in LATENCIES.values())
+
+
+def diagnosis(window: Window) -> str:
+    """The sentence."""
+    longest_ns = longest_request_ns(window)
+    took = f"Requests took up to {format_ns(longest_ns)}" if longest_ns else "No request ended"
+    # A call that is still running is in no histogram yet.
+    if window.seconds and busy_share(window) >= SATURATED_SHARE:
+        return f"{took}: {_cause_in(window, LOGIC, window.seconds * 1e9)}."
+    if longest_ns < NOTICEABLE_NS:
+        return f"{took}; {_logic(window)}."
+    delays = [
+        (window.histogram(hop.process, name).max, hop.process)
+        for hop in HOPS
+        for name in (hop.wait_histogram, hop.service_histogram)
+    ]
+    if 2 * sum(delay_ns for delay_ns, _ in delays) < longest_ns:
+        return f"{took}, mostly waiting for admission or for other replicas; {_logic(window)}."
+    delay_ns, process = max(delays)
+    return f"{took}: {_cause_in(window, process, delay_ns)}."
+
+
+def busy_share(window: Window) -> float:
+    """The fraction of the window in which logic was not idle."""
+    return sum(time.share for time in measure_logic(window))
+
+
+def _cause_in(window: Window, process: str, delay_ns: float) -> str:
+    waited = window.core_wait_percent(process) or 0.0
+    could_explain = waited / 100 * window.seconds * 1e9 >= delay_ns / 2
+    ran = window.cpu_percent(process) or 0.0
+    is_starved = could_explain and waited > ran
+    starvation = f"waited for a core {waited:.0f} % of the time"
+    if process == LOGIC and not is_starved:
+        return _logic(window)
+    if process == LOGIC and waited < WAIT_PER_RUN_MAX * ran:
+        return f"{_logic(window)}, and {starvation}"
+    disk_ns = max(window.histogram(JOURNAL, name).max for name in ("fsync_ns", "write_ns"))
+    if process == JOURNAL and 2 * disk_ns >= delay_ns:
+        also = f", and the journal {starvation}" if is_starved else ""
+        return f"the disk took up to {format_ns(disk_ns)} for a batch{also}"
+    if is_starved:
+        return f"{process} {starvation}"
+    return f"{process} held them for up to {format_ns(delay_ns)}"
+
+
+def _logic(window: Window) -> str:
+    times = measure_logic(window)
+    if not times or busy_share(window) < 0.01:
+        return "logic was nearly idle"
+    most = f"{100 * times[0].share:.0f} %"
+    name = times[0].message if times[0].is_activity else times[0].label
+    if not window.seconds:
+        return f"{most} of logic's work was in {name}"
+    return f"logic was {100 * busy_share(window):.0f} % busy, {most} in {name}"
