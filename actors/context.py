@@ -747,13 +747,17 @@ class Context:
     def _encode_readable(
         self, message: object, id: int, failure: type[TypeError] = Undecodable
     ) -> bytes:
-        """The body of an event, a timer or a reply, as its receiver decodes it. Raises if that fails."""
+        """The body of an event, a timer or a reply. Raises if its receiver could not decode it.
+
+        An event or a timer gets the form that it is decoded to. A reply does not: it is encoded
+        after its handler, where nothing would refuse a default that is random."""
         if not self._checks_outgoing:
             return self._encode_body(message)
         if (codec := codec_for(type(message))) and (body := codec.encode(message)):
             return body  # C writes no wrong value.
         body, shape = self._encode_body(message), self._message_shapes.get(type(message))
-        may_hold_more = self._rules.outgoing_values_declared and has_open_records(type(message))
+        converts = failure is Undecodable and self._rules.outgoing_values_declared
+        may_hold_more = converts and has_open_records(type(message))
         if shape is not None and not may_hold_more and shape.fits(message):
             return body
         try:
@@ -762,7 +766,7 @@ class Context:
             raise
         except Exception as error:
             raise failure(f"{type(message).__qualname__} has a wrong value: {error}") from error
-        return self._encode_body(decoded) if self._rules.outgoing_values_declared else body
+        return self._encode_body(decoded) if converts else body
 
     def _check_constraints(self, message: object) -> None:
         check = checker_under(self._rules, type(message))

@@ -81,7 +81,7 @@ PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, s
 size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
                     unsigned int key_kind, uint64_t hashes[CODEC_FIELDS_MAX]);
 /* Write the body of a message of this class. Returns its length, or 0 to leave it to msgspec. Sets no exception.
- * What it writes can be decoded again, so nothing need check it. */
+ * What it writes is the declared form of the message, so nothing need check or convert it. */
 size_t codec_encode_within(const struct message_codec *codec, PyObject *message, uint8_t *text, size_t capacity);
 
 static inline size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES])

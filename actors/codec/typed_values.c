@@ -264,16 +264,15 @@ static int write_tuple(uint8_t **at, const uint8_t *end, enum form form, const s
     return done;
 }
 
-/* A value that is not of a class that its field holds, and yet is surely read back: a literal, the value of an enum's
- * member, an integer for a float or a Decimal, or a container that is in the state. */
+/* A value that is not of a class that its field holds, and yet has the bytes of one that is: a literal, the value of an
+ * enum's member, or a container that is in the state. */
 int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *value)
 {
     const struct codec_field *field = &codec->fields[number];
     unsigned int kind = kind_of(value);
     if (!kind && field->form && is_tracked(value) && shape_of(value)->type == codec->typed[number].type)
         return write_typed(at, end, field->form, &codec->typed[number], value);
-    int fits = field->form == FORM_ENUM ? kind & (HOLDS_INT | HOLDS_STR) && PyDict_Contains(codec->typed[number].read, value) == 1
-                                        : kind == HOLDS_INT && (field->holds & HOLDS_FLOAT || field->form == FORM_DECIMAL);
+    int fits = field->form == FORM_ENUM && kind & (HOLDS_INT | HOLDS_STR) && PyDict_Contains(codec->typed[number].read, value) == 1;
     return fits && write_of_kind(at, end, value, kind);
 }
 

@@ -344,9 +344,9 @@ class Rules:
     """The body of a TIME entry may say how many timers it fires (timer_pace.py), and one with a sweep
     or entropy fires only a few. Before, each fired up to `timers_per_entry`, whatever they cost."""
     outgoing_values_declared = Rule(12)
-    """An event, a timer, an effect, a post or a reply of a message class is stored as its receiver
-    decodes it. Before, it kept the further fields of a subclass, an actor or a dict, and lacked the
-    conversions and the defaults of its class."""
+    """An event, a timer, an effect or a post is stored as its receiver decodes it. Before, it kept
+    the further fields of a subclass, an actor or a dict, and lacked the conversions and the defaults
+    of its class."""
     error_arguments_hidden = Rule(12)
     """A subclass of `Rejected` whose `__init__` sets no reason, and which has no `__str__`, has its
     name as the reason. Before, the reason showed the arguments of that `__init__`."""

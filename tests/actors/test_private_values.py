@@ -4,6 +4,7 @@ import pytest
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Folded, Forbidden, Rejected
+from leftfold.actors.codec.integers import encode
 
 # ruff: noqa: F811 (tests take that fixture)
 
@@ -132,3 +133,36 @@ def test_only_declared_fields_are_stored(release, rules):
     timers = fold.machine.state.timers.by_id.values()
     stored = [fold.log[-1].egress, *(timer.body for timer in timers)]
     assert [b"SECRET" in each for each in stored] == [rules == 11] * 3
+
+
+NUMBERS = """
+@event
+class Paid:
+    total: {hint}
+
+@effect
+class Mail(Effect[None]):
+    total: {hint}
+
+class Account(Actor[str]):
+    @command
+    def pay(self) -> None:
+        self.context.emit(Paid(7))
+        self.context.start(Mail(7))
+        self.context.set_timer(Account.remind(7), after=timedelta(days=1))
+
+    @timer
+    def remind(self, total: {hint}) -> None: ...
+"""
+
+
+@pytest.mark.parametrize("strict", [True, False])
+@pytest.mark.parametrize(("hint", "declared"), [("Decimal", "7"), ("float", 7.0)])
+def test_an_integer_is_stored_as_the_declared_number(release, hint, declared, strict):
+    module = release(NUMBERS.format(hint=hint))
+    for rules, total in (11, 7), (12, declared):
+        fold = Folded(module.app, rules=rules, strict=strict)
+        fold.at(module.Account, "a").pay()
+        timers = fold.machine.state.timers.by_id.values()
+        stored = [fold.log[-1].egress, *(timer.body for timer in timers)]
+        assert [encode({"total": total}) in each for each in stored] == [True] * 3
