@@ -7,6 +7,7 @@ fixtures.py    the steps that a prepared `Folded` has taken
 renaming.py    an earlier step, with the ids of another history
 caching.py     the lookups of invariants, while their results still hold
 app_code.py    the lines of the App that have run, and the constants and comparisons of its handlers
+written_times.py  the durations and dates that those write in place
 survey.py      what each actor holds, and what kind of state it is in
 prospects.py   which steps lead toward rare states
 landmarks.py   the shortest way to everything that has been reached

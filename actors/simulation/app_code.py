@@ -8,7 +8,7 @@ of the handlers guide it, since others may keep state, and nothing below a cache
 import dis
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from datetime import timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from functools import cached_property
 from inspect import getattr_static
@@ -19,6 +19,7 @@ from typing import Any, cast
 from ..app import App
 from ..errors import StrictViolation
 from ..schema.routes import Route
+from .written_times import times_written_in
 
 CONSTANT_LENGTH_MAX = 64
 HANDLER_LINES_MAX = 1_000_000
@@ -115,17 +116,22 @@ class Code:
         self._reachable = _reachable_functions(functions, self._catalogs)
         self._parts: dict[Route, Code] = {}
         self.names = {name for code, _ in self._reachable for name in code.co_names}
-        found = (
+        found = [
             value
             for code, names in self._reachable
             for value in _values_in(code, names, actor, set())
-        )
+        ]
         self.constants: dict[type, list[Any]] = {cls: [] for cls in CONSTANT_TYPES}
         """By type and in order: the literals and the global constants."""
         for cls, value in {(value.__class__, value) for value in found if _is_constant(value)}:
             self.constants[cls].append(value)
         for values in self.constants.values():
             values.sort()
+        found += (value for each in self._reachable for value in times_written_in(*each))
+        self.durations = sorted({value for value in found if type(value) is timedelta})
+        """The constant ones, and those that it writes in place."""
+        self.moments = sorted({_moment(at) for at in found if type(at) in (date, datetime)})
+        """Likewise, its dates and times."""
 
     @classmethod
     def of(cls, *apps: App | None) -> "Code":
@@ -229,6 +235,11 @@ class Code:
             }
             - reached
         )
+
+
+def _moment(value: date) -> datetime:
+    moment = value if isinstance(value, datetime) else datetime.combine(value, time())
+    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 
 
 def _is_constant(value: Any) -> bool:

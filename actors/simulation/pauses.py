@@ -5,7 +5,7 @@ So most pauses end at a moment that matters to one actor, and many of them befor
 """
 
 from collections.abc import Iterator
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time
 from random import Random
 
 from ..limits import SECOND_NS
@@ -59,13 +59,14 @@ class Pauses:
         return Advance(min(self.any_pause().seconds, self._quiet_s() // 2))
 
     def seconds_to_a_moment(self, address: Address, code: Code) -> float | None:
-        """The wait for a time that an actor holds, or for a duration of the code away from it."""
+        """The wait for a time in an actor or in the code, or for a duration of the code away from it."""
         rng = self._rng
         now = self._run.scenario.now
         values = self._run.described(*address).values
         moments = [held[-1] for held in values.get(datetime, {}).values() if held[-1].tzinfo]
         for held in values.get(date, {}).values():
             moments.append(datetime.combine(held[-1], time(), UTC))
+        moments += code.moments
         offsets_s = [0.0]
         if rng.random() < 0.5:
             durations_s = _durations_s(code) or PAUSES_S
@@ -93,4 +94,4 @@ class Pauses:
 
 
 def _durations_s(code: Code) -> list[float]:
-    return [duration.total_seconds() for duration in code.constants[timedelta]]
+    return [duration.total_seconds() for duration in code.durations]

@@ -12,10 +12,12 @@ import msgspec
 from ...actors.limits import Limits
 from ...actors.machine.machine import Machine
 from ..builds.build_loader import BuildLoader
+from ..builds.source_warnings import source_warnings
 from ..metrics import recording
 from ..metrics.handler_names import handler_names
 from ..protocol.build_names import Build
 from ..replica import acknowledged
+from ..replica.reporting import reporting
 from ..replica.running_command import RunningCommand
 from ..replica.wiring import Wiring
 from .build_analysis import analyze_app
@@ -74,8 +76,7 @@ def start_logic(
         return machine
 
     analyze_app(app)
-    if notice := _what_the_log_lacks(loader):
-        report({"notice": notice})
+    _report_on_sources(loader, report)
     return Logic(
         Machine(app, limits, seed, position=position.words, figures=figures, load=loader.load),
         loader.offered,
@@ -113,6 +114,14 @@ def _snapshots(
     regular = SnapshotChild(packets, wiring.identity, build.text, child_for("snapshot"))
     interim = SnapshotChild(packets, wiring.identity, build.text, child_for("snapshot"))
     return Snapshots(regular, interim, wiring.counters, wiring.report)
+
+
+def _report_on_sources(loader: BuildLoader, report: Callable[[dict[str, object]], None]) -> None:
+    if notice := _what_the_log_lacks(loader):
+        report({"notice": notice})
+    with reporting("The check of the app's sources"):
+        for warning in source_warnings(loader.app, loader.code):
+            report({"warning": warning})
 
 
 def _what_the_log_lacks(loader: BuildLoader) -> str:

@@ -59,3 +59,14 @@ def test_a_renamed_migration_runs_again_only_if_its_author_says_so(options, depl
         cluster.run_until(lambda: all(each.machine.app.written is again.app for each in cluster))
         assert cluster.ask(1, first.Tally.add()) == 5
         cluster.converge()
+
+
+def test_a_reverted_migration_runs_once_on_all_replicas_when_it_returns():
+    without = FIRST.replace("@migration", "").replace("True", "True, past_migrations='double'")
+    with Cluster(FIRST) as cluster:
+        cluster.ask(1, cluster.build.Tally.add())
+        cluster.upgrade(without)
+        again = cluster.upgrade(FIRST.replace("@migration", "@migration(after_rollback='run')"))
+        all_at_once(cluster, again)
+        assert cluster.ask(1, again.Tally.add()) == 3
+        cluster.converge()

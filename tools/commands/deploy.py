@@ -23,6 +23,7 @@ from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.token_file import ROLES
 from ..deployment.compose import compose_files
 from ..deployment.files import IMAGE_USER, RELEASE_SCRIPT, Deployment, wheels_folder
+from ..deployment.install_project import obstacle_to_installing
 from ..deployment.kubernetes import STORAGE_GIB, KubernetesOptions, Spread, kubernetes_files
 from ..deployment.services import FIX_MEMBERS, services_of
 from ..deployment.systemd import systemd_files
@@ -157,6 +158,7 @@ def deploy(
     if platform != "systemd":
         spare_hosts = names[INITIAL_REPLICAS:]
         deployment = evolve(deployment, spare_hosts=spare_hosts, wheels=wheels_folder())
+        warnings += filter(None, [obstacle_to_installing()])
     if worker is not False:
         found = worker_for(app, worker_module, is_required=wants_worker, warn=warnings.append)
         deployment = evolve(deployment, worker=found)

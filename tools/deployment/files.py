@@ -23,6 +23,7 @@ from .worker import WorkerService
 
 HERE = Path(__file__).parent
 IMAGE_USER = 10001
+IMAGE_PYTHON = "3.13"
 RELEASE_SCRIPT = "release.sh"
 WHEELS = "dist"
 EXTRAS = "age,s3,prometheus"
@@ -125,6 +126,9 @@ class Deployment:
         files["Containerfile"] = files["Containerfile"].replace(
             f"ARG LEFTFOLD={WHEELS}", f"ARG LEFTFOLD={self.wheels}"
         )
+        files["Containerfile"] = files["Containerfile"].replace(
+            f"python:{IMAGE_PYTHON}", f"python:{_project_python()}"
+        )
         settings = self.settings("/data/replica", backups, FROM_ENVIRONMENT, JOINING, **paths)
         secrets = os.path.dirname(paths.get("tokens", ""))
         for service in self.services:
@@ -172,6 +176,14 @@ class Deployment:
 def wheels_folder() -> str:
     """Where this project keeps leftfold's wheels. A build of its pages would empty `dist`."""
     return "wheels" if Path("package.json").exists() else WHEELS
+
+
+def _project_python() -> str:
+    """The version in the project's .python-version, if it has one."""
+    file = Path(".python-version")
+    text = file.read_text(errors="replace") if file.is_file() else ""
+    pinned = re.search(r"^3\.\d+", text, re.MULTILINE)
+    return pinned[0] if pinned else IMAGE_PYTHON
 
 
 def _toml_lines(table: Mapping[str, Any]) -> str:

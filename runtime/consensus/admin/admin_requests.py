@@ -300,6 +300,7 @@ class AdminRequests:
             IS_ELECTION_SET: not self.election_timeout.is_derived,
             "next_id": membership.last_id + 1,
             "build": str(Build.read(active.names)),
+            "build_data": Build.read(active.names).data,
             "withdrawn_build": active.withdrawn,
             "refused_build": active.refused,
             "rules": active.rules,

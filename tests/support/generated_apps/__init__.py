@@ -36,6 +36,7 @@ review_histories.py   adds backfills, careless migrations and the keys of events
 strict/             the releases of a strict app and their mistakes, in another mode
 conversions.py      compares prepared upgrades with direct ones, in a third
 imperfect_values.py  an app of its own, whose values do not quite fit their declared types
+team_histories.py   two branches, reverts and skipped releases, in staging and production
 web_clients.py      HTTP, server-sent events and the JavaScript client, with page.mjs
 programs.py         leftfold's commands, in forks
 

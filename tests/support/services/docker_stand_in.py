@@ -16,14 +16,15 @@ def run(state, arguments):
         case ["compose", "config"]:
             print("name: bank")
         case ["compose", "config" | "ps", *_]:
-            print(*REPLICAS, sep="\n")
+            print(*REPLICAS, *containers.keys() - REPLICAS, sep="\n")
         case ["compose", "build"]:
             state["builds"] += 1
             tags["bank:latest"] = f"{state['code']}/{state['builds']}"
         case ["compose", "up", *words]:
-            containers |= {name: tags["bank:latest"] for name in words if name in REPLICAS}
-        case ["compose", "exec", *_]:
-            pass
+            containers |= {name: tags["bank:latest"] for name in words if name in containers}
+        case ["compose", "exec", *words]:
+            if "--wait" in words and state.get("is_refused"):
+                sys.exit(1)
         case ["ps", *words]:
             print(*(name for name in containers if any(w.endswith(f"={name}") for w in words)))
         case ["inspect", "--format", template, name]:

@@ -28,6 +28,8 @@ def is_held(state, pod):
 
 def reconcile(state):
     pods = state["pods"]
+    if "worker" in state and not state.get("paused"):
+        state["worker"] = state["image"]
     if state["strategy"]["type"] == "RollingUpdate":
         stale = [pod for pod in pods if not (is_held(state, pod) or is_ready(state, pod))]
         pods |= {pod: state["image"] for pod in stale if pods[pod] != BROKEN}
@@ -56,6 +58,15 @@ def run(state, arguments):
     match arguments[2:] if arguments[0] == "--namespace" else arguments:
         case ["apply", "-k", "."]:
             state["strategy"] = state["declared_strategy"]
+        case ["get", "deployment/bank-worker", *_]:
+            print("bank-worker" if "worker" in state else "")
+            return
+        case ["patch", "deployment/bank-worker", *_, patch]:
+            state |= json.loads(patch)["spec"]
+            if state["paused"]:  # Nothing has been applied yet.
+                return
+        case ["exec", *words] if "--wait" in words and state.get("is_refused"):
+            sys.exit(1)
         case ["get", name, *_, path]:
             print(field(state, name, path))
         case ["patch", *_, patch]:

@@ -80,6 +80,7 @@ class Loader:
         known[real.offered.names] = real
         self.app, self.unkept, self.omitted = real.app, real.unkept, real.omitted
         self.offered = evolve(real.offered, rules=build.rules or real.offered.rules)
+        self.code = real.code
         self._known = known
 
     def load(self, record):

@@ -79,3 +79,23 @@ def test_pods_that_all_need_the_release_get_it_by_force(pods):
     assert release(pods, "--force", image="2").returncode == 0
 
     assert images(pods) == ["2"] * 3
+
+
+def test_a_container_of_a_worker_gets_only_an_active_build():
+    assert call(["deploy", "compose", "bank:app", "--no-worker", "--to", "d"]) == 0
+    containers = dict.fromkeys([*docker_stand_in.REPLICAS, "worker"], "1/0")
+    state = {"tags": {}, "builds": 0, "containers": containers}
+
+    assert release(state, code="2", is_refused=True).returncode == 1
+    assert state["containers"]["worker"] == "1/0"
+
+    assert release(state, code="3", is_refused=False).returncode == 0
+    assert state["containers"]["worker"] == "3/2"
+
+
+def test_a_pod_of_a_worker_gets_only_an_active_build(pods):
+    assert release(pods, image="2", worker="1", is_refused=True).returncode == 1
+    assert (images(pods), pods["worker"]) == (["2"] * 3, "1")
+
+    assert release(pods, is_refused=False).returncode == 0
+    assert pods["worker"] == "2"

@@ -6,6 +6,7 @@ import pytest
 
 from leftfold import Actor, App, Rejected, command, timer
 from leftfold.actors.simulation import steps
+from leftfold.actors.simulation.app_code import Code
 from leftfold.actors.simulation.generation import Generator
 from leftfold.actors.simulation.shrinking import shrink
 from leftfold.actors.simulation.steps import CALLERS, Advance, Ask, Setup
@@ -91,3 +92,21 @@ def test_a_scenario_begins_at_now_as_a_folded_does():
     assert Scenario(app, now=now).now == now
     with pytest.raises(TypeError, match="not both"):
         Scenario(app, now=now, time_ns=1)
+
+
+DUE = datetime(2024, 2, 3, tzinfo=UTC)
+
+
+class Invoice(Actor[str]):
+    sent: datetime = DUE
+
+    @command
+    def is_late(self, days: int) -> bool:
+        grace = timedelta(days=2 * 15) + timedelta(days=days)
+        return self.context.now > min(self.sent + grace, DUE, datetime(2024, 1, 1, tzinfo=UTC))
+
+
+def test_times_count_wherever_they_are_written():
+    code = Code.of(App(actors=[Invoice]))
+    assert code.durations == [timedelta(days=30)]
+    assert code.moments == [datetime(2024, 1, 1, tzinfo=UTC), DUE]

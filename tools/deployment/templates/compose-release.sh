@@ -5,6 +5,7 @@
 #   ./release.sh IMAGE    takes one that exists, such as @name:previous
 #
 # A replica that serves is stopped only while all others serve. Each has WAIT_S seconds to get ready.
+# The script fails unless the new build becomes active, and only then restarts the workers.
 # If a release is interrupted, run it again.
 set -eu
 cd "$(dirname "$0")"
@@ -89,6 +90,7 @@ for replica in $ready; do
     restart "$replica"
     wait_for "$replica"
 done
+docker compose exec -T "$replica" leftfold upgrade --wait --timeout "${WAIT_S:-600}" </dev/null ||
+    fail "The new build is not active, so no worker was restarted. $remedy"
 workers=$(echo "$services" | sed -n '/^worker/p')
 [ -z "$workers" ] || restart $workers
-docker compose exec -T "$replica" leftfold upgrade </dev/null

@@ -5,6 +5,7 @@
 #   ./release.sh --force    also replaces several pods at once, if none of them is ready
 #
 # Each pod has WAIT_S seconds to get ready. If a release is interrupted, run it again.
+# The script fails unless the new build becomes active, and only then updates the workers.
 set -eu
 cd "$(dirname "$0")"
 name=@name
@@ -70,6 +71,12 @@ hold_updates() {
     set_strategy '{"type": "RollingUpdate", "rollingUpdate": {"partition": @partition}}'
 }
 
+# A paused deployment keeps its pods when its template changes.
+pause_workers() {
+    [ -z "$(field "deployment/$name-worker" '{.metadata.name}')" ] ||
+        kube patch "deployment/$name-worker" --type merge --patch "{\"spec\": {\"paused\": $1}}" >/dev/null
+}
+
 # The controller creates pods from the new template only during this step.
 replace() {
     echo "Replacing $*."
@@ -96,6 +103,7 @@ case $#:${1:-} in
 esac
 trap 'exit 1' HUP INT TERM
 
+pause_workers true
 kubectl apply -k .
 await is_observed || fail "Kubernetes has not taken up the change to $name."
 revision=$(field "statefulset/$name" '{.status.updateRevision}')
@@ -122,4 +130,6 @@ for pod in $ready; do
     replace "$pod"
     wait_for "$pod"
 done
-kube exec "$name-0" -- leftfold upgrade </dev/null
+kube exec "$name-0" -- leftfold upgrade --wait --timeout "${WAIT_S:-600}" </dev/null ||
+    fail "The new build is not active, so no worker was updated. Correct the cause or go back, and run this again."
+pause_workers false

@@ -401,8 +401,8 @@ def _compare(outputs: list[WorkerOutput], conversion: Conversion, result: Upgrad
         result.rules = active["rules"]
         schema = decode(next(lines[0], b"{}"))
         result.has_begun = True
-        findings = compare(active["schema"], schema["schema"])
-        result.findings = [with_rename_kept(each, active["schema"]) for each in findings]
+        schemas = active["schema"], schema["schema"]
+        result.findings = [with_rename_kept(each, *schemas) for each in compare(*schemas)]
         now, was = (_begun(read_answers(takewhile(b"\n".__ne__, side))) for side in lines)
     with progress("comparing", last - first + 1, "entries") as advance:
         for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):

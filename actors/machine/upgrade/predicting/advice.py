@@ -41,7 +41,7 @@ def warn_of_broken_methods(old: App, new: App) -> None:
             if _is_declared_gone(change.id, old, new):
                 continue
             now = (new.commands | new.queries).get(change.id, was)
-            sentence = with_rename_kept(change, old.shared_schema()).sentence
+            sentence = with_rename_kept(change, old.shared_schema(), new.shared_schema()).sentence
             warn(
                 "W206",
                 f"The new build breaks older clients. {sentence.removesuffix('.')}",

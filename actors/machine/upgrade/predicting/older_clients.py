@@ -38,17 +38,20 @@ def client_warnings(old: Schema, new: Schema) -> list[Incompatibility]:
     return [Incompatibility("message", int(id), False, sentence) for sentence, id in found.items()]
 
 
-def with_rename_kept(finding: Incompatibility, old: Schema) -> Incompatibility:
+def with_rename_kept(finding: Incompatibility, old: Schema, new: Schema) -> Incompatibility:
     """Correct the advice for a reverted rename. A `Was` in the other direction would change the name
     under which messages carry the field. The original sentence can reach a log, so it has to stay."""
     owner, _, name = finding.lost_field.rpartition(" ")[2].rpartition(".")
-    messages = (body for body in old["messages"].values() if body["name"] == owner)
-    body = old["classes"].get(owner) or next(messages, None)
-    for field in body["fields"] if body else ():
-        oldest = names_of(field)[-1]
-        if field["name"] == name and f"annotate {oldest} with" in finding.sentence:
-            return evolve(finding, sentence=_reverted_rename(owner, name, oldest))
+    field = _fields_of(old, owner).get(name) if finding.kind == "message" else None
+    if field and "was" in field and field["was"][-1] in _fields_of(new, owner):
+        return evolve(finding, sentence=_reverted_rename(owner, name, field["was"][-1]))
     return finding
+
+
+def _fields_of(schema: Schema, owner: str) -> dict[str, Schema]:
+    messages = (body for body in schema["messages"].values() if body["name"] == owner)
+    body = schema["classes"].get(owner) or next(messages, None)
+    return {field["name"]: field for field in body["fields"]} if body else {}
 
 
 def _reverted_rename(owner: str, name: str, oldest: str) -> str:

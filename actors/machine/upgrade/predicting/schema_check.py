@@ -78,7 +78,7 @@ def check_saved(schema: Schema) -> None:
 def findings_for(old: Schema, app: App) -> list[Incompatibility]:
     """What a cluster with the saved schema would make of this App, which has that schema's ids."""
     findings = _by_strict_rules(old, app) if app.strict_releases else _by_frozen_rules(old, app)
-    findings = (with_rename_kept(finding, old) for finding in findings)
+    findings = (with_rename_kept(finding, old, app.shared_schema()) for finding in findings)
     return [*findings, *_changed_keys(old, full_schema(app)), *_conversion_findings(old, app)]
 
 
@@ -115,7 +115,10 @@ def _by_strict_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
             continue
         breaks = kind == "actor" or id in stored or problem.harm is not Harm.DROPPED
         subject = was["name"].replace(":reply", "'s reply")
-        yield Incompatibility(kind, id, breaks, f"{about(subject, str(problem))}; {remedy}.")
+        sentence = f"{about(subject, str(problem))}; {remedy}."
+        yield Incompatibility(
+            kind, id, breaks, sentence, problem.subject if problem.is_loss else ""
+        )
     yield from faulty_upcasters(old, app)
     yield from repeated_migrations(app, old.get("ids", {}), applied_migrations(old))
     yield from _deleted_migrations(old, app)

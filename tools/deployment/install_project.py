@@ -1,0 +1,90 @@
+"""Installs the project in the current directory into this environment, as the project declares it.
+
+    python -m leftfold.tools.deployment.install_project libraries TOOLS
+    python -m leftfold.tools.deployment.install_project code TOOLS
+
+The Containerfile runs both steps. The first reads only the declarations, so that a change of code does
+not repeat it. The second installs the project's own packages as editable, so that each module exists
+once. TOOLS is a folder for uv, which stays out of the image.
+"""
+
+import os
+import subprocess
+import sys
+import sysconfig
+import tomllib
+from pathlib import Path
+from typing import Any
+
+PYPROJECT, UV_LOCK, REQUIREMENTS = Path("pyproject.toml"), Path("uv.lock"), Path("requirements.txt")
+OTHER_LOCKS = "poetry.lock", "pdm.lock", "Pipfile.lock", "pylock.toml"
+UV = "uv>=0.9,<1"
+
+
+def obstacle_to_installing() -> str:
+    """Why an image would not get the libraries that the project declares; empty if it would."""
+    if UV_LOCK.exists() or REQUIREMENTS.exists():
+        return ""
+    if lock := next(filter(os.path.exists, OTHER_LOCKS), None):
+        return f"An image cannot install {lock}: export it to {REQUIREMENTS} before each build."
+    try:
+        sources = _declared().get("tool", {}).get("uv", {}).get("sources", {})
+    except ValueError as error:
+        return f"{PYPROJECT} is not valid TOML: {error}."
+    # pip would fetch other people's packages of the same names.
+    if sources.keys() - {"leftfold"}:
+        return f"{PYPROJECT} has [tool.uv.sources], but there is no {UV_LOCK}: run `uv lock`."
+    return ""
+
+
+def install_libraries(tools: Path) -> None:
+    """The first step."""
+    if obstacle := obstacle_to_installing():
+        raise SystemExit(obstacle)
+    tools.mkdir(exist_ok=True)
+    if UV_LOCK.exists():
+        _pip("--target", str(tools), UV)
+        _sync(tools, "--no-install-local")
+    elif REQUIREMENTS.exists():
+        _pip("--requirement", str(REQUIREMENTS))
+    elif dependencies := _declared().get("project", {}).get("dependencies"):
+        _pip(*dependencies)
+
+
+def install_code(tools: Path) -> None:
+    """The second step."""
+    if UV_LOCK.exists():
+        _sync(tools)
+    elif "build-system" in _declared():
+        _pip("--editable", ".")
+    if Path("src").is_dir():  # A project need not be a package to have this layout.
+        Path(sysconfig.get_path("purelib"), "project-src.pth").write_text(f"{Path.cwd() / 'src'}\n")
+
+
+def _declared() -> dict[str, Any]:
+    declared = tomllib.loads(PYPROJECT.read_text("utf-8")) if PYPROJECT.exists() else {}
+    is_leftfold = declared.get("project", {}).get("name") == "leftfold"
+    return {} if is_leftfold else declared
+
+
+def _pip(*arguments: str) -> None:
+    _run(sys.executable, "-P", "-m", "pip", "install", "--no-cache-dir", *arguments)
+
+
+def _sync(tools: Path, *options: str) -> None:
+    """leftfold and its extras are installed already, from the wheels."""
+    _run(
+        *(str(tools / "bin/uv"), "sync", "--frozen", "--all-packages", "--no-default-groups"),
+        *("--inexact", "--no-install-package", "leftfold", "--python", sys.executable),
+        *("--no-cache", "--compile-bytecode", *options),
+    )
+
+
+def _run(*command: str) -> None:
+    if code := subprocess.call(command, env=os.environ | {"UV_PROJECT_ENVIRONMENT": sys.prefix}):
+        raise SystemExit(code)
+
+
+if __name__ == "__main__":
+    step, folder = sys.argv[1:]
+    {"libraries": install_libraries, "code": install_code}[step](Path(folder))
