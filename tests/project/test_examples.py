@@ -22,6 +22,7 @@ import sharded_shop
 from browsers.chromium import browser
 from documentation.manual import PAGE, Reader, Step, assert_same, steps_of
 from fix_engines.peers import SocketPeer
+from imported_modules import imports_undone
 from paths import ROOT
 from processes.replica import shm_leftovers, wait_until
 from processes.turns import CLUSTER_TURNS
@@ -253,8 +254,17 @@ def test_the_tutorial(reader: Reader):
 @follows("actors", "testing", "modeling")
 def test_plain_actors(reader: Reader):
     reader.follow(until="# test_release.py")
-    shutil.copy("market.py", "market_before.py")
+    Path("released").mkdir()
+    shutil.copy("market.py", "released")
     reader.follow()
+
+
+@follows("teams")
+def test_a_team(reader: Reader):
+    with imports_undone():
+        reader.follow()
+    reader.unused -= {"__init__", "bookings", "migrations"}  # The App's module imports them.
+    assert open_history(Path("staging-data")).identity.app == "stays.app:app"
 
 
 @pytest.mark.campaign

@@ -158,7 +158,9 @@ def show(app: str, /, *, json: bool = False) -> None:
 
 def _findings(old: Schema, app: App, name: str) -> list[Incompatibility]:
     new, code = app.shared_schema(), code_of(app.written, name)
-    findings = [*findings_for(old, app), *client_warnings(old, new)]
+    findings = findings_for(old, app)
+    said = {finding.sentence for finding in findings}
+    findings += (each for each in client_warnings(old, new) if each.sentence not in said)
     findings += (
         Incompatibility("app", 0, False, each) for each in source_warnings(app.written, code)
     )

@@ -126,9 +126,12 @@ def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Ite
         where = f"{record['index']}.{record['ordinal']}"
         differs = record["code"] in (Code.DIFFERENT, Code.DIFFERENT_STATES)
         what = f"at {where}" if differs else f"{record['handler']} failed at {where}"
+        code = record["code"]
+        if new and code == Code.DIFFERENT_STATES:  # The next entry usually settles the state.
+            code = f"{Code.DIFFERENT} once all have the leader's state, {code} until then"
         yield (
             f"{record['actor']} {record['key']!r} is quarantined: {what}: {one_line(record['error'])} "
-            f"({record['code']})"
+            f"({code})"
         )
     if count > len(records):
         yield f"{count - len(records)} more actors are quarantined."

@@ -131,6 +131,8 @@ class _Walk:
                 f"Messages now carry {owner}.{now[0]} as {now[-1]}, but older clients know it as "
                 f"{was[-1]}. {remedy}, unless no such client is left."
             )
+        elif was[0] not in now and now[0] in was:
+            yield _reverted_rename(owner, was[0], now[0])
 
     def _types(self, old: Type, new: Type, where: str) -> Iterator[str]:
         pairs = list(FieldComparison(self._old, self._new).pairs(old, new))
