@@ -26,6 +26,7 @@ class SlotType(IntEnum):
     SUBSCRIBE = 6
     UNSUBSCRIBE = 7
     PING = 8
+    RECALL = 9
     WELCOME = 16
     REPLY = 17
     ANSWER = 18
@@ -40,6 +41,7 @@ class SlotType(IntEnum):
     PROOF = 27
     SECRET = 28
     PROGRESS = 29
+    QUEUED = 30
     # Between the processes of a replica. runtime/protocol/slots.h defines these and the later ones;
     # they are here only because `leftfold.actors.testing` has released them. Add none.
     ENTRY = 32

@@ -164,7 +164,11 @@ class Consensus:
         job_batch = time_entries.due_job_batch(now_ns) if time_entries.jobs.is_offered else b""
         takes_all = housekeeping or self.skips.is_stalled or bool(job_batch)
         self.ingress.ring.want(self.ingress.wanted_bytes(now_ns, takes_all=takes_all))
-        if rings.inputs.ready() & INGRESS and self._takes_clients:
+        if self.ingress.admission.is_queueing:
+            has_requests = self.ingress.is_queue_due(now_ns)
+        else:
+            has_requests = rings.inputs.ready() & INGRESS
+        if has_requests and self._takes_clients:
             done += self._take_ingress(now_ns)
         if now_ns >= time_entries.due_ns:
             done += time_entries.propose(now_ns)
@@ -195,6 +199,7 @@ class Consensus:
         self.term.keep_time(now_ns)
         self.watchdog.check_logic(now_ns, is_serving=lifecycle.serving)
         self.watchdog.check_disk(now_ns)
+        self.ingress.poll(now_ns)
         self.proposer.measure_memory(now_ns)
         if not lifecycle.is_alone:
             if lifecycle.serving:  # Until then, this replica must repair a difference itself.
@@ -231,7 +236,7 @@ class Consensus:
         return min(self.next_housekeeping_ns, self.time_entries.jobs.wake_ns or NEVER_NS)
 
     def sleep_ns(self) -> int:
-        """The time until the next tick, housekeeping, timer of an actor or group commit.
+        """The time until the next tick, housekeeping, timer, group commit or turn of the queue.
 
         Everything else that the process waits for comes through a ring, such as logic's report that
         it has applied a TIME entry.
@@ -365,7 +370,7 @@ class Consensus:
             self.proposer.measure_memory(now_ns)
             if self.memory.is_paced:
                 count_max = max(0, self.memory.commands_max - self.proposer.proposals.commands)
-        split = self.ingress.take(is_stalled=is_stalled, count_max=count_max)
+        split = self.ingress.take(now_ns, is_stalled=is_stalled, count_max=count_max)
         if split is None:
             self.rings.no_room = True
             return 0

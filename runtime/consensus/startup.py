@@ -32,12 +32,15 @@ from ..replica.config import IN_FLIGHT_ENTRIES_MAX, NS_PER_S, SLOT_SHARE, Replic
 from ..replica.duty_cycle import SLEEP_NS_MAX, Ends
 from ..replica.identity import Identity
 from ..replica.memory_use import MemoryGauge
+from ..replica.request_costs import RequestCosts
 from ..replica.running_command import RunningCommand
 from ..replica.topology import JOURNAL, LOGIC, RINGS
 from ..replica.wiring import Wiring
 from .admin.admin_replies import AdminReplies
 from .admin.admin_requests import AdminRequests
 from .admin.skips import Skips, skips_to_write
+from .admission.admission import Admission
+from .admission.headroom import Headroom
 from .admission.ingress import Ingress
 from .admission.memory_room import MemoryRoom
 from .compaction.forgetting_schedule import ForgettingSchedule
@@ -251,6 +254,7 @@ class Startup:
             send,
             memory,
             upgrades,
+            self._admission(feed, output_checks),
         )
         counters.counters["snapshot_index"].set(snapshot)
         counters.counters["log_first_index"].set(recovered.first)
@@ -384,6 +388,11 @@ class Startup:
         peers.windows = Windows(raft, peers.network, config.limits, tick_ns)
         peers.repair = StateRepair(raft, peers, peers.network, journal, snapshots, report)
         return peers
+
+    def _admission(self, feed: LogicFeed, output_checks: OutputChecks) -> Admission:
+        costs = self.running_command and RequestCosts(self.running_command.costs)
+        headroom = Headroom(feed.raft, output_checks.peers_applied)
+        return Admission(costs, feed, headroom, self.producers["send"], self.counters)
 
     def _initial_members(self) -> Mapping[int, str]:
         """The peer addresses of the initial members. A replica that started alone is the only

@@ -76,6 +76,7 @@ static uint32_t needs_of(const struct gateway_limits *limits, const uint8_t *fra
     case WIRE_OPEN: /* Its key is the caller. */
         return wire_u16(frame + WIRE_KEY_LENGTH_AT) ? RIGHT_CALLERS : 0;
     case WIRE_CLOSE:
+    case WIRE_RECALL:
         return 0;
     case WIRE_SUBSCRIBE: { /* A caller follows the key; the other flags ask for private events. */
         uint32_t key_bytes = wire_u16(frame + WIRE_SUBSCRIBE_KEY_LENGTH_AT);

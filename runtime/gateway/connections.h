@@ -223,6 +223,7 @@ struct connection {
     uint8_t reads_parts;                 /* it gets large answers */
     uint8_t reads_roster;                /* it gets each new ROSTER */
     uint8_t reads_progress;              /* it gets PROGRESS while it has subscriptions */
+    uint8_t reads_queued;                /* it gets QUEUED */
     uint8_t has_challenged;              /* its first HELLO held a challenge */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */

@@ -51,6 +51,13 @@ static void route_answer(struct gateway *gateway, const uint8_t *slot)
         routes_unbind(&gateway->routes, route);
 }
 
+static void route_queued(struct gateway *gateway, const uint8_t *slot)
+{
+    const struct route *route = routes_find(&gateway->routes, slot + WIRE_SESSION_OFFSET);
+    if (route && gateway->connections[route->connection].reads_queued)
+        connection_send(gateway, &gateway->connections[route->connection], slot, WIRE_QUEUED_BYTES);
+}
+
 struct fan { struct gateway *gateway; const uint8_t *slot; };
 
 static void fan_to(void *context, uint32_t number)
@@ -204,6 +211,11 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
             if (wire_length(slot) < WIRE_REFUSED_BYTES)
                 return -1;
             route_answer(gateway, slot);
+            break;
+        case WIRE_QUEUED:
+            if (wire_length(slot) != WIRE_QUEUED_BYTES)
+                return -1;
+            route_queued(gateway, slot);
             break;
         case WIRE_EVENT:
             if (deliver_event(gateway, slot, size) != 0)

@@ -75,6 +75,7 @@ static void pong(struct gateway *gateway, struct connection *connection, const u
     connection->reads_details |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_DETAILS) != 0;
     connection->reads_parts |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PARTS) != 0;
     connection->reads_progress |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PROGRESS) != 0;
+    connection->reads_queued |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_QUEUED) != 0;
     if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_SECRET)
         send_secret(gateway, connection);
     if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_ROSTER) {

@@ -38,7 +38,7 @@ static int take_run(struct entry_io *io)
     }
     io->run_bytes = bytes;
     io->done_bytes = io->done_count = 0;
-    io->started_ns = io->calls->monotonic_ns();
+    io->started_ns = io->entry_started_ns = io->calls->monotonic_ns();
     return 1;
 }
 
@@ -89,6 +89,13 @@ static int end_run(struct entry_io *io)
     return written < 0 ? ENTRY_IO_BROKEN : written ? ENTRY_IO_DONE : ENTRY_IO_APPLIED;
 }
 
+static void note_cost(struct entry_io *io)
+{
+    int64_t now_ns = io->calls->monotonic_ns();
+    request_costs_applied(io->costs, io->source.index, io->source.body, io->source.body_bytes, io->entry_started_ns, now_ns);
+    io->entry_started_ns = now_ns;
+}
+
 int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
 {
     set(io->running, 0);
@@ -100,6 +107,8 @@ int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
         if (written != 1)
             return written < 0 ? ENTRY_IO_BROKEN : ENTRY_IO_EGRESS;
     }
+    if (io->costs)
+        note_cost(io);
     uint64_t slot_bytes = WIRE_ENTRY_BYTES + wire_padded((uint32_t)io->source.body_bytes);
     io->passed_bytes += slot_bytes;
     io->done_bytes += slot_bytes;

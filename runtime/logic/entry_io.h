@@ -12,6 +12,7 @@
 #pragma once
 #include "../../actors/machine/entry_source.h"
 #include "function_table.h"
+#include "request_costs.h"
 #endif
 
 #define ENTRY_IO_ENTRIES_MAX 64 /* of a fast-path run */
@@ -30,6 +31,7 @@ struct entry_io {
     uint64_t *acknowledged;                   /* see runtime/replica/acknowledged.py; may be NULL */
     uint64_t *apply_ns;                       /* a histogram; NULL: nothing is counted */
     uint64_t *entries, *applied_index, *apply_used_bytes; /* counters, updated with it */
+    struct request_costs *costs;              /* learns the time of each entry; may be NULL */
     uint32_t has_peers;                       /* if so, the digest after each entry is reported */
     uint64_t passed_bytes_max;
     /* set before the machine's loop */
@@ -45,7 +47,7 @@ struct entry_io {
     const uint8_t *run;
     uint64_t run_bytes, done_bytes, done_count;
     uint64_t silent_count; /* entries in a row that no client waited for */
-    int64_t started_ns;
+    int64_t started_ns, entry_started_ns;
 };
 
 /* Set the functions of `source`. */

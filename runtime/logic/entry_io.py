@@ -9,6 +9,7 @@ from attrs import define, field
 from ...actors.machine.machine import Machine
 from ...shm import Consumer, Counters, Producer, Waiter, monotonic_ns
 from .._native import ffi, lib
+from ..replica.request_costs import RequestCosts
 from ..replica.running_command import RUNNING
 from ..replica.shm_functions import SHM_TABLE
 
@@ -36,6 +37,7 @@ class EntryIO:
     has_peers: bool
     acknowledged: memoryview
     """The word of acknowledged.py."""
+    costs: RequestCosts
     io: "CData" = field(init=False, repr=False)
     source: int = field(init=False)
     """The address of `io`, for the machine."""
@@ -46,7 +48,7 @@ class EntryIO:
         io = self.io = ffi.new("struct entry_io *")
         self.source = int(ffi.cast("uintptr_t", io))
         lib.entry_io_open(io)
-        io.calls = SHM_TABLE
+        io.calls, io.costs = SHM_TABLE, self.costs.table
         for name in ("apply", "egress", "applied"):
             setattr(io, name, ffi.cast("struct ring_end *", getattr(self, name).handle))
         io.run_bytes_max, io.egress_bytes_max = self.run_bytes_max, self.egress.capacity // 4

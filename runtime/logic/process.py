@@ -65,6 +65,7 @@ from ..protocol.slots import pieces
 from ..replica.acknowledged import Acknowledged
 from ..replica.duty_cycle import Ends
 from ..replica.reporting import reporting
+from ..replica.request_costs import RequestCosts
 from ..replica.running_command import (
     APPLYING,
     BUILD_ENTRY,
@@ -186,10 +187,12 @@ class Logic:
     _progress: bytearray = field(factory=bytearray, init=False)
     """The slots that tell consensus about this run. They go in one write, because each write wakes
     consensus, which may take logic's core."""
+    _request_costs: RequestCosts = field(init=False)
     _entry_io: EntryIO = field(init=False)
     _preparer: Preparer = field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self._request_costs = RequestCosts(self.running_command.costs)
         self._entry_io = EntryIO(
             self.apply,
             self.egress,
@@ -199,6 +202,7 @@ class Logic:
             self.running_command.words,
             self.has_peers,
             self.acknowledged,
+            self._request_costs,
         )
         self.quarantine_reports = QuarantineReports(
             self.counters.counters["quarantined"], self.report
@@ -397,6 +401,8 @@ class Logic:
             self.jobs.applied(self.machine, began_ns, len(egress), may_lead=may_lead)
         elif is_time and self.machine.fired and not tag & slots.REPLAY:
             self._progress += self.timer_pacer.applied(self.machine, began_ns, self.clock_ns())
+        if entry.kind == EntryKind.COMMANDS and not tag & slots.REPLAY:
+            self._request_costs.applied(entry.index, body, began_ns, self.clock_ns())
         if is_checked:
             self.replay_digests.after(entry, body, self.machine.digest, self.machine.app)
             if self.replay_digests.verdict is not self.verdict:
@@ -576,10 +582,11 @@ class Logic:
                 yield kind, tag, slot
             elif not self.verdict.is_wrong:  # Otherwise the client retries after our restart.
                 part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
-                hold = self.long_polls.hold
+                hold, began_ns = self.long_polls.hold, self.clock_ns()
                 answers, done = self.query_guard.answer(self.machine, run, part_bytes, hold)
                 if answers:
                     self._write(self.egress, answers)
+                self._request_costs.answered(run[:done], began_ns, self.clock_ns())
                 self._collect(done)
             run = run[done:]
 

@@ -65,6 +65,7 @@ _SCHEMAS = {
         counters=(
             *("commands", "refused", "entries", "commit_index", "applied_index", "term"),
             *("snapshot_index", "log_first_index", "restart_estimate_ms", "role", "leader"),
+            *("requests_queued", "requests_recalled", "overloaded_s"),
             *("logic_lag_ms", "logic_stalled", "disk_stalled", "disk_full"),
             *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
             *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),

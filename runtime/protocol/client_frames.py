@@ -48,6 +48,8 @@ READS_PROGRESS = 0x800
 """The client wants Progress for its subscriptions."""
 DETACH = 1
 """The tag of an UNSUBSCRIBE that frees its session's route."""
+READS_QUEUED = 0x400
+"""The client wants Queued while its requests wait for admission."""
 ANY_CLUSTER = bytes(16)
 LAST_REQUEST_MAX = 1 << 62
 """No session gets this far, and a client's signed 64-bit numbers can still count on from it."""
@@ -71,6 +73,8 @@ UNSUBSCRIBE = Struct("<IHH16sQ")
 ROSTER = Struct("<IHHQQQ")
 SECRET = Struct("<IHH8s32s")
 PROGRESS = Struct("<IHHQII")
+QUEUED = Struct("<IHH16sIII4x")
+RECALL = Struct("<IHH16sQQ")
 
 Position: TypeAlias = tuple[int, int, int]
 """The position of an event: the log index of its entry, the ordinal of the command in the entry,
@@ -226,11 +230,26 @@ class Progress:
 
 
 @define
+class Queued:
+    """The session's requests wait for admission, and can be recalled. Older replicas send none."""
+
+    session: bytes
+    waited_ms: int
+    """How long the oldest of them has waited."""
+    service_ms: int
+    """How long a request takes once it is admitted."""
+    overloaded_ms: int
+    """How long the leader has had more requests than it can serve; 0 during a pause."""
+    is_paused: bool
+    """Whether nothing is being served, as during a migration."""
+
+
+@define
 class Refused:
     """The replica did not add the request to the log.
 
     `reason` is 1 not leader, 2 not ready, 3 disk full, 4 draining, 5 memory full, 7 the client
-    has yet to read earlier large answers.
+    has yet to read earlier large answers, 8 it has recalled the request.
     """
 
     reason: int
@@ -289,6 +308,7 @@ Frame: TypeAlias = (
     | Subscribed
     | Lost
     | Progress
+    | Queued
     | Refused
     | Error
     | Pong
@@ -370,6 +390,9 @@ def decode(frame: bytes) -> Frame:
             return Lost(session, request, (floor[0], floor[1], floor[2]), bool(tag & 1))
         case SlotType.PROGRESS:
             return Progress(PROGRESS.unpack_from(frame)[3:])
+        case SlotType.QUEUED:
+            _, _, _, session, waited_ms, service_ms, overloaded_ms = QUEUED.unpack_from(frame)
+            return Queued(session, waited_ms, service_ms, overloaded_ms, bool(tag & 1))
         case SlotType.REFUSED:
             _, _, _, session, request = REFUSED.unpack_from(frame)
             hint = frame[REFUSED.size :].decode(errors="replace")
@@ -397,6 +420,7 @@ FIXED_BYTES: dict[int, int] = {
     SlotType.SUBSCRIBED: SUBSCRIBED.size,
     SlotType.EVENTS_LOST: EVENTS_LOST.size,
     SlotType.PROGRESS: PROGRESS.size,
+    SlotType.QUEUED: QUEUED.size,
     SlotType.REFUSED: REFUSED.size,
     SlotType.ERROR: HEADER.size,
     SlotType.PONG: PING.size,
@@ -431,13 +455,19 @@ def secret_frame(secret: Secret) -> bytes:
 
 
 def greeting(
-    cluster_id: bytes = ANY_CLUSTER, token: str | bytes = "", *, reads_secret: bool = False
+    cluster_id: bytes = ANY_CLUSTER,
+    token: str | bytes = "",
+    *,
+    reads_secret: bool = False,
+    reads_queued: bool = False,
 ) -> bytes:
     """HELLO, and then the features that this client supports. They are in the tag of a PING, which
     older gateways ignore."""
     features = READS_DETAILS | READS_PARTS | READS_ROSTER | READS_PROGRESS
     if reads_secret:
         features |= READS_SECRET
+    if reads_queued:
+        features |= READS_QUEUED
     return hello(cluster_id, token) + PING.pack(PING.size, SlotType.PING, features, 0)
 
 
@@ -519,6 +549,12 @@ def detach(session: bytes) -> bytes:
     """Free the gateway's route from the session to this connection. The session itself stays. To an
     older gateway, this ends a subscription that does not exist."""
     return UNSUBSCRIBE.pack(UNSUBSCRIBE.size, SlotType.UNSUBSCRIBE, DETACH, session, 0)
+
+
+def recall(kind: SlotType, session: bytes, first: int, last: int = LAST_REQUEST_MAX) -> bytes:
+    """Have the commands or queries with these numbers refused, if they still wait for admission.
+    An older gateway would hang up, so send it only on a connection that has brought Queued."""
+    return RECALL.pack(RECALL.size, SlotType.RECALL, kind, session, first, last)
 
 
 def ping(number: int) -> bytes:

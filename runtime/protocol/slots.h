@@ -21,6 +21,7 @@ enum wire_type {
     WIRE_SUBSCRIBE = 6,
     WIRE_UNSUBSCRIBE = 7,
     WIRE_PING = 8,
+    WIRE_RECALL = 9,
     WIRE_WELCOME = 16,
     WIRE_REPLY = 17,
     WIRE_ANSWER = 18,
@@ -35,6 +36,7 @@ enum wire_type {
     WIRE_PROOF = 27,
     WIRE_SECRET = 28,
     WIRE_PROGRESS = 29,
+    WIRE_QUEUED = 30,
     /* between the processes of a replica */
     WIRE_ENTRY = 32,
     WIRE_HARD_STATE = 33,
@@ -95,7 +97,9 @@ enum refusal_reason {
      * this: a client with a session gets REFUSED_NOT_LEADER, and resends. */
     REFUSED_DEPOSED = 6,
     /* The gateway has dropped a large answer, because the client has yet to read earlier ones. */
-    REFUSED_ANSWERS_UNREAD = 7
+    REFUSED_ANSWERS_UNREAD = 7,
+    /* The client has recalled the request while it waited for admission. */
+    REFUSED_OVERLOADED = 8
 };
 
 /* The kinds of log entries; EntryKind in actors/protocol/slot_layout.py says what each does to the state. */
@@ -140,6 +144,8 @@ enum {
     WIRE_HELLO_BYTES = 32,     /* then the token, if the client has one */
     WIRE_WELCOME_BYTES = 40,
     WIRE_PING_BYTES = 16,
+    WIRE_RECALL_BYTES = 40,
+    WIRE_QUEUED_BYTES = 40,
     WIRE_ENTRY_BYTES = 40,
     WIRE_HARD_STATE_BYTES = 32,
     WIRE_PERSISTED_BYTES = 32,
@@ -178,6 +184,8 @@ enum {
     WIRE_READS_ROSTER = 0x2000,  /* likewise: it wants the ROSTER, now and whenever it changes */
     WIRE_READS_SECRET = 0x1000,  /* likewise: it wants the SECRET for its token */
     WIRE_READS_PROGRESS = 0x800, /* likewise: it wants PROGRESS for its subscriptions */
+    WIRE_READS_QUEUED = 0x400,   /* likewise: it wants QUEUED while its requests wait for admission */
+    WIRE_RECALL_LAST_AT = 32,
     WIRE_ROSTER_LEADER_AT = 16,
     WIRE_ROSTER_BYTES_MAX = 2048,
     WIRE_DETACH = 1,             /* the tag of an UNSUBSCRIBE that frees its session's route */

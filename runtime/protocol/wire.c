@@ -12,6 +12,7 @@ static const struct { uint16_t bytes; uint8_t exact; } CLIENT_FRAMES[WIRE_CONTRO
     [WIRE_SUBSCRIBE] = {WIRE_SUBSCRIBE_BYTES, 0},
     [WIRE_UNSUBSCRIBE] = {WIRE_UNSUBSCRIBE_BYTES, 1},
     [WIRE_PING] = {WIRE_PING_BYTES, 1},
+    [WIRE_RECALL] = {WIRE_RECALL_BYTES, 1},
     [WIRE_CONTROL] = {WIRE_COMMAND_BYTES, 0},
 };
 
@@ -80,47 +81,58 @@ int wire_fold(struct wire_fold *f)
     return 1;
 }
 
-int wire_split_ingress(struct wire_split *s)
+void wire_split_begin(struct wire_split *s)
 {
     s->consumed_bytes = s->body_bytes = s->body_count = 0;
     s->queries_bytes = s->queries_count = s->controls_bytes = s->drain = 0;
+}
+
+int wire_split_slot(struct wire_split *s, const uint8_t *slot, uint64_t size)
+{
+    switch (wire_type(slot)) {
+    case WIRE_OPEN:
+    case WIRE_COMMAND:
+    case WIRE_CLOSE:
+        if (size > s->body_bytes_max - s->body_bytes || s->body_count == s->body_count_max)
+            return 0;
+        memcpy(s->body + s->body_bytes, slot, size);
+        s->body_bytes += size;
+        s->body_count++;
+        return 1;
+    case WIRE_QUERY:
+    case WIRE_SUBSCRIBE:
+        if (size > s->queries_bytes_max - s->queries_bytes)
+            return 0;
+        memcpy(s->queries + s->queries_bytes, slot, size);
+        s->queries_bytes += size;
+        s->queries_count++;
+        return 1;
+    case WIRE_CONTROL:
+        if (size > s->controls_bytes_max - s->controls_bytes)
+            return 0;
+        memcpy(s->controls + s->controls_bytes, slot, size);
+        s->controls_bytes += size;
+        return 1;
+    case WIRE_DRAIN:
+        s->drain = 1;
+        return 1;
+    case WIRE_RECALL: /* Nothing is queued, so it comes too late. */
+    case WIRE_PADDING:
+        return 1;
+    default:
+        return -1;
+    }
+}
+
+int wire_split_ingress(struct wire_split *s)
+{
+    wire_split_begin(s);
     while (s->consumed_bytes < s->run_bytes && !s->drain) {
         const uint8_t *slot = s->run + s->consumed_bytes;
         uint64_t size = wire_slot_bytes(slot, s->run_bytes - s->consumed_bytes);
-        if (size == 0)
-            return -1;
-        switch (wire_type(slot)) {
-        case WIRE_OPEN:
-        case WIRE_COMMAND:
-        case WIRE_CLOSE:
-            if (size > s->body_bytes_max - s->body_bytes || s->body_count == s->body_count_max)
-                return 0;
-            memcpy(s->body + s->body_bytes, slot, size);
-            s->body_bytes += size;
-            s->body_count++;
-            break;
-        case WIRE_QUERY:
-        case WIRE_SUBSCRIBE:
-            if (size > s->queries_bytes_max - s->queries_bytes)
-                return 0;
-            memcpy(s->queries + s->queries_bytes, slot, size);
-            s->queries_bytes += size;
-            s->queries_count++;
-            break;
-        case WIRE_CONTROL:
-            if (size > s->controls_bytes_max - s->controls_bytes)
-                return 0;
-            memcpy(s->controls + s->controls_bytes, slot, size);
-            s->controls_bytes += size;
-            break;
-        case WIRE_DRAIN:
-            s->drain = 1;
-            break;
-        case WIRE_PADDING:
-            break;
-        default:
-            return -1;
-        }
+        int taken = size ? wire_split_slot(s, slot, size) : -1;
+        if (taken != 1)
+            return taken;
         s->consumed_bytes += size;
     }
     return 0;
@@ -156,7 +168,7 @@ int wire_refuse(struct wire_refusal *r)
                 memcpy(to + WIRE_REFUSED_BYTES, r->text, length - WIRE_REFUSED_BYTES);
             r->refused_bytes += padded;
             r->refused_count++;
-        } else if (type != WIRE_PADDING) {
+        } else if (type != WIRE_PADDING && type != WIRE_RECALL) {
             return -1;
         }
         r->consumed_bytes += size;

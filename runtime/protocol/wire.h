@@ -128,6 +128,11 @@ struct wire_tally {
 int64_t wire_tally_frames(struct wire_tally *tally, const uint8_t *frames, uint64_t bytes);
 
 #ifndef CFFI_CDEF
+/* The steps of wire_split_ingress. The second returns 1, 0 if the slot does not fit, or -1 if it is
+ * of a wrong type. */
+void wire_split_begin(struct wire_split *separation);
+int wire_split_slot(struct wire_split *separation, const uint8_t *slot, uint64_t size);
+
 /* The offsets of the index in an ENTRY, a REPLY and an append reply, and of its success flag. */
 enum { WIRE_ENTRY_INDEX_AT = 8, WIRE_REPLY_INDEX_AT = 32, RAFT_REPLY_INDEX_AT = 32, RAFT_REPLY_SUCCESS_AT = 56 };
 

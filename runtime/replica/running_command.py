@@ -7,6 +7,8 @@ logic dies, the file still names what it was running.
 
 The supervisor writes the word OVERDUE, the gateway GATEWAY_TURNS, and logic all others. A reader may
 see the words of two commands mixed for a moment, so it must read twice before it acts.
+
+The file ends with logic's table of what requests cost (request_costs.h).
 """
 
 import mmap
@@ -37,7 +39,9 @@ whether the app both emits events and has commands that free memory. BUILD_ENTRY
 last entry that may change the build. GATEWAY_TURNS is the gateway's heartbeat, which is not among the
 metrics because those stand still on a full disk."""
 QUERY_BYTES_MAX = 64 * 1024
-SIZE_BYTES = WORDS * 8 + QUERY_BYTES_MAX
+COSTS_AT = WORDS * 8 + QUERY_BYTES_MAX
+COSTS_BYTES_MAX = 64 * 1024
+SIZE_BYTES = COSTS_AT + COSTS_BYTES_MAX
 
 IDLE, APPLYING, QUERYING, PREPARING = range(4)
 """The values of the word RUNNING. A query never parks the replica, because a restart does not run it
@@ -53,6 +57,7 @@ class RunningCommand:
     words: memoryview
     query: memoryview
     path: Path
+    costs: memoryview
 
     @classmethod
     def create(cls, path: Path) -> Self:
@@ -65,12 +70,14 @@ class RunningCommand:
         """Map an existing file."""
         with path.open("r+b") as file:
             memory = memoryview(mmap.mmap(file.fileno(), SIZE_BYTES))
-        return cls(memory[: WORDS * 8].cast("Q"), memory[WORDS * 8 :], path)
+        words, query = memory[: WORDS * 8].cast("Q"), memory[WORDS * 8 : COSTS_AT]
+        return cls(words, query, path, memory[COSTS_AT:])
 
     def clear(self) -> None:
         """Set all words to 0, before logic is started again."""
         for word in range(WORDS):
             self.words[word] = 0
+        self.costs[:] = bytes(COSTS_BYTES_MAX)
 
     def set_gateway_turns(self, turns: int) -> None:
         """Show the watchdog that the gateway is not spinning."""

@@ -1,7 +1,7 @@
 """Takes commands, queries and operators' requests from `ingress`.
 
 A command is taken only while `persist`, `apply` and `send` have room for its entry; otherwise it
-stays in the ring.
+stays in the ring. If it is logic that has no time for it, it waits in the queue of admission.py.
 
 While the disk is syncing, commands accumulate in the ring: each entry costs every process a loop
 iteration, and one proposed now would only wait for the disk. So a leader reads the ring, queries
@@ -13,6 +13,7 @@ After a slow sync it waits for the clients that it just answered
 (fast_path/group_commit.h). fast_path/leader_loop.c follows the same rules.
 """
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from attrs import define, evolve, field
@@ -28,6 +29,7 @@ from ..logic_feed import LogicFeed
 from ..queries import Queries
 from ..upgrades import Upgrades
 from ..windows import Allowance
+from .admission import Admission
 from .ingress_split import (
     BEHIND_BYTES_MAX,
     BEHIND_ENTRIES_MAX,
@@ -57,6 +59,7 @@ class Ingress:
     send: Producer
     memory: MemoryRoom
     upgrades: Upgrades
+    admission: Admission
     splitter: IngressSplitter = field(init=False)
     gathered_bytes: int = field(init=False)
     backlog_max: Allowance = field(init=False)
@@ -74,13 +77,30 @@ class Ingress:
         behind_bytes = min(BEHIND_BYTES_MAX, self.feed.ring.capacity // 4)
         behind = Allowance(BEHIND_ENTRIES_MAX, behind_bytes)
         self.backlog_max = behind.widened(quorum_round_trip_ns, self.limits)
+        self.admission.fit(quorum_round_trip_ns)
+
+    def poll(self, now_ns: int) -> None:
+        """To be called several times a second."""
+        self.admission.poll(now_ns, has_work_ahead=self.queries.leads and not self._is_logic_idle)
+
+    @property
+    def _is_logic_idle(self) -> bool:
+        feed = self.feed
+        has_queries = self.queries.waiting or feed.readable or feed.ring.used()
+        return feed.applied_index == self.raft.log.last and not has_queries
+
+    def is_queue_due(self, now_ns: int) -> bool:
+        """While requests wait for admission: whether to `take` now."""
+        return self.admission.take_turn(now_ns, is_logic_idle=self._is_logic_idle)
 
     def wanted_bytes(self, now_ns: int, *, takes_all: bool) -> int:
         """How many bytes the ring must hold before anything is taken from it."""
         raft = self.raft
         limit = self.backlog_max
         unapplied = raft.log.last - raft.applied_index
-        if takes_all or not self.queries.leads:
+        if self.admission.is_queueing:  # The ring is read whenever the queue is served.
+            wanted = self.ring.capacity + 1
+        elif takes_all or not self.queries.leads:
             wanted = 0
         elif unapplied >= limit.entries or raft.unapplied_bytes >= limit.body_bytes:
             wanted = self.ring.capacity + 1
@@ -95,8 +115,8 @@ class Ingress:
 
     @property
     def wait_until_ns(self) -> int:
-        """When group commit stops waiting for clients; 0 if it does not wait."""
-        return 0 if self.group is None else self.group.until_ns
+        """When the queue is due, or group commit stops waiting for clients; 0 if neither."""
+        return self.admission.wake_ns or (0 if self.group is None else self.group.until_ns)
 
     def synced(self, now_ns: int, since_ns: int, body: bytes, count: int) -> None:
         """The last entry, which was proposed at `since_ns`, is durable: group commit may wait."""
@@ -110,7 +130,7 @@ class Ingress:
             self.group.until_ns = 0
 
     def take(
-        self, *, is_stalled: bool = False, count_max: int | None = None
+        self, now_ns: int, *, is_stalled: bool = False, count_max: int | None = None
     ) -> IngressSplit | None:
         """Take what there is room for; returns None if there is no room at all.
 
@@ -119,28 +139,31 @@ class Ingress:
         `count_max` limits the commands of the entry.
         """
         self._end_wait()
-        queries, raft, limits = self.queries, self.raft, self.limits
+        queries, limits, admission = self.queries, self.limits, self.admission
         refusal = queries.refusal()
         frame_bytes_max = limits.frame_bytes_max + slots.ENTRY_OVERHEAD_BYTES
         query_room = limits.queries_waiting_bytes_max - queries.waiting_bytes
         if queries.leads:
             entry_room = self._entry_room()
-            full = raft.log.last - self.feed.fed >= IN_FLIGHT_ENTRIES_MAX
+            full = self.raft.log.last - self.feed.fed >= IN_FLIGHT_ENTRIES_MAX
         else:
             entry_room, query_room, full = limits.entry_bytes_max, max(query_room, 0), False
         full = (
             full or count_max == 0 or entry_room < frame_bytes_max or query_room < frame_bytes_max
         )
-        if is_stalled and (full or raft.refusal(entry_room) is not None):
-            refusal, full = refusal or Refusal(slots.REFUSED_NOT_READY, b""), False
+        is_blocked = full or self.raft.refusal(entry_room) is not None
+        is_closed = admission.is_closed(now_ns)
+        refuses_all = is_closed or (is_stalled and (is_blocked or admission.is_full))
+        if refuses_all:
+            reason = slots.REFUSED_DRAINING if is_closed else slots.REFUSED_NOT_READY
+            refusal = refusal or Refusal(reason, b"")
             entry_room, query_room = limits.entry_bytes_max, limits.queries_waiting_bytes_max
-        else:
-            is_stalled = False
-        if full or (refusal is None and raft.refusal(entry_room) is not None):
-            self.feed.ring.has_room(
-                2 * frame_bytes_max
-            )  # Asking makes the ring wake us when there is room.
-            return None
+        elif full or (refusal is None and is_blocked):
+            # Asking makes the ring wake us when there is room.
+            self.feed.ring.has_room(2 * frame_bytes_max)
+            if not admission.is_queueing:
+                return None
+            entry_room = query_room = 0  # Clients can still recall what waits.
         is_selective = refusal is None and bool(self.memory.refusal)
         if is_selective:
             reason, text = slots.REFUSED_MEMORY_FULL, self.memory.refusal
@@ -151,25 +174,37 @@ class Ingress:
             if not count_max:
                 self.send.has_room(2 * refusal.slot_bytes)
                 return None
+        fill = partial(admission.split, now_ns=now_ns, refuses_all=refuses_all or not queries.leads)
+        has_room, was_queueing = self.admin_replies.room, admission.is_queueing
         split = self.splitter.take(
-            self.ring, entry_room, query_room, count_max, controls=self.admin_replies.room
+            self.ring, entry_room, query_room, count_max, fill=fill, controls=has_room
         )
+        if was_queueing and not admission.is_queueing:
+            self.ring.want(0)
         if split.count and refusal is not None:
-            taken, refused = Run(b"", 0), Run(split.body, split.count)
-            if is_selective:
-                build = self.upgrades.active
-                build = evolve(build, frees=()) if self.memory.waits_for_export else build
-                taken, refused = sort_out(split.body, build)
-            if refused.count:
-                queries.refuse(refusal, refused.body, refused.count)
-            split.body, split.count = taken.body, taken.count
-        if split.queries and refusal is not None and is_stalled:
+            self._refuse_commands(split, refusal, is_selective=is_selective)
+        if split.queries and refusal is not None and refuses_all:
             count = sum(1 for _ in slots.slots_of(memoryview(split.queries)))
             queries.refuse(refusal, split.queries, count)
             split.queries = b""
         if split.count and self.group is not None:
             self.group.request_bytes = self.splitter.request_bytes if split.queries else 0
+        if queries.leads:
+            admission.admitted(split.body, split.queries, now_ns)
         return split
+
+    def _refuse_commands(
+        self, split: IngressSplit, refusal: Refusal, *, is_selective: bool
+    ) -> None:
+        """Take the refused commands out of the split. While memory is full, some may stay."""
+        taken, refused = Run(b"", 0), Run(split.body, split.count)
+        if is_selective:
+            build = self.upgrades.active
+            build = evolve(build, frees=()) if self.memory.waits_for_export else build
+            taken, refused = sort_out(split.body, build)
+        if refused.count:
+            self.queries.refuse(refusal, refused.body, refused.count)
+        split.body, split.count = taken.body, taken.count
 
     def _entry_room(self) -> int:
         """The longest body that the next entry may have. Only half of the free space counts, since

@@ -6,6 +6,7 @@ body cannot become an entry, a second call builds a rejection for each of its sl
 client is left waiting.
 """
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from attrs import define, field, frozen
@@ -43,9 +44,6 @@ class IngressSplit:
     drain: bool
 
 
-NOTHING = IngressSplit(b"", 0, b"", b"", 0, False)
-
-
 @define
 class IngressSplitter:
     """Splits the content of `ingress`. It keeps its buffers, so that a call allocates only the
@@ -76,21 +74,19 @@ class IngressSplitter:
         queries_bytes_max: int,
         count_max: int | None = None,
         *,
+        fill: "Callable[[CData], None]",
         controls: bool = True,
     ) -> IngressSplit:
         """Take what fits from the ring, and release it. With `controls=False`, an operator's
-        request stays in the ring, with everything after it."""
-        if not ingress.peek():
-            return NOTHING
+        request stays in the ring, with everything after it. `fill` makes the C call."""
         call = self._call
-        call.run = ffi.cast("uint8_t *", ingress.address)
-        call.run_bytes = ingress.length
+        call.run_bytes = len(ingress.peek())
+        call.run = ffi.cast("uint8_t *", ingress.address) if call.run_bytes else ffi.NULL
         call.body_bytes_max = body_bytes_max
         call.queries_bytes_max = queries_bytes_max
         call.controls_bytes_max = self._controls_bytes_max if controls else 0
         call.body_count_max = self._count_max if count_max is None else count_max
-        malformed = lib.wire_split_ingress(call)
-        assert malformed == 0, "gateway put a malformed run into ingress"
+        fill(call)
         queries, control = call.queries_bytes, call.controls_bytes
         split = IngressSplit(
             bytes(ffi.buffer(self._body, call.body_bytes)),

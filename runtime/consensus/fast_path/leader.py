@@ -71,6 +71,8 @@ class LeaderLoop:
         lead.spin_bytes_max = SPIN_BATCH_BYTES_MAX
         lead.groups_commits = True
         consensus.ingress.group = ffi.addressof(lead, "group")
+        if consensus.ingress.admission.costs is not None:
+            lead.ahead = consensus.ingress.admission.ahead
         lead.gathered_bytes = consensus.ingress.gathered_bytes
         lead.in_flight_max = IN_FLIGHT_ENTRIES_MAX
         self._slots = ffi.from_buffer("uint8_t[]", entry_buffer(), require_writable=True)
@@ -219,6 +221,7 @@ class LeaderLoop:
             and consensus.lifecycle.serving
             and not consensus.lifecycle.draining
             and not consensus.rings.no_room
+            and not consensus.ingress.admission.is_queueing
             and not consensus.divergence.suspect
             and consensus.skips.are_told
             and consensus.snapshots.wanted is None

@@ -24,6 +24,7 @@ struct iteration_input {
     const uint8_t *received;
     uint64_t received_bytes;
     uint64_t consumed_bytes, body_bytes, body_count, queries_bytes, queries_count;
+    struct work work;
 };
 
 /* Relaxed: readers need no order between words, only whole words (shm/histogram.h). */
@@ -212,6 +213,8 @@ static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
             return LEADER_OTHER;
     }
     if (!queries_qualify(l, &s) || !(s.body_count + s.queries_count))
+        return LEADER_OTHER;
+    if (l->ahead && !work_ahead_fits(l->ahead, &s, &f->work, f->now_ns))
         return LEADER_OTHER;
     f->consumed_bytes = s.consumed_bytes;
     f->body_bytes = s.body_bytes;
@@ -501,6 +504,8 @@ static int step(struct leader_loop *l, int64_t until_ns)
     }
     if (f.consumed_bytes)
         broken |= l->calls->release(l->inputs[5], f.consumed_bytes) < 0;
+    if (f.work.count)
+        work_ahead_add(l->ahead, &f.work, l->last + 1, f.now_ns);
     if (f.body_count)
         propose_commands(l, &f);
     if (f.offer)

@@ -12,9 +12,8 @@
  * iteration itself.
  *
  * Guarantees:
- * - An iteration is all or nothing: C checks every ring first. A slot of another type, an
- * unexpected number, a full
- *   ring or a timer that is due is left to Python.
+ * - An iteration is all or nothing: C checks every ring first. A slot of another type, an unexpected number, a full
+ *   ring, more work than may be admitted, or a timer that is due is left to Python.
  * - C writes the same bytes to the rings that Python would write.
  * - Nothing goes to `apply` that is not committed and durable (I4, I5), and no commit index goes to `persist` that
  *   exceeds the durable entries (I6).

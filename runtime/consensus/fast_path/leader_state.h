@@ -8,6 +8,7 @@
 #include "function_table.h"
 #include "group_commit.h"
 #include "wire.h"
+#include "work_ahead.h"
 #endif
 
 enum {
@@ -79,6 +80,7 @@ struct leader_loop {
     uint64_t *entry_bytes, *durable_ns, *applied_ns;                         /* histograms */
     uint64_t *durable_times, *applied_times; /* tables of runtime/metrics/entry_times.py, or NULL */
     uint64_t times_rows;
+    struct work_ahead *ahead;              /* shared with Python; NULL: everything is admitted */
     uint32_t groups_commits;               /* whether `group` may delay an entry */
     /* kept from one run to the next */
     struct group_commit group;

@@ -32,7 +32,14 @@ SOURCES = c_sources(
 LOOP_SOURCES = [*SOURCES, *c_sources("event_loop", "forwarding", "raft_messages"), *SHM_SOURCES]
 FAST_PATHS_SOURCES = [
     *c_sources(
-        "wire", "batch_writer", "records", "crc32", "forwarding", "raft_messages", "entry_io"
+        "wire",
+        "batch_writer",
+        "records",
+        "crc32",
+        "forwarding",
+        "raft_messages",
+        "entry_io",
+        "request_costs",
     ),
     *SHM_SOURCES,
 ]

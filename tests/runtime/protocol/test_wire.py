@@ -217,7 +217,7 @@ def test_a_valid_frame_of_each_type_passes_and_so_does_every_prefix() -> None:
 def test_each_violation_has_its_own_code() -> None:
     session = session_id(1)
     assert check(struct.pack("<IHH", 40, 0, 0)) == lib.WIRE_UNKNOWN_TYPE
-    assert check(struct.pack("<IHH", 40, 9, 0)) == lib.WIRE_UNKNOWN_TYPE
+    assert check(struct.pack("<IHH", 40, 10, 0)) == lib.WIRE_UNKNOWN_TYPE
     assert check(struct.pack("<IHH", 48, 17, 0)) == lib.WIRE_UNKNOWN_TYPE
     assert check(struct.pack("<IHH", 39, 3, 0)) == lib.WIRE_BAD_LENGTH
     assert check(struct.pack("<IHH", 4097, 3, 0)) == lib.WIRE_BAD_LENGTH

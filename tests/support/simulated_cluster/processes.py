@@ -12,7 +12,7 @@ from collections import deque
 
 from attrs import define
 
-from leftfold.runtime._native import lib
+from leftfold.runtime._native import ffi, lib
 from leftfold.runtime.consensus.fast_path.switch import FastPath
 from leftfold.runtime.consensus.startup import start_consensus
 from leftfold.runtime.journal.startup import start_journal
@@ -22,7 +22,8 @@ from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.duty_cycle import SLEEP_NS_MAX
 from leftfold.runtime.replica.running_command import INDEX
 from leftfold.runtime.supervisor.stalls import STUCK_BUDGETS
-from leftfold.shm import Waiter
+from leftfold.shm import CALLS, Waiter
+from leftfold.shm._native import ffi as shm_ffi
 from leftfold.shm._native import lib as shm_lib
 
 from . import interpreter, rings
@@ -292,8 +293,9 @@ class LogicProcess(Process):
         self._handlers_since_slice = 0
         self._unsent = deque()
         self._producers = list(generation.wiring("logic").producers.values())
+        self._hidden = deque()
         self._written = []
-        """(time, the position of each producer), for each time in this step at which it wrote."""
+        """(time, the position of each producer and logic's progress), whenever one moved in this step."""
 
     def wake_ns(self):
         return super().wake_ns() + self.replica.logic_delay_ns
@@ -344,6 +346,8 @@ class LogicProcess(Process):
             self.logic = start_logic(wiring, self._loader, position, self, self._child_for)
             self.logic.failure_reports.clock_ns = wiring.clock.monotonic_ns
             self.logic.quarantine_reports.clock_ns = wiring.clock.monotonic_ns
+            self._time_fast_path()
+        self._show_due()  # Later in this instant, it would hide what this step writes.
         interpreter.logic = self
         try:
             is_waiting = self._work(self.logic)
@@ -353,8 +357,19 @@ class LogicProcess(Process):
         self.replica.cluster.checks.logic_ran(self.replica, self.logic)
         return self._sleep(self.logic) if is_waiting else 0
 
+    def _time_fast_path(self):
+        """Admission depends on the times that C measures, so C gets logic's clock too."""
+        self._calls = shm_ffi.new(
+            "struct shm_calls *", shm_ffi.cast("struct shm_calls *", CALLS)[0]
+        )
+        self._clock = shm_ffi.callback("int64_t(void)", self.monotonic_ns)
+        self._calls.monotonic_ns = self._clock
+        self.logic._entry_io.io.calls = ffi.cast("struct shm_calls *", self._calls)
+
     def _note_written(self):
+        costs = self.logic._request_costs.table
         positions = [producer.position for producer in self._producers]
+        positions += costs.applied_index, costs.answered_bytes
         if not self._written or positions != self._written[-1][1]:
             self._written.append((self.monotonic_ns(), positions))
 
@@ -367,14 +382,21 @@ class LogicProcess(Process):
         if self.is_busy:
             self._note_written()
             (_, visible), *later = self._written
-            for due_ns, positions in later:
-                self.loop.at(due_ns, self._show, positions)
+            self._hidden += later
+            for due_ns, _ in later:
+                self.loop.at(due_ns, self._show_due)
             self._show(visible)
         self._written.clear()
+
+    def _show_due(self):
+        while self._hidden and self._hidden[0][0] <= self.loop.now_ns:
+            self._show(self._hidden.popleft()[1])
 
     def _show(self, positions):
         if self.generation.has_ended:
             return
+        costs = self.logic._request_costs.table
+        *positions, costs.applied_index, costs.answered_bytes = positions
         for producer, position in zip(self._producers, positions, strict=True):
             rings.show_up_to(producer, position)
         for process in self.generation.processes:

@@ -11,7 +11,12 @@ from paths import c_sources
 
 pytestmark = pytest.mark.campaign
 
-SOURCES = [*c_sources("leader_loop", "leader_peers", "group_commit", "wire"), *SHM_SOURCES]
+SOURCES = [
+    *c_sources(
+        "leader_loop", "leader_peers", "group_commit", "wire", "work_ahead", "request_costs"
+    ),
+    *SHM_SOURCES,
+]
 
 
 def test_sanitizers_find_nothing_in_the_leaders_fast_path(tmp_path: Path) -> None:

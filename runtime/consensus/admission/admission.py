@@ -1,0 +1,200 @@
+"""Admits clients' requests by the time that they will take, so that overload stays out of the log.
+
+What is committed always runs, even if its caller has long given up. So a leader keeps only AHEAD_NS
+of work in front of logic, plus what is on its way to a quorum (work_ahead.h). The rest waits in a
+fair queue (fair_queue.h). Its clients are told, and can send less or recall a request that would be
+late (runtime/client/throttle.py). A client that knows nothing of this simply waits.
+
+Nothing here is state, so it may depend on clocks. While nothing waits, requests bypass the queue,
+and fast_path/leader_loop.c applies the same test. Otherwise Python serves the queue every few
+milliseconds, which is soon enough because logic has work for longer than that.
+"""
+
+import secrets
+from collections import deque
+from typing import TYPE_CHECKING
+
+from attrs import define, field
+
+from ....shm import Counters, Producer
+from ..._native import ffi, lib
+from ...replica.config import NS_PER_MS, NS_PER_S
+from ...replica.request_costs import RequestCosts
+from ..logic_feed import LogicFeed
+from .headroom import Headroom
+
+if TYPE_CHECKING:
+    from ..._native import CData
+
+AHEAD_NS = 50 * NS_PER_MS
+"""Enough to keep logic busy while consensus waits for a core, and little for a caller to wait."""
+POLL_NS_MIN, POLL_NS_MAX = 200_000, 10 * NS_PER_MS
+"""The queue is served quickly at first, since requests may wait only because their cost is unknown."""
+NOTICES_NS = 25 * NS_PER_MS
+CALM_NS = NS_PER_S
+"""An overload is over once nothing has waited for this long."""
+SUSTAINED_NS = NS_PER_S
+DRAIN_NS = NS_PER_S
+"""A replica that is stopping serves its queue for this long, and then refuses the rest."""
+QUEUE_RINGS = 4
+"""The queue holds this many times as much as `apply`. Beyond that, connections are not read."""
+COMMIT_SAMPLES = 4
+SERVICE_SAMPLES = 40
+UNLIMITED_NS = 1 << 62
+MILLISECONDS_MAX = (1 << 32) - 1
+
+
+@define(eq=False)
+class Admission:
+    """Decides which of the requests that have arrived go on to the log or to logic now."""
+
+    costs: RequestCosts | None
+    """None where no logic process runs, as in tests. Then everything is admitted."""
+    feed: LogicFeed
+    headroom: Headroom
+    send: Producer
+    counters: Counters
+    ahead: "CData" = field(init=False, repr=False)
+    """The `struct work_ahead`, which the fast path shares."""
+    is_queueing: bool = field(default=False, init=False)
+    wake_ns: int = field(default=0, init=False)
+    """When the queue is served next; 0 while it is empty."""
+    _queue: "CData" = field(init=False, repr=False)
+    _output: "CData" = field(init=False, repr=False)
+    _began_ns: int = field(default=0, init=False)
+    _served_ns: int = field(default=0, init=False)
+    _next_notices_ns: int = field(default=0, init=False)
+    _drain_by_ns: int = field(default=UNLIMITED_NS, init=False)
+    _overloaded_ns: int = field(default=0, init=False)
+    """How long the queue has been in use, less its gaps and the pauses of logic."""
+    _round_trip_ns: int = field(default=0, init=False)
+    _timed_entry: tuple[int, int] | None = field(default=None, init=False)
+    """(index, time of the proposal) of the entry whose commit is being timed."""
+    _commits_ns: deque[int] = field(factory=lambda: deque([0], COMMIT_SAMPLES), init=False)
+    _services_ns: deque[int] = field(factory=lambda: deque([0], SERVICE_SAMPLES), init=False)
+
+    def __attrs_post_init__(self) -> None:
+        table = ffi.NULL if self.costs is None else self.costs.table
+        self.ahead = ffi.new("struct work_ahead *", {"costs": table, "budget_ns": AHEAD_NS})
+        queue = lib.fair_queue_new(
+            table, QUEUE_RINGS * self.feed.ring.capacity, secrets.randbits(64)
+        )
+        if queue == ffi.NULL:
+            raise MemoryError
+        self._queue = ffi.gc(queue, lib.fair_queue_free)
+        self._output = ffi.new("uint8_t[]", self.send.slot_bytes_max)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether further requests stay in `ingress`."""
+        return self._queue.bytes >= self._queue.bytes_max
+
+    def is_closed(self, now_ns: int) -> bool:
+        """Whether the replica is stopping, and must refuse what still waits."""
+        return now_ns >= self._drain_by_ns
+
+    def take_turn(self, now_ns: int, *, is_logic_idle: bool) -> bool:
+        """Whether to serve the queue now."""
+        if now_ns < self.wake_ns and not is_logic_idle:
+            return False
+        self.wake_ns = now_ns + min(POLL_NS_MIN + (now_ns - self._began_ns) // 2, POLL_NS_MAX)
+        return True
+
+    def split(self, split: "CData", now_ns: int, *, refuses_all: bool) -> None:
+        """Take the run of a `struct wire_split`, and fill its buffers with what may go on."""
+        if not self.is_queueing:
+            malformed = lib.wire_split_ingress(split)
+            assert not malformed, "gateway put a malformed run into ingress"
+            if refuses_all or self.costs is None:
+                return
+            if lib.work_ahead_fits(self.ahead, split, ffi.new("struct work *"), now_ns):
+                return
+            self._overloaded_ns = max(0, self._overloaded_ns - (now_ns - self._served_ns))
+            self._began_ns = self._served_ns = now_ns
+            self.wake_ns = now_ns + POLL_NS_MIN
+            self.ahead.slowest_ns = 0  # Until now, nobody was watching for the ends of batches.
+        self._serve_queue(split, now_ns, refuses_all=refuses_all)
+
+    def _serve_queue(self, split: "CData", now_ns: int, *, refuses_all: bool) -> None:
+        queue = self._queue
+        malformed = lib.fair_queue_take(queue, split, now_ns)
+        assert not malformed, "gateway put a malformed run into ingress"
+        if queue.met_drain:
+            self._drain_by_ns = min(self._drain_by_ns, now_ns + DRAIN_NS)
+        self._time_commit(now_ns)
+        room_ns = self.headroom.limit_ns(lib.work_ahead_room_ns(self.ahead, now_ns), now_ns)
+        is_cut = lib.fair_queue_give(queue, split, UNLIMITED_NS if refuses_all else room_ns, now_ns)
+        if is_cut:
+            has_given = split.body_count or split.queries_count
+            self.wake_ns = now_ns if has_given else min(self.wake_ns, now_ns + NS_PER_MS)
+        is_paused = bool(lib.work_ahead_is_paused(self.ahead, now_ns))
+        if not is_paused:
+            self._overloaded_ns += now_ns - self._served_ns
+        self._served_ns = now_ns
+        self._tell_clients(now_ns, is_paused=is_paused)
+        self.is_queueing = queue.count > 0
+        if not self.is_queueing:
+            self.wake_ns, self._timed_entry = 0, None
+
+    def admitted(self, body: bytes, queries: bytes, now_ns: int) -> None:
+        """These commands become the next entry, and these queries go to logic."""
+        if self.costs is None:
+            return
+        work, index = ffi.new("struct work *"), self.feed.raft.log.last + 1
+        for run in (body, queries):
+            lib.work_add(work, self.costs.table, run, len(run), now_ns)
+        lib.work_ahead_add(self.ahead, work, index, now_ns)
+        self.headroom.spend(work.commands_ns, now_ns)
+        if body and self.is_queueing and self._timed_entry is None:
+            self._timed_entry = index, now_ns
+
+    # The way to a quorum
+
+    def fit(self, quorum_round_trip_ns: int) -> None:
+        """Allow for the work that logic lacks only because it is not committed yet."""
+        self._round_trip_ns = quorum_round_trip_ns
+        self.ahead.budget_ns = AHEAD_NS + self._commit_ns
+
+    @property
+    def _commit_ns(self) -> int:
+        """The least of the samples, since one slow sync must not let a flood into the log."""
+        return max(self._round_trip_ns, min(self._commits_ns))
+
+    def _time_commit(self, now_ns: int) -> None:
+        if self._timed_entry is not None and self._timed_entry[0] <= self.feed.feedable:
+            self._commits_ns.append(now_ns - self._timed_entry[1])
+            self._timed_entry = None
+            self.fit(self._round_trip_ns)
+
+    # Reports
+
+    def _tell_clients(self, now_ns: int, *, is_paused: bool) -> None:
+        """Raft's messages need `send` too, so this leaves most of it free."""
+        room = max(0, min(len(self._output), self.send.capacity // 4 - self.send.used()))
+        size = lib.fair_queue_refusals(self._queue, self._output, room)
+        if now_ns >= self._next_notices_ns:
+            self._next_notices_ns = now_ns + NOTICES_NS
+            self._services_ns.append(self.ahead.slowest_ns)
+            self.ahead.slowest_ns = 0
+            service_ms = max(self.ahead.budget_ns, *self._services_ns) // NS_PER_MS
+            overloaded_ms = min(self._overloaded_ns // NS_PER_MS, MILLISECONDS_MAX)
+            fields = service_ms, 0 if is_paused else overloaded_ms, is_paused
+            notice, rest = ffi.new("struct queue_notice *", fields), self._output + size
+            size += lib.fair_queue_notices(self._queue, notice, rest, room - size, now_ns)
+        if size:
+            is_written = self.send.write(bytes(ffi.buffer(self._output, size)))
+            assert is_written, "three quarters of the ring are free"
+
+    def poll(self, now_ns: int, *, has_work_ahead: bool) -> None:
+        """To be called several times a second."""
+        if not has_work_ahead:  # Logic never gets what a deposed leader has admitted.
+            lib.work_ahead_clear(self.ahead)
+        if now_ns - self._served_ns >= CALM_NS:
+            self._overloaded_ns = 0
+            self._services_ns.clear()
+        is_overloaded = self._overloaded_ns >= SUSTAINED_NS
+        self.headroom.poll(now_ns, self._commit_ns, is_overloaded=is_overloaded)
+        counters = self.counters.counters
+        counters["requests_queued"].set(self._queue.count)
+        counters["requests_recalled"].set(self._queue.recalled)
+        counters["overloaded_s"].set(self._overloaded_ns // NS_PER_S)

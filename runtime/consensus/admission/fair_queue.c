@@ -1,0 +1,314 @@
+/* fair_queue: see fair_queue.h. */
+#include "fair_queue.h"
+
+#include <stdlib.h>
+
+enum {
+    BUCKET_BITS = 16,
+    SESSION_BYTES = 16,
+    NS_PER_MS = 1000000,
+    QUANTUM_NS = NS_PER_MS,             /* what a session earns in each turn */
+    CHARGE_NS_MAX = 1000 * NS_PER_MS,   /* bounds the turns that one request needs */
+    NOTICE_AFTER_NS = 50 * NS_PER_MS,
+    NOTICE_EVERY_NS = 100 * NS_PER_MS,
+    /* Twice a client's window. Only one that abandons queries without recalling them gets further. */
+    SESSION_QUERIES_MAX = 8192
+};
+
+struct queued_request {
+    struct queued_request *next;
+    int64_t since_ns;
+    uint32_t kind;
+    uint32_t refusal; /* a refusal_reason, once it is in `refused` */
+    uint8_t slot[];
+};
+
+/* A session whose requests were all recalled keeps its place until its next turn. */
+struct session_queue {
+    uint8_t id[SESSION_BYTES];
+    struct session_queue *next_in_bucket, *next_in_turn;
+    struct request_list requests;
+    uint64_t queries;
+    int64_t credit_ns, next_notice_ns;
+};
+
+/* Lists */
+
+static void append_request(struct request_list *list, struct queued_request *request)
+{
+    request->next = NULL;
+    *(list->first ? &list->last->next : &list->first) = request;
+    list->last = request;
+}
+
+/* Remove the request after `previous`, or the first if that is NULL. */
+static struct queued_request *remove_request(struct request_list *list, struct queued_request *previous)
+{
+    struct queued_request **link = previous ? &previous->next : &list->first, *request = *link;
+    *link = request->next;
+    if (list->last == request)
+        list->last = previous;
+    return request;
+}
+
+static void free_request(struct fair_queue *queue, struct queued_request *request)
+{
+    queue->bytes -= sizeof *request + wire_padded(wire_length(request->slot));
+    queue->count--;
+    free(request);
+}
+
+/* The list for a session that has a request. */
+static struct session_list *turns_of(struct fair_queue *queue, const struct session_queue *session)
+{
+    return session->requests.first->kind < OWN_REQUEST_KINDS ? &queue->own : &queue->clients;
+}
+
+static void line_up(struct fair_queue *queue, struct session_queue *session)
+{
+    struct session_list *turns = turns_of(queue, session);
+    session->next_in_turn = NULL;
+    *(turns->first ? &turns->last->next_in_turn : &turns->first) = session;
+    turns->last = session;
+}
+
+/* The link that points to the session, or at which it would be added. */
+static struct session_queue **find_session(const struct fair_queue *queue, const uint8_t *id)
+{
+    const uint64_t golden_ratio = UINT64_C(0x9e3779b97f4a7c15);
+    uint64_t hash = ((wire_u64(id) ^ queue->seed) * golden_ratio ^ wire_u64(id + 8)) * golden_ratio;
+    struct session_queue **link = &queue->buckets[hash >> (64 - BUCKET_BITS)];
+    while (*link && memcmp((*link)->id, id, SESSION_BYTES) != 0)
+        link = &(*link)->next_in_bucket;
+    return link;
+}
+
+/* Send the first session to the back, or forget it if it has no request left. */
+static void end_turn(struct fair_queue *queue, struct session_list *turns)
+{
+    struct session_queue *session = turns->first;
+    turns->first = session->next_in_turn;
+    if (session->requests.first) {
+        line_up(queue, session);
+        return;
+    }
+    *find_session(queue, session->id) = session->next_in_bucket;
+    queue->bytes -= sizeof *session;
+    free(session);
+}
+
+struct fair_queue *fair_queue_new(const struct request_costs *costs, uint64_t bytes_max, uint64_t seed)
+{
+    struct fair_queue *queue = malloc(sizeof *queue);
+    struct session_queue **buckets = calloc(1 << BUCKET_BITS, sizeof *buckets);
+    if (!queue || !buckets) {
+        free(queue);
+        free(buckets);
+        return NULL;
+    }
+    *queue = (struct fair_queue){.costs = costs, .bytes_max = bytes_max, .seed = seed, .buckets = buckets};
+    return queue;
+}
+
+static void free_requests(struct fair_queue *queue, struct request_list *list)
+{
+    while (list->first)
+        free_request(queue, remove_request(list, NULL));
+}
+
+void fair_queue_free(struct fair_queue *queue)
+{
+    while (queue->own.first || queue->clients.first) {
+        struct session_list *turns = queue->own.first ? &queue->own : &queue->clients;
+        free_requests(queue, &turns->first->requests);
+        end_turn(queue, turns);
+    }
+    free_requests(queue, &queue->refused);
+    free(queue->buckets);
+    free(queue);
+}
+
+/* Taking */
+
+static void refuse(struct fair_queue *queue, struct session_queue *session, struct queued_request *previous,
+                   enum refusal_reason reason)
+{
+    struct queued_request *request = remove_request(&session->requests, previous);
+    session->queries -= wire_type(request->slot) == WIRE_QUERY;
+    request->refusal = reason;
+    append_request(&queue->refused, request);
+}
+
+/* Clients of every release ask again after this refusal, but only if somebody still waits. */
+static void refuse_oldest_query(struct fair_queue *queue, struct session_queue *session)
+{
+    struct queued_request *previous = NULL;
+    for (struct queued_request *each = session->requests.first; wire_type(each->slot) != WIRE_QUERY; each = each->next)
+        previous = each;
+    refuse(queue, session, previous, REFUSED_NOT_READY);
+}
+
+/* Returns 0 if there is no room. */
+static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size, int64_t now_ns)
+{
+    if (queue->bytes >= queue->bytes_max)
+        return 0;
+    struct session_queue **link = find_session(queue, slot + WIRE_SESSION_OFFSET);
+    struct queued_request *request = malloc(sizeof *request + size);
+    struct session_queue *session = *link || !request ? *link : calloc(1, sizeof *session);
+    if (!request || !session) {
+        free(request);
+        return 0;
+    }
+    *request = (struct queued_request){.since_ns = now_ns, .kind = request_kind(slot)};
+    memcpy(request->slot, slot, size);
+    append_request(&session->requests, request);
+    queue->bytes += sizeof *request + size;
+    queue->count++;
+    if (!*link) {
+        *link = session;
+        memcpy(session->id, slot + WIRE_SESSION_OFFSET, SESSION_BYTES);
+        session->credit_ns = QUANTUM_NS;
+        queue->bytes += sizeof *session;
+        line_up(queue, session);
+    }
+    if (wire_type(slot) == WIRE_QUERY && ++session->queries > SESSION_QUERIES_MAX)
+        refuse_oldest_query(queue, session);
+    return 1;
+}
+
+static void recall(struct fair_queue *queue, const uint8_t *slot)
+{
+    struct session_queue *session = *find_session(queue, slot + WIRE_SESSION_OFFSET);
+    uint16_t type = wire_u16(slot + WIRE_TAG_AT);
+    if (!session || (type != WIRE_COMMAND && type != WIRE_QUERY))
+        return;
+    uint64_t first = wire_u64(slot + WIRE_REQUEST_OFFSET), last = wire_u64(slot + WIRE_RECALL_LAST_AT);
+    struct queued_request *previous = NULL;
+    for (struct queued_request *request = session->requests.first, *next; request; request = next) {
+        uint64_t number = wire_u64(request->slot + WIRE_REQUEST_OFFSET);
+        next = request->next;
+        if (wire_type(request->slot) == type && first <= number && number <= last) {
+            refuse(queue, session, previous, REFUSED_OVERLOADED);
+            queue->recalled++;
+        } else {
+            previous = request;
+        }
+    }
+}
+
+int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t now_ns)
+{
+    wire_split_begin(split);
+    for (uint64_t size; split->consumed_bytes < split->run_bytes; split->consumed_bytes += size) {
+        const uint8_t *slot = split->run + split->consumed_bytes;
+        if (!(size = wire_slot_bytes(slot, split->run_bytes - split->consumed_bytes)))
+            return -1;
+        uint16_t type = wire_type(slot);
+        int taken = 1;
+        if (type == WIRE_DRAIN) {
+            queue->met_drain = 1;
+            return 0;
+        }
+        if (type == WIRE_RECALL)
+            recall(queue, slot);
+        else if (type >= WIRE_OPEN && type <= WIRE_SUBSCRIBE)
+            taken = enqueue(queue, slot, size, now_ns);
+        else
+            taken = wire_split_slot(split, slot, size);
+        if (taken != 1)
+            return taken;
+    }
+    return 0;
+}
+
+/* Giving */
+
+/* What a session must have earned before this request leaves. A guess is not held against it. */
+static int64_t charge_ns(const struct fair_queue *queue, uint32_t kind, int64_t cost_ns)
+{
+    if (!request_costs_read(&queue->costs->kinds[kind].mean_ns))
+        return QUANTUM_NS;
+    return cost_ns < CHARGE_NS_MAX ? cost_ns : CHARGE_NS_MAX;
+}
+
+/* Neither side saves up time while it has nothing to do. */
+static void count_share(struct fair_queue *queue, const struct session_list *turns, int64_t time_ns)
+{
+    if (turns == &queue->clients)
+        queue->own_lead_ns = (queue->own_lead_ns > 0 ? queue->own_lead_ns : 0) - time_ns;
+    else if (queue->clients.first)
+        queue->own_lead_ns += time_ns;
+}
+
+int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t room_ns, int64_t now_ns)
+{
+    while (queue->own.first || queue->clients.first) {
+        int is_own_turn = queue->own.first && (queue->own_lead_ns <= 0 || !queue->clients.first);
+        struct session_list *turns = is_own_turn ? &queue->own : &queue->clients;
+        struct session_queue *session = turns->first;
+        const struct queued_request *request = session->requests.first;
+        if (!request || turns_of(queue, session) != turns) {
+            end_turn(queue, turns);
+            continue;
+        }
+        if (room_ns <= 0)
+            break;
+        int64_t cost_ns = request_cost_ns(queue->costs, request->kind, now_ns);
+        int64_t due_ns = charge_ns(queue, request->kind, cost_ns);
+        if (session->credit_ns < due_ns) {
+            session->credit_ns += QUANTUM_NS;
+            end_turn(queue, turns);
+            continue;
+        }
+        if (!wire_split_slot(split, request->slot, wire_padded(wire_length(request->slot))))
+            return 1;
+        room_ns -= cost_ns;
+        session->credit_ns -= due_ns;
+        session->queries -= wire_type(request->slot) == WIRE_QUERY;
+        count_share(queue, turns, due_ns);
+        free_request(queue, remove_request(&session->requests, NULL));
+    }
+    return 0;
+}
+
+/* Telling the clients */
+
+uint64_t fair_queue_refusals(struct fair_queue *queue, uint8_t *to, uint64_t room)
+{
+    uint64_t bytes = 0;
+    for (; queue->refused.first && room - bytes >= WIRE_REFUSED_BYTES; bytes += WIRE_REFUSED_BYTES) {
+        struct queued_request *request = remove_request(&queue->refused, NULL);
+        wire_refuse(&(struct wire_refusal){
+            .run = request->slot, .run_bytes = wire_padded(wire_length(request->slot)),
+            .refused = to + bytes, .refused_bytes_max = WIRE_REFUSED_BYTES, .reason = request->refusal});
+        free_request(queue, request);
+    }
+    return bytes;
+}
+
+static uint64_t tell_sessions(const struct session_list *turns, const struct queue_notice *notice, uint8_t *to,
+                              uint64_t room, int64_t now_ns)
+{
+    uint64_t bytes = 0;
+    for (struct session_queue *session = turns->first; session && room - bytes >= WIRE_QUEUED_BYTES;
+         session = session->next_in_turn) {
+        int64_t waited_ns = session->requests.first ? now_ns - session->requests.first->since_ns : 0;
+        if (waited_ns < NOTICE_AFTER_NS || now_ns < session->next_notice_ns)
+            continue;
+        session->next_notice_ns = now_ns + NOTICE_EVERY_NS;
+        wire_header(to + bytes, WIRE_QUEUED_BYTES, WIRE_QUEUED, (uint16_t)notice->is_paused);
+        memcpy(to + bytes + WIRE_SESSION_OFFSET, session->id, SESSION_BYTES);
+        uint32_t times_ms[4] = {(uint32_t)(waited_ns / NS_PER_MS), notice->service_ms, notice->overloaded_ms};
+        memcpy(to + bytes + WIRE_SESSION_OFFSET + SESSION_BYTES, times_ms, sizeof times_ms);
+        bytes += WIRE_QUEUED_BYTES;
+    }
+    return bytes;
+}
+
+uint64_t fair_queue_notices(struct fair_queue *queue, const struct queue_notice *notice, uint8_t *to,
+                            uint64_t room, int64_t now_ns)
+{
+    uint64_t bytes = tell_sessions(&queue->own, notice, to, room, now_ns);
+    return bytes + tell_sessions(&queue->clients, notice, to + bytes, room - bytes, now_ns);
+}

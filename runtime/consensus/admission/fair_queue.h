@@ -1,0 +1,52 @@
+/* fair_queue: where requests wait, before the log, while logic has enough to do.
+ *
+ * Guarantees:
+ * - The requests of one session leave in the order in which they came.
+ * - Sessions get equal shares of logic's time, by deficit round robin (Shreedhar and Varghese).
+ * - leftfold's own requests, such as those of workers and operators, get up to half of that time.
+ * - Each request leaves once: it is either given out or refused. So a refused one is in no log.
+ * - The queue takes nothing more once it holds `bytes_max` (I10).
+ */
+#ifndef CFFI_CDEF
+#pragma once
+#include "request_costs.h"
+#endif
+
+struct queued_request;
+struct session_queue;
+
+struct request_list { struct queued_request *first, *last; };
+struct session_list { struct session_queue *first, *last; };
+
+struct fair_queue {
+    const struct request_costs *costs;
+    uint64_t bytes, bytes_max;
+    uint64_t count;                   /* the requests that wait, or whose refusal does */
+    uint64_t recalled;                /* a running total */
+    uint64_t met_drain;               /* 1 once a DRAIN slot is next in `ingress` */
+    uint64_t seed;
+    struct session_queue **buckets;
+    struct session_list clients, own; /* by each session's next request, in the order of their turns */
+    int64_t own_lead_ns;              /* how much more time `own` has had than `clients` */
+    struct request_list refused;
+};
+
+/* The fields that all QUEUED slots of one moment share (`Queued` in runtime/protocol/client_frames.py). */
+struct queue_notice { uint32_t service_ms, overloaded_ms, is_paused; };
+
+/* NULL if there is no memory. */
+struct fair_queue *fair_queue_new(const struct request_costs *costs, uint64_t bytes_max, uint64_t seed);
+void fair_queue_free(struct fair_queue *queue);
+
+/* Like wire_split_ingress, but queue the clients' requests and act on each RECALL. It stops before a DRAIN. */
+int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t now_ns);
+/* Add requests to the split until they have used up `room_ns`. Returns 1 if the split is full first. */
+int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t room_ns, int64_t now_ns);
+
+/* These two write slots for the gateway, as far as there is room, and return their size. */
+
+/* A REFUSED for each request that has been taken out of its turn. */
+uint64_t fair_queue_refusals(struct fair_queue *queue, uint8_t *to, uint64_t room);
+/* A QUEUED for each session that has waited noticeably, unless it was just told. */
+uint64_t fair_queue_notices(struct fair_queue *queue, const struct queue_notice *notice, uint8_t *to,
+                            uint64_t room, int64_t now_ns);

@@ -1,0 +1,111 @@
+/* work_ahead: see work_ahead.h. */
+#include "work_ahead.h"
+
+enum { OVERDUE_FACTOR = 4 };
+
+void work_add(struct work *work, const struct request_costs *costs, const uint8_t *run, uint64_t bytes,
+              int64_t now_ns)
+{
+    uint32_t last_kind = REQUEST_KINDS;
+    int64_t cost_ns = 0;
+    for (uint64_t at = 0, size; (size = wire_slot_bytes(run + at, bytes - at)); at += size) {
+        uint32_t kind = request_kind(run + at);
+        if (kind != last_kind)
+            cost_ns = request_cost_ns(costs, kind, now_ns);
+        last_kind = kind;
+        work->count++;
+        if (wire_type(run + at) == WIRE_QUERY) {
+            work->queries_ns += cost_ns;
+            work->query_bytes += size;
+        } else if (wire_type(run + at) != WIRE_SUBSCRIBE) {
+            work->commands_ns += cost_ns;
+        }
+    }
+}
+
+static const struct admitted_batch *oldest(const struct work_ahead *ahead)
+{
+    const struct admitted_batch *commands = &ahead->commands.batches[ahead->commands.first];
+    const struct admitted_batch *queries = &ahead->queries.batches[ahead->queries.first];
+    if (!ahead->queries.count)
+        return ahead->commands.count ? commands : NULL;
+    return ahead->commands.count && commands->since_ns <= queries->since_ns ? commands : queries;
+}
+
+static int64_t overdue_after_ns(const struct work_ahead *ahead, const struct admitted_batch *batch)
+{
+    return OVERDUE_FACTOR * (ahead->budget_ns + batch->cost_ns);
+}
+
+static void finish(struct work_ahead *ahead, struct admitted_batches *lane, uint64_t reached, int64_t now_ns)
+{
+    for (; lane->count && lane->batches[lane->first].end <= reached; lane->count--) {
+        const struct admitted_batch *batch = &lane->batches[lane->first];
+        /* A pause says nothing about how long later requests will take. */
+        int64_t taken_ns = now_ns - batch->since_ns, taken_ns_max = overdue_after_ns(ahead, batch);
+        if (taken_ns > taken_ns_max)
+            taken_ns = taken_ns_max;
+        if (taken_ns > ahead->slowest_ns)
+            ahead->slowest_ns = taken_ns;
+        ahead->cost_ns -= batch->cost_ns;
+        ahead->advanced_ns = now_ns;
+        lane->first = (lane->first + 1) % AHEAD_BATCHES;
+    }
+}
+
+int64_t work_ahead_room_ns(struct work_ahead *ahead, int64_t now_ns)
+{
+    uint64_t answered_bytes = request_costs_read(&ahead->costs->answered_bytes);
+    if (ahead->query_bytes < answered_bytes) /* Logic still had queries that were forgotten here. */
+        ahead->query_bytes = answered_bytes;
+    finish(ahead, &ahead->commands, request_costs_read(&ahead->costs->applied_index), now_ns);
+    finish(ahead, &ahead->queries, answered_bytes, now_ns);
+    const struct admitted_batch *running = oldest(ahead);
+    if (!running)
+        return ahead->budget_ns;
+    /* Counting the part that has run lets the next entry commit before a dear handler ends. */
+    int64_t done_ns = now_ns - ahead->advanced_ns;
+    return ahead->budget_ns - ahead->cost_ns + (done_ns < running->cost_ns ? done_ns : running->cost_ns);
+}
+
+int work_ahead_fits(struct work_ahead *ahead, const struct wire_split *split, struct work *work, int64_t now_ns)
+{
+    *work = (struct work){0};
+    work_add(work, ahead->costs, split->body, split->body_bytes, now_ns);
+    work_add(work, ahead->costs, split->queries, split->queries_bytes, now_ns);
+    int64_t room_ns = work_ahead_room_ns(ahead, now_ns), cost_ns = work->commands_ns + work->queries_ns;
+    return !cost_ns || cost_ns <= room_ns || (work->count == 1 && room_ns > 0);
+}
+
+static void append(struct admitted_batches *lane, uint64_t end, int64_t cost_ns, int64_t now_ns)
+{
+    if (lane->count < AHEAD_BATCHES)
+        lane->batches[(lane->first + lane->count++) % AHEAD_BATCHES] = (struct admitted_batch){.since_ns = now_ns};
+    struct admitted_batch *newest = &lane->batches[(lane->first + lane->count - 1) % AHEAD_BATCHES];
+    newest->end = end;
+    newest->cost_ns += cost_ns;
+}
+
+void work_ahead_add(struct work_ahead *ahead, const struct work *work, uint64_t index, int64_t now_ns)
+{
+    if (!oldest(ahead))
+        ahead->advanced_ns = now_ns;
+    ahead->cost_ns += work->commands_ns + work->queries_ns;
+    ahead->query_bytes += work->query_bytes;
+    if (work->commands_ns)
+        append(&ahead->commands, index, work->commands_ns, now_ns);
+    if (work->queries_ns)
+        append(&ahead->queries, ahead->query_bytes, work->queries_ns, now_ns);
+}
+
+int work_ahead_is_paused(const struct work_ahead *ahead, int64_t now_ns)
+{
+    const struct admitted_batch *running = oldest(ahead);
+    return running && now_ns - ahead->advanced_ns > overdue_after_ns(ahead, running);
+}
+
+void work_ahead_clear(struct work_ahead *ahead)
+{
+    ahead->commands.count = ahead->queries.count = ahead->query_bytes = 0;
+    ahead->cost_ns = 0;
+}

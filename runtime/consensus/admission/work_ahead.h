@@ -1,0 +1,46 @@
+/* work_ahead: the clients' work that a leader has admitted and logic has not finished, as time.
+ *
+ * What is admitted always runs, so this is how long a request that is admitted now will wait. The
+ * Python loop and the fast path share the struct, so it needs no handover.
+ */
+#ifndef CFFI_CDEF
+#pragma once
+#include "request_costs.h"
+#endif
+
+#define AHEAD_BATCHES 2048 /* beyond this, a batch joins the newest one */
+
+/* The requests that one iteration takes. */
+struct work { int64_t commands_ns, queries_ns; uint64_t query_bytes, count; };
+
+/* It is finished when logic has reached `end`: an index, or a total size of queries. */
+struct admitted_batch { uint64_t end; int64_t cost_ns, since_ns; };
+
+struct admitted_batches {
+    uint64_t first, count;
+    struct admitted_batch batches[AHEAD_BATCHES]; /* a circular buffer */
+};
+
+struct work_ahead {
+    const struct request_costs *costs;
+    int64_t budget_ns;      /* how much work may be ahead */
+    int64_t cost_ns;        /* of all batches */
+    int64_t advanced_ns;    /* when logic could begin the oldest batch */
+    int64_t slowest_ns;     /* the longest time from a batch's admission to its end; the caller clears it */
+    uint64_t query_bytes;   /* the size of all the queries ever admitted */
+    struct admitted_batches commands, queries;
+};
+
+/* Add the requests of a run to `work`. */
+void work_add(struct work *work, const struct request_costs *costs, const uint8_t *run, uint64_t bytes,
+              int64_t now_ns);
+/* How much more work may be admitted now; it may be negative. */
+int64_t work_ahead_room_ns(struct work_ahead *ahead, int64_t now_ns);
+/* Set `work` to the requests of the split, and return whether all of them may be admitted now. */
+int work_ahead_fits(struct work_ahead *ahead, const struct wire_split *split, struct work *work, int64_t now_ns);
+/* The work is admitted. Its commands, if any, are the entry `index`. */
+void work_ahead_add(struct work_ahead *ahead, const struct work *work, uint64_t index, int64_t now_ns);
+/* Whether the oldest batch is far overdue, as during a migration or without a quorum. */
+int work_ahead_is_paused(const struct work_ahead *ahead, int64_t now_ns);
+/* Forget all batches. */
+void work_ahead_clear(struct work_ahead *ahead);

@@ -1,0 +1,161 @@
+/* request_costs: see request_costs.h. */
+#define _GNU_SOURCE
+#include "request_costs.h"
+
+enum {
+    UNMEASURED_NS = 10000000,
+    /* The cost may depend on the arguments. This margin, divided by the recent samples, keeps a few
+     * cheap calls from letting in thousands of dear ones. */
+    DOUBT_NS = 1000000,
+    /* One pause must not make a cheap method look very dear, so a sample may exceed four times its
+     * estimate only by this much. */
+    SURPRISE_NS_MAX = 100000000,
+    HISTORY_SAMPLES = 32, /* the weight of the mean against new samples */
+    BATCH_KINDS_MAX = 64,
+    SESSION_KIND = OWN_REQUEST_KINDS - 1,
+    NAME_BYTES_MAX = 128
+};
+static const int64_t PERIOD_NS = 2000000000;
+
+/* The keys in the MessagePack map of a wrapped command, and the marks of their values. */
+static const char ID_KEY[] = "\xaa" "message_id", BODY_KEY[] = "\xa4" "body";
+enum { BIN_8 = 0xc4, UINT_8 = 0xcc, UINT_16 = 0xcd, VALUE_HEAD_BYTES = 3 };
+
+static void set(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }
+
+/* A search is enough, since a false match only spoils an estimate. */
+static const uint8_t *find_value(const uint8_t *at, const uint8_t *end, const char *key)
+{
+    size_t key_bytes = strlen(key);
+    const uint8_t *found = memmem(at, (size_t)(end - at), key, key_bytes);
+    return found && (size_t)(end - found) >= key_bytes + VALUE_HEAD_BYTES ? found + key_bytes : NULL;
+}
+
+/* The id of the wrapped message, or else a hash of its name (`by_name` in actors/post.py). */
+static uint32_t wrapped_message(const uint8_t *slot)
+{
+    const uint8_t *begin = slot + WIRE_COMMAND_BYTES, *end = slot + wire_length(slot);
+    const uint8_t *id = find_value(begin, end, ID_KEY);
+    if (id && id[0] == UINT_16)
+        return (uint32_t)id[1] << 8 | id[2];
+    if (id && id[0])
+        return id[0] == UINT_8 ? id[1] : id[0];
+    const uint8_t *body = find_value(begin, end, BODY_KEY);
+    if (!body)
+        return 0;
+    const uint8_t *name = body + (body[0] == BIN_8 ? 2 : 3);
+    uint32_t hash = 0;
+    for (int at = 0; at < NAME_BYTES_MAX && name + at < end && name[at]; at++)
+        hash = 31 * hash + name[at];
+    return hash;
+}
+
+static uint32_t app_kind(uint32_t message)
+{
+    return OWN_REQUEST_KINDS + message % (REQUEST_KINDS - OWN_REQUEST_KINDS);
+}
+
+uint32_t request_kind(const uint8_t *slot)
+{
+    uint16_t type = wire_type(slot), message = wire_u16(slot + WIRE_TAG_AT);
+    if ((type != WIRE_COMMAND && type != WIRE_QUERY) || wire_length(slot) < WIRE_COMMAND_BYTES)
+        return SESSION_KIND;
+    if (message)
+        return app_kind(message);
+    uint32_t request = wire_u16(slot + WIRE_VERSION_AT);
+    switch (request) {
+    case WRAPPER_IMPORT_MESSAGE:
+    case WRAPPER_RUN_ONCE:
+    case WRAPPER_TRACK_QUERY:
+    case WRAPPER_FIND_ACTOR:
+    case WRAPPER_ASK_AS:
+    case WRAPPER_QUERY_AS: /* Each wrapper adds a cost of its own. */
+        return app_kind(wrapped_message(slot) + 127 * request);
+    default:
+        return request % SESSION_KIND;
+    }
+}
+
+static uint64_t recent_samples(const struct request_cost *cost, int64_t now_ns)
+{
+    uint64_t period = (uint64_t)(now_ns / PERIOD_NS), then = request_costs_read(&cost->period);
+    uint64_t age = period > then ? period - then : 0;
+    return age < 64 ? request_costs_read(&cost->samples) >> age : 0;
+}
+
+int64_t request_cost_ns(const struct request_costs *costs, uint32_t kind, int64_t now_ns)
+{
+    const struct request_cost *cost = &costs->kinds[kind];
+    uint64_t mean_ns = request_costs_read(&cost->mean_ns);
+    return mean_ns ? (int64_t)(mean_ns + DOUBT_NS / (1 + recent_samples(cost, now_ns))) : UNMEASURED_NS;
+}
+
+/* The kinds of request in a batch. Any beyond the limit are left out, which makes the rest look dearer. */
+struct mix {
+    struct { uint32_t kind, count; } parts[BATCH_KINDS_MAX];
+    uint32_t kinds;
+};
+
+static void count_kinds(struct mix *mix, const uint8_t *run, uint64_t bytes)
+{
+    mix->kinds = 0;
+    for (uint64_t at = 0, size; (size = wire_slot_bytes(run + at, bytes - at)); at += size) {
+        uint32_t kind = request_kind(run + at), part = 0;
+        while (part < mix->kinds && mix->parts[part].kind != kind)
+            part++;
+        if (part < mix->kinds) {
+            mix->parts[part].count++;
+        } else if (part < BATCH_KINDS_MAX) {
+            mix->parts[mix->kinds].kind = kind;
+            mix->parts[mix->kinds++].count = 1;
+        }
+    }
+}
+
+static void add_samples(struct request_cost *cost, uint32_t count, double each_ns, int64_t now_ns)
+{
+    uint64_t samples = recent_samples(cost, now_ns);
+    double weight = samples < HISTORY_SAMPLES ? (double)samples : HISTORY_SAMPLES;
+    double mean_ns = (double)cost->mean_ns, each_ns_max = 4 * mean_ns + SURPRISE_NS_MAX;
+    if (each_ns > each_ns_max)
+        each_ns = each_ns_max;
+    mean_ns = (weight * mean_ns + count * each_ns) / (weight + count);
+    set(&cost->mean_ns, 1 + (uint64_t)mean_ns);
+    set(&cost->samples, samples + count);
+    set(&cost->period, (uint64_t)(now_ns / PERIOD_NS));
+}
+
+static void learn(struct request_costs *costs, const uint8_t *run, uint64_t bytes, int64_t began_ns,
+                  int64_t now_ns)
+{
+    struct mix mix;
+    count_kinds(&mix, run, bytes);
+    double taken_ns = now_ns > began_ns ? (double)(now_ns - began_ns) : 0, expected_ns = 0;
+    uint32_t unmeasured = 0;
+    for (uint32_t part = 0; part < mix.kinds; part++) {
+        uint64_t mean_ns = costs->kinds[mix.parts[part].kind].mean_ns;
+        expected_ns += mix.parts[part].count * (double)(mean_ns ? mean_ns : UNMEASURED_NS);
+        unmeasured += !mean_ns;
+    }
+    for (uint32_t part = 0; part < mix.kinds; part++) {
+        struct request_cost *cost = &costs->kinds[mix.parts[part].kind];
+        if (unmeasured && cost->mean_ns)
+            continue; /* A mere guess must not spoil what is known. */
+        double share = (double)(cost->mean_ns ? cost->mean_ns : UNMEASURED_NS) / expected_ns;
+        add_samples(cost, mix.parts[part].count, share * taken_ns, now_ns);
+    }
+}
+
+void request_costs_applied(struct request_costs *costs, uint64_t index, const uint8_t *body,
+                           uint64_t bytes, int64_t began_ns, int64_t now_ns)
+{
+    learn(costs, body, bytes, began_ns, now_ns);
+    set(&costs->applied_index, index);
+}
+
+void request_costs_answered(struct request_costs *costs, const uint8_t *run, uint64_t bytes,
+                            int64_t began_ns, int64_t now_ns)
+{
+    learn(costs, run, bytes, began_ns, now_ns);
+    set(&costs->answered_bytes, costs->answered_bytes + bytes);
+}

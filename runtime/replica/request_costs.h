@@ -1,0 +1,59 @@
+/* request_costs: how long each kind of request takes in logic, and how far logic has got.
+ *
+ * Logic writes this table, and consensus reads it to admit requests by their time
+ * (runtime/consensus/admission/). None of it is state: a wrong estimate changes when a request
+ * enters the log, but not what it does there.
+ *
+ * A kind is one method of the app, or one of leftfold's own requests. Logic times whole batches,
+ * and divides each batch's time among its kinds in proportion to their estimates. So the sum is
+ * right at once, and the kinds separate as the mix varies.
+ */
+#ifndef CFFI_CDEF
+#pragma once
+#include "wire.h"
+#endif
+
+/* leftfold's own requests have the lowest kinds. The app's methods share the others if need be. */
+#define REQUEST_KINDS 2048
+#define OWN_REQUEST_KINDS 256
+
+/* The system requests that do a client's work (actors/system_messages/). A test compares them. */
+enum wrapper_request {
+    WRAPPER_IMPORT_MESSAGE = 11,
+    WRAPPER_RUN_ONCE = 32,
+    WRAPPER_TRACK_QUERY = 35,
+    WRAPPER_FIND_ACTOR = 38,
+    WRAPPER_ASK_AS = 100,
+    WRAPPER_QUERY_AS = 101
+};
+
+struct request_cost {
+    uint64_t mean_ns;   /* 0 until it has been measured */
+    uint64_t samples;   /* the requests measured; halved for each period since `period` */
+    uint64_t period;
+};
+
+struct request_costs {
+    uint64_t applied_index;   /* the last entry of commands that logic has applied */
+    uint64_t answered_bytes;  /* the size of all the queries that it has taken */
+    struct request_cost kinds[REQUEST_KINDS];
+};
+
+/* The kind of a client's slot. */
+uint32_t request_kind(const uint8_t *slot);
+/* The time to allow for a request. It errs on the high side if few were measured recently. */
+int64_t request_cost_ns(const struct request_costs *costs, uint32_t kind, int64_t now_ns);
+
+/* Logic has applied an entry of commands, or answered a run of queries, between these times. */
+void request_costs_applied(struct request_costs *costs, uint64_t index, const uint8_t *body,
+                           uint64_t bytes, int64_t began_ns, int64_t now_ns);
+void request_costs_answered(struct request_costs *costs, const uint8_t *run, uint64_t bytes,
+                            int64_t began_ns, int64_t now_ns);
+
+#ifndef CFFI_CDEF
+/* Relaxed: an estimate needs no order between words, only whole words. */
+static inline uint64_t request_costs_read(const uint64_t *word)
+{
+    return __atomic_load_n(word, __ATOMIC_RELAXED);
+}
+#endif

@@ -1,0 +1,26 @@
+"""Python's interface to the table of what requests cost: see request_costs.h."""
+
+from typing import Final
+
+from .._native import ffi, lib
+
+
+class RequestCosts:
+    """The table, in memory that logic and consensus share."""
+
+    def __init__(self, memory: memoryview) -> None:
+        assert len(memory) >= ffi.sizeof("struct request_costs")
+        # CPython crashes if it collects a view whose buffer is still held, so only the view is kept.
+        self._memory = memory
+        with ffi.from_buffer(memory) as buffer:
+            self.table: Final = ffi.cast("struct request_costs *", buffer)
+
+    def applied(self, index: int, body: memoryview, began_ns: int, now_ns: int) -> None:
+        """Logic has applied an entry of commands."""
+        with ffi.from_buffer("uint8_t[]", body) as run:
+            lib.request_costs_applied(self.table, index, run, len(body), began_ns, now_ns)
+
+    def answered(self, queries: memoryview, began_ns: int, now_ns: int) -> None:
+        """Logic has answered a run of queries."""
+        with ffi.from_buffer("uint8_t[]", queries) as run:
+            lib.request_costs_answered(self.table, run, len(queries), began_ns, now_ns)
