@@ -450,6 +450,7 @@ class SessionCore:
     caller: bytes
     dead: Exception | None
     window: int
+    limit: int
     frame_bytes_max: int
     opened: bool
     is_unconfirmed: bool
@@ -477,7 +478,7 @@ class SessionCore:
         self, expected: object, state: object, opened: bool, is_unconfirmed: bool, /
     ) -> bool: ...
     def _admit(self) -> Request | None: ...
-    def _frame(self, is_query: bool, accepted: set[tuple[int, str]], /) -> bytes: ...
+    def _frame(self, is_query: bool, accepted: set[tuple[int, str]], count: int, /) -> bytes: ...
     def _take(
         self, data: bytearray, at: int, events: list[Any], frame: type, position: type, /
     ) -> int: ...

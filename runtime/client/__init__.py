@@ -10,6 +10,8 @@ service_client.py       the client of workers, exporters and importers
 session.py              opens, renews and resumes a session; no I/O
 session_states.py       its states, and the table of their transitions
 pipeline.py             its requests, their answers, and what to send again; no I/O
+throttle.py             how much to send to an overloaded leader; no I/O
+throttled_pipeline.py   holds back, recalls or fails requests accordingly; no I/O
 request.py              one of these requests
 refusals.py             why a replica refuses a request
 batch.py                the commands of one `ask_many`
@@ -55,7 +57,9 @@ from .errors import (
     NoSuchActor,
     NotApplied,
     OutOfOrder,
+    Overloaded,
     Quarantined,
+    QueryOverloaded,
     Rejected,
     ReplyTooLarge,
     RequestFailed,
@@ -119,8 +123,10 @@ __all__ = [
     "NoSuchActor",
     "NotApplied",
     "OutOfOrder",
+    "Overloaded",
     "Position",
     "Quarantined",
+    "QueryOverloaded",
     "Recording",
     "Rejected",
     "Reply",

@@ -205,10 +205,10 @@ class Client(ClusterClient):
 
         def start(per_command: bool) -> AsyncGenerator[None, None]:
             loop = self._running_loop()
-            end_s = loop.time() + limit_s
+            batch.deadline_s = inf if per_command else loop.time() + limit_s
 
             def watch(requests: list[Request]) -> None:
-                due_s = loop.time() + limit_s if per_command else end_s
+                due_s = loop.time() + limit_s if per_command else batch.deadline_s
                 set_deadlines(requests, due_s)
                 self._watch(due_s)
 
@@ -558,6 +558,9 @@ class Client(ClusterClient):
         while True:
             wake(woken, WAKE_CHUNK)
             self._begin_step()
+            if self.session.throttle.is_active and self.session.dead is None:
+                self._deadlines.call_after_pace(self._flush_soon)
+                self.session.pace(asyncio.get_running_loop().time())
             link = self._link
             if link is not None and link.is_writable and (data := self.session.outgoing()):
                 link.write(data)

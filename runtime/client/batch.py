@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager
 from itertools import islice
+from math import inf
 from typing import Any, TypeAlias, TypeVar
 
 from attrs import define, field
@@ -17,7 +18,7 @@ from ...actors.errors import Rejected
 from ...actors.fields.text_keys import Key
 from ...actors.message import Command
 from . import tracing
-from .errors import ClientError, SessionExpired
+from .errors import ClientError, SessionExpired, overloaded
 from .request import Request
 from .session import Session
 from .session_renewal import IN_DOUBT
@@ -44,6 +45,8 @@ class Batch:
     caller: str | None = None
     """For whom the commands are sent, unless that is the caller of the session."""
     notice_idleness: Callable[[], None] = lambda: None
+    deadline_s: float = field(default=inf, init=False)
+    """When the whole call is due, unless each command has a deadline of its own."""
     _span: Any = field(default=None, init=False)
     """The span of the batch, until it has the position of the first reply."""
     requests: deque[Request] = field(factory=deque[Request], init=False)
@@ -82,8 +85,14 @@ class Batch:
     @property
     def room(self) -> int:
         """How many commands to add now. If others fill the window, one waits in line with them."""
+        if self._is_too_late:
+            return 0 if self.requests else CHUNK
         room = min(CHUNK, self.session.room, self.session.window - len(self.requests))
         return max(room, 0 if self.requests else 1)
+
+    @property
+    def _is_too_late(self) -> bool:
+        return self.deadline_s <= self.session.missed_deadline_s
 
     def add(self, pairs: Iterable[Item[Any]], count: int) -> list[Request]:
         """Submit up to `count` commands. One that cannot be encoded has the error as its outcome.
@@ -91,6 +100,8 @@ class Batch:
         self.notice_idleness()
         self._notice_gap()
         submit = _fail_behind_gap if self._has_gap else self.session.submit
+        if self._is_too_late:
+            submit = _fail_as_overloaded
         encode, append = self.encode, self.requests.append
         before, routes, unread = len(self.requests), self.routes, islice(pairs, count)
         while unusual := submit_pairs(routes, unread, append, submit, self._end_input, self.caller):
@@ -162,6 +173,10 @@ def _has_expired(request: Request) -> bool:
 
 def _fail_behind_gap(request: Request) -> None:
     request(None, SessionExpired(IN_DOUBT))
+
+
+def _fail_as_overloaded(request: Request) -> None:
+    request(None, overloaded(is_query=False))
 
 
 def _repeats(error: Exception, function: Callable[..., Any], *arguments: Any) -> bool:

@@ -25,6 +25,7 @@ from typing import Any, Self, TypeVar, cast, overload
 
 from attrs import define, field
 
+from ...actors._native import set_deadlines
 from ...actors.fields.text_keys import Key
 from ...actors.message import Command
 from ...actors.plain.proxy import ActorType, proxy
@@ -41,6 +42,7 @@ from .reconnecting import failover
 from .reconnecting.liveness import SILENCE_S
 from .request import Request
 from .subscriptions import Subscription, Subscriptions
+from .throttle import PACE_S
 from .transport.blocking_socket import ScoutThreads, Wait, open_socket, waiter
 from .transport.turns import HOLD_S, Turns
 
@@ -220,13 +222,15 @@ class BlockingClient(ClusterClient):
         self, pairs: Iterable[Item[Any]], deadline: float, caller: str | None
     ) -> list[Any]:
         batch, has_more, in_time = self._batch(caller), True, True
+        batch.deadline_s = deadline
         try:
             with batch.traced():
                 unread = iter(pairs)
                 while has_more or batch.requests:
                     if has_more:
                         count = batch.room if in_time else CHUNK
-                        has_more = len(batch.add(unread, count)) == count
+                        set_deadlines(added := batch.add(unread, count), deadline)
+                        has_more = len(added) == count
                     if in_time and batch.requests and not batch.requests[0].settled:
                         in_time = self._pump(deadline, wait=not (has_more and batch.room))
                     batch.take(overdue=not in_time)
@@ -301,6 +305,7 @@ class BlockingClient(ClusterClient):
         """Send a request, and wait until it is settled or overdue."""
         turns, deadline = self._one_thread(), self._deadline(deadline_s)
         request = self._request(key, message, is_query, True, caller)
+        request.deadline_s = deadline
         if not is_query:
             self._notice_idleness()
 
@@ -574,6 +579,9 @@ class BlockingClient(ClusterClient):
         connected, wait_for_socket, link = self._socket, self._wait_for_socket, self._link
         if connected is None or wait_for_socket is None:
             return
+        if self.session.throttle.is_active:
+            self.session.pace(time.monotonic())
+            left_s = min(left_s, PACE_S)
         if not self._unsent:
             self._unsent = self.session.outgoing()
         if self._unsent:

@@ -31,6 +31,7 @@ from .errors import (
     TimedOut,
     Unknown,
     WrongCluster,
+    overloaded,
 )
 from .history import Recorder
 from .outcomes import attach
@@ -296,6 +297,10 @@ class ClusterClient:
                         session.repeat_long_polls()
                     if frame.leader and link.has_served:
                         self._outage.end()
+                elif isinstance(frame, frames.Queued) and session.connected_now:
+                    session.take_queued(frame, now_s)
+                    if not frame.is_paused:  # The leader is serving others, so it is alive.
+                        self._liveness.answered()
                 elif isinstance(frame, frames.Error):
                     if frame.code == FORBIDDEN and session.connected_now:
                         session.subscriptions.forbid(frame.text)
@@ -500,6 +505,8 @@ class ClusterClient:
     def _overdue(self, request: Request) -> ClientError:
         """The deadline of a call has passed."""
         cause = self._why_unserved()
+        if request.is_query and self.session.throttle.is_active and not cause:
+            return overloaded(is_query=True)
         if request.is_query:
             return TimedOut("the query was not answered in time" + (f". {cause}" if cause else ""))
         if request.number:
@@ -511,9 +518,11 @@ class ClusterClient:
         unknown.session_id = self.session.id
         return unknown
 
-    def _unsent_error(self) -> Disconnected:
+    def _unsent_error(self) -> ClientError:
         """The deadline of a command has passed before it was sent."""
         cause = self._why_unserved()
+        if self.session.throttle.is_active and not cause:
+            return overloaded(is_query=False)
         return Disconnected(f"the command was not sent. {cause}" if cause else NOT_SENT)
 
     def _why_unserved(self) -> str:

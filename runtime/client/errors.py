@@ -14,8 +14,10 @@ ClientError
 ├── DiskFull              the disk is full: the command was not applied, and never will be
 ├── MemoryFull            the same for memory
 ├── TimedOut              a query was not answered in time
+│   └── QueryOverloaded   the cluster had too much to do
 ├── EventsLost            a subscription asked for events that are no longer kept
 └── Disconnected          there is no connection
+    ├── Overloaded        the cluster had too much to do: the command has not run, and never will
     ├── ClientClosed      the client was closed while the request waited
     └── WrongCluster      the replica belongs to another cluster
 
@@ -79,6 +81,11 @@ class Disconnected(ClientError):
 
     applied = False
     may_retry = True
+
+
+class Overloaded(Disconnected):
+    """The cluster had too much to do to run the command by its deadline. It has not run, and never
+    will. The connection is intact."""
 
 
 class ClientClosed(Disconnected):
@@ -146,6 +153,20 @@ class TimedOut(ClientError, TimeoutError):
 
     applied = False
     may_retry = True
+
+
+class QueryOverloaded(TimedOut):
+    """The cluster had too much to do to answer the query by its deadline."""
+
+
+def overloaded(*, is_query: bool) -> Overloaded | QueryOverloaded:
+    """The error for a request that was given up because of overload."""
+    remedy = "try again later, or allow more time with `deadline_s`"
+    if is_query:
+        return QueryOverloaded(
+            f"the cluster is overloaded, so the query was not answered: {remedy}"
+        )
+    return Overloaded(f"the cluster is overloaded, so the command was not run: {remedy}")
 
 
 class SessionExpired(ClientError):
@@ -313,6 +334,7 @@ NEVER_APPLIED = (
     NotApplied,
     DiskFull,
     MemoryFull,
+    Overloaded,
     TimedOut,
 )
 """After these errors the command has changed nothing. After any other it may have."""

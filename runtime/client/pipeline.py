@@ -20,13 +20,15 @@ A request waits in the backlog until the window has room. session.c numbers and 
 takes the replies that arrive in order; this file handles everything else.
 
 session.py opens, renews and resumes the session, and so decides when requests may be sent.
-subscriptions.py handles events.
+throttled_pipeline.py handles overload, and subscriptions.py events.
 """
 
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
+from itertools import islice
 from typing import Any
 
 from ...actors._native import SessionCore
@@ -67,6 +69,7 @@ class Pipeline(SessionCore):
     opened           whether the session's state allows queries
     is_unconfirmed   whether it makes commands wait nonetheless
     dead             the error that ended the session, or None
+    limit            narrows the window for commands, and that for queries, during an overload
     last_request     the highest number assigned
     answered         all requests up to this one are answered
     replies          the count of answers of any kind, which shows whether the cluster makes progress
@@ -104,12 +107,13 @@ class Pipeline(SessionCore):
     def room(self) -> int:
         """How many more commands may be sent before one is answered."""
         is_open = self.opened and not self.is_unconfirmed
-        return self.window - (self.last_request - self.answered) if is_open else 0
+        used = self.last_request - self.answered
+        return min(self.window, self.limit) - used if is_open else 0
 
     @property
     def query_room(self) -> int:
         """How many more queries may be sent before one is answered."""
-        return self.window - len(self._queries) if self.opened else 0
+        return min(self.window, self.limit) - len(self._queries) if self.opened else 0
 
     @property
     def unanswered(self) -> int:
@@ -269,16 +273,27 @@ class Pipeline(SessionCore):
         while self._postponed and self._resent_query not in self._queries:
             self._resent_query = self._postponed.popleft()
             self._unsent_queries.append(self._resent_query)
-        out, keys = self._out, self._keys
+        keys = self._keys
         # While refused requests wait to be sent again, a new one would only be out of order.
         if self._unsent and not (self._returned or keys.waiting or self.is_unconfirmed):
-            out.append(self._frame(False, keys.accepted))
-            if self._unsent:
-                self._check_key(self._commands[self._unsent[0]])
+            self._frame_unsent(self._commands, self._unsent, is_query=False)
         if self._unsent_queries and not keys.waiting:
-            out.append(self._frame(True, keys.accepted))
-            if self._unsent_queries:
-                self._check_key(self._queries[self._unsent_queries[0]])
+            self._frame_unsent(self._queries, self._unsent_queries, is_query=True)
+
+    def _frame_unsent(
+        self, numbered: dict[int, Request], unsent: list[int], *, is_query: bool
+    ) -> None:
+        count = len(unsent) if len(numbered) <= self.limit else self._within_limit(numbered, unsent)
+        held_back = len(unsent) - count
+        self._out.append(self._frame(is_query, self._keys.accepted, count))
+        if len(unsent) > held_back:
+            self._check_key(numbered[unsent[0]])
+
+    def _within_limit(self, numbered: dict[int, Request], unsent: list[int]) -> int:
+        """How many may be sent now. Empty commands cost next to nothing, and do not count."""
+        numbers = (request.number for request in numbered.values() if not request.filler)
+        unsent.sort()
+        return bisect_left(unsent, next(islice(numbers, self.limit, None), frames.LAST_REQUEST_MAX))
 
     def _check_key(self, request: Request) -> None:
         self._last_query += 1
@@ -342,7 +357,7 @@ class Pipeline(SessionCore):
             self._queries.pop(number, None)
         elif self._commands.get(number) is request:
             request.settle(None, error)
-            self._commands[number] = _filler(number, exposed=request.exposed or request.pinned)
+            self._commands[number] = filler(number, exposed=request.exposed or request.pinned)
 
     def _take_id(self, request: Request, answer: frames.Answer) -> Exception | None:
         marked, name = request.key_type, request.key_type.removeprefix(NAMED)
@@ -464,7 +479,7 @@ class Pipeline(SessionCore):
         for number in sorted(self._returned):
             request = self._commands[number]
             if request.full and not (request.exposed or request.pinned or request.raw):
-                self._commands[number] = _filler(number)
+                self._commands[number] = filler(number)
                 request.settle(None, failure(request.full))
             elif request.full and not request.raw and self._is_memory_full:
                 self._replace(request)
@@ -546,7 +561,8 @@ def own_request(number: int, settle: Settle, body: bytes = b"", version: int = 0
     return request
 
 
-def _filler(number: int, *, exposed: bool = False) -> Request:
+def filler(number: int, *, exposed: bool = False) -> Request:
+    """An empty command, which only uses up its number."""
     request = own_request(number, _ignore)
     request.filler, request.exposed = True, exposed
     return request

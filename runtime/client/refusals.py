@@ -2,7 +2,8 @@
 
 from ..protocol import client_frames as frames
 
-NOT_LEADER, NOT_READY, DISK_FULL, DRAINING, MEMORY_FULL, ANSWERS_UNREAD = 1, 2, 3, 4, 5, 7
+NOT_LEADER, NOT_READY, DISK_FULL, DRAINING, MEMORY_FULL = 1, 2, 3, 4, 5
+ANSWERS_UNREAD, OVERLOADED = 7, 8
 """Reasons of REFUSED. They repeat runtime/protocol/slots.h, which is compiled only for Linux."""
 
 REFUSAL_REASONS = {
@@ -12,6 +13,7 @@ REFUSAL_REASONS = {
     DRAINING: "the replica is stopping",
     MEMORY_FULL: "the replica's memory is full",
     ANSWERS_UNREAD: "earlier large answers have not been read yet",
+    OVERLOADED: "the cluster is overloaded",
 }
 NO_LEADER = (
     "the last replica tried is not the leader, which is busy or absent: see `leftfold status`"

@@ -20,7 +20,7 @@ struct core {
     PyObject *id, *caller, *dead, *state;
     PyObject *early, *returned; /* sets of numbers */
     PyObject *woken;
-    long long window, frame_bytes_max, key_bytes_max, answered, replies, in_flight;
+    long long window, limit, frame_bytes_max, key_bytes_max, answered, replies, in_flight;
     unsigned long long answered_index;
     unsigned int answered_ordinal;
     char opened, is_unconfirmed; /* what `state` allows */
@@ -40,6 +40,7 @@ static PyObject *core_new(PyTypeObject *type, PyObject *Py_UNUSED(arguments), Py
     if (!self)
         return NULL;
     self->window = 1;
+    self->limit = LLONG_MAX;
     self->state = Py_NewRef(Py_None);
     int ok = (self->early = PySet_New(NULL)) && (self->returned = PySet_New(NULL)) && (self->woken = PyList_New(0));
     for (int is_query = 0; is_query < 2; is_query++) {
@@ -108,7 +109,7 @@ static enum admission assign_number(struct core *self, struct request *request)
     if (self->dead && self->dead != Py_None)
         return UNSENDABLE;
     long long used = request->is_query ? PyDict_Size(lane->pending) : lane->last - self->answered;
-    if (!self->opened || used >= self->window || (self->is_unconfirmed && !request->is_query))
+    if (!self->opened || used >= self->window || used >= self->limit || (self->is_unconfirmed && !request->is_query))
         return NO_ROOM;
     if (!has_identity(self))
         return FAILED;
@@ -249,12 +250,12 @@ static void clear_accepted_keys(const struct lane *lane, Py_ssize_t at, PyObject
 
 /* The unsent requests up to one with an unchecked key, borrowed, with NULL for each that was answered meanwhile. Python
  * must not run before the array is freed. */
-static struct request **new_sendable(const struct lane *lane, Py_ssize_t *count)
+static struct request **new_sendable(const struct lane *lane, Py_ssize_t count_max, Py_ssize_t *count)
 {
     struct request **requests = PyMem_New(struct request *, (size_t)Py_SIZE(lane->unsent));
     if (!requests)
         PyErr_NoMemory();
-    for (*count = 0; requests && *count < Py_SIZE(lane->unsent); ++*count) {
+    for (*count = 0; requests && *count < count_max && *count < Py_SIZE(lane->unsent); ++*count) {
         struct request *request = requests[*count] = pending_request(lane, PyList_GetItem(lane->unsent, *count));
         if (request ? has_unchecked_key(request) : PyErr_Occurred() != NULL)
             break;
@@ -276,15 +277,16 @@ static PyObject *new_frames(struct core *self, struct request *const *requests, 
 
 static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ssize_t argument_count)
 {
-    if (!has_arguments(argument_count, 2))
+    Py_ssize_t count_max = has_arguments(argument_count, 3) ? PyLong_AsSsize_t(arguments[2]) : -1;
+    if (count_max == -1 && PyErr_Occurred())
         return NULL;
     struct lane *lane = lane_of(self, arguments[0] == Py_True);
     Py_ssize_t count;
-    struct request **requests = new_sendable(lane, &count);
-    if (!PyErr_Occurred() && count < Py_SIZE(lane->unsent)) {
+    struct request **requests = new_sendable(lane, count_max, &count);
+    if (!PyErr_Occurred() && count < count_max) {
         PyMem_Free(requests);
         clear_accepted_keys(lane, count, arguments[1]);
-        requests = PyErr_Occurred() ? NULL : new_sendable(lane, &count);
+        requests = PyErr_Occurred() ? NULL : new_sendable(lane, count_max, &count);
     }
     PyObject *frames = !PyErr_Occurred() && has_identity(self) ? new_frames(self, requests, count) : NULL;
     PyMem_Free(requests);
@@ -388,6 +390,7 @@ static PyMemberDef members[] = {
     MEMBER("caller", caller, T_OBJECT_EX, 0),
     MEMBER("dead", dead, T_OBJECT_EX, 0),
     MEMBER("window", window, T_LONGLONG, 0),
+    MEMBER("limit", limit, T_LONGLONG, 0),
     MEMBER("frame_bytes_max", frame_bytes_max, T_LONGLONG, 0),
     MEMBER("state", state, T_OBJECT_EX, READONLY),
     MEMBER("opened", opened, T_BOOL, READONLY),
@@ -422,7 +425,7 @@ static PyMethodDef methods[] = {
     {"_admit", (PyCFunction)core_admit, METH_NOARGS,
      "Number the backlog as far as there is room. Stops at a request that can never be sent, and returns it."},
     {"_frame", FASTCALL(core_frame),
-     "(is_query, accepted key types): the frames of the unsent requests, up to one that needs a key check."},
+     "(is_query, accepted key types, count): the frames of that many unsent requests, up to one that needs a key check."},
     {"_take", FASTCALL(core_take),
      "(data, offset, events, EventFrame, class of the positions): take replies, and append events to the list. Returns "
      "the offset of the first frame that is incomplete or left to Python."},

@@ -18,7 +18,7 @@ from copy import copy
 from ...actors.protocol.slot_layout import SessionKind, SlotType, Status
 from ..protocol import client_frames as frames
 from .errors import DiskFull, OutOfOrder, SessionExpired, failure_of
-from .pipeline import NO_MESSAGE, Pipeline, own_request
+from .pipeline import NO_MESSAGE, own_request
 from .refusals import DISK_FULL, why
 from .request import Request
 from .session_renewal import IN_DOUBT, LogReplaced, split_at_doubt
@@ -32,11 +32,12 @@ from .session_states import (
     State,
     Trigger,
 )
+from .throttled_pipeline import ThrottledPipeline
 
 FORGOTTEN = "the cluster has forgotten this session"
 
 
-class Session(Pipeline):
+class Session(ThrottledPipeline):
     """One session, and those that replace it."""
 
     state: State

@@ -36,9 +36,11 @@ from leftfold.runtime.client import NoSuchActor as NoSuchActor
 from leftfold.runtime.client import NotApplied as NotApplied
 from leftfold.runtime.client import OLDEST_RETAINED as OLDEST_RETAINED
 from leftfold.runtime.client import OutOfOrder as OutOfOrder
+from leftfold.runtime.client import Overloaded as Overloaded
 from leftfold.actors import PermanentError as PermanentError
 from leftfold.runtime.client import Position as Position
 from leftfold.runtime.client import Quarantined as Quarantined
+from leftfold.runtime.client import QueryOverloaded as QueryOverloaded
 from leftfold.actors import Rejected as Rejected
 from leftfold.runtime.client import ReplyTooLarge as ReplyTooLarge
 from leftfold.runtime.client import RequestFailed as RequestFailed

@@ -22,7 +22,8 @@ SECTIONS = {
         "Exceptions": "LeftfoldError ActorsError DefinitionError TargetQuarantined",
         "Exceptions of clients": (
             "ClientError ActorFailed AnswerForgotten BadRequest ClientClosed Disconnected DiskFull "
-            "EventsLost Forbidden MemoryFull NoSuchActor NotApplied OutOfOrder Quarantined "
+            "EventsLost Forbidden MemoryFull NoSuchActor NotApplied OutOfOrder Overloaded "
+            "Quarantined QueryOverloaded "
             "ReplyTooLarge RequestFailed RequestRefused SessionExpired Skipped TimedOut "
             "TooManyActors TooManySessions Unknown UnknownMessage Unreadable WindowExceeded "
             "WrongCluster"

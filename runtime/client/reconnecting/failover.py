@@ -6,7 +6,7 @@ perform the I/O for it:
     not the leader          go to the leader that it names, or else to the next address
     draining                go to the next address
     not ready, disk full    retry after a pause; after RETRIES_MAX retries, go to the next address
-    memory full             stay, since the others are as full
+    memory full, overload   stay, since no other replica would do better
     another version or      never try this address again
     another cluster
 
@@ -21,7 +21,7 @@ from typing import TypeAlias
 from attrs import frozen
 
 from ...protocol import client_frames as frames
-from ..refusals import ANSWERS_UNREAD, DRAINING, MEMORY_FULL, NOT_LEADER, why
+from ..refusals import ANSWERS_UNREAD, DRAINING, MEMORY_FULL, NOT_LEADER, OVERLOADED, why
 from ..transport.greeting import BAD_TOKEN
 from .reconnect import Addresses
 
@@ -85,7 +85,7 @@ def on_rejection(
     """
     if frame.reason == NOT_LEADER and (has_alternatives or frame.hint):
         return Redirect(why(frame), frame.hint)
-    if frame.reason in (MEMORY_FULL, ANSWERS_UNREAD):
+    if frame.reason in (MEMORY_FULL, ANSWERS_UNREAD, OVERLOADED):
         return Retry()
     if has_alternatives and (frame.reason == DRAINING or retries >= RETRIES_MAX):
         return TryNext(why(frame))

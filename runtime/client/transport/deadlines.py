@@ -5,17 +5,21 @@ fires, it scans the requests that are still waiting. So a call that is answered 
 """
 
 import asyncio
+import time
 from collections.abc import Callable
 from math import inf
 
 from attrs import define, field
 
 from ..request import Request
+from ..throttle import PACE_S
 
 SCAN_GAP_S = 2e-6
 """The minimum time between two scans, for each waiting request; it bounds their share of the CPU."""
 
 SPARE_S = 0.05
+EARLY_S = max(0.002, time.get_clock_info("monotonic").resolution)
+"""How much too soon a loop may run a timer."""
 
 
 @define(eq=False)
@@ -26,6 +30,7 @@ class Deadlines:
     due_s: float = field(default=inf, init=False)
     """When the timer fires. A request with an earlier deadline needs `set`."""
     _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
+    _pace_s: float = field(default=-inf, init=False)
 
     def set(self, due_s: float) -> None:
         """Set the timer to this time on the running loop's clock; `inf` stops it."""
@@ -36,6 +41,13 @@ class Deadlines:
         self.due_s = due_s
         for timer in replaced:
             timer.cancel()
+
+    def call_after_pace(self, callback: Callable[[], None]) -> None:
+        """Have the callback run within PACE_S, since a throttled client acts before its deadlines."""
+        loop = asyncio.get_running_loop()
+        if self._pace_s <= loop.time() + EARLY_S:
+            self._pace_s = loop.time() + PACE_S
+            loop.call_at(self._pace_s, callback)
 
     def _scan(self) -> None:
         # A loop may run a timer early by the resolution of its clock.

@@ -53,17 +53,19 @@ class Greeting:
     def begin(self) -> bytes:
         """What to send as soon as the socket is connected."""
         if not self.token:
-            return frames.greeting(self.cluster_id)
+            return frames.greeting(self.cluster_id, reads_queued=True)
         if self.untrusted is None or address_text(self.untrusted) in self.trust.vouched:
             return self._with_token()
         self._is_challenging = True
         secret = self.trust.secret
         if secret is None:
-            return frames.greeting()
+            return frames.greeting(reads_queued=True)
         address = address_text(self.untrusted)
         nonce = secrets.token_bytes(NONCE_BYTES)
         self._awaited_proof = secret.proof(nonce, address)
-        return frames.greeting(frames.ANY_CLUSTER, secret.challenge(nonce, address))
+        return frames.greeting(
+            frames.ANY_CLUSTER, secret.challenge(nonce, address), reads_queued=True
+        )
 
     def answer(self, frame: frames.Frame) -> bytes:
         """What to send in return for a frame, which is usually nothing. Raises ProtocolError if the
@@ -88,7 +90,7 @@ class Greeting:
 
     def _with_token(self) -> bytes:
         self._has_sent_token = True
-        return frames.greeting(self.cluster_id, self.token, reads_secret=True)
+        return frames.greeting(self.cluster_id, self.token, reads_secret=True, reads_queued=True)
 
     def _is_proven_by(self, proof: frames.Proof) -> bool:
         awaited = self._awaited_proof

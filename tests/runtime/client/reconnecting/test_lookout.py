@@ -183,7 +183,9 @@ def test_a_scout_presents_its_token_only_to_a_certificate_for_the_address(tmp_pa
         assert "certificate is not accepted" in scout.failure and not received
     else:
         assert scout.roster == ROSTER
-        assert received == [frames.greeting(CLUSTER, "secret", reads_secret=True)]
+        assert received == [
+            frames.greeting(CLUSTER, "secret", reads_secret=True, reads_queued=True)
+        ]
 
 
 def test_learned_addresses_are_spare_until_they_have_answered():

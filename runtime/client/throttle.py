@@ -1,0 +1,75 @@
+"""How much a client sends to an overloaded leader, and how close to a deadline. No I/O.
+
+A leader tells a client when its requests wait for admission (runtime/consensus/admission/). The
+client then keeps in flight only as many as were answered in the last fraction of a second. That is
+enough to use its share. The rest waits in the client, where it can fail without any doubt.
+
+Without such a notice, nothing is limited. A pause of the leader's logic lowers no limit either.
+"""
+
+from math import inf
+
+from attrs import define, field
+
+from ..protocol.client_frames import Queued
+
+UNLIMITED = 1 << 30
+PACE_S = 0.02
+"""How often a throttled client looks at its limit and its deadlines."""
+QUEUE_S = 0.25
+"""How long requests should wait at the leader. It tells of a wait at least twice in this time."""
+WAIT_S_MAX = 0.6
+"""The most that is allowed for that wait. A longer one stems from a pause, or from a first burst."""
+SLACK_S = 0.08
+"""For the network, and for a client or a leader that is late for its turn."""
+SAFETY_FACTOR = 1.5
+QUIET_S = 3.0
+"""The throttle ends this long after the last notice, so it outlasts a failover."""
+
+
+@define(eq=False)
+class Throttle:
+    """Follows the leader's notices and the rate of its replies."""
+
+    is_active: bool = field(default=False, init=False)
+    limit: int = field(default=UNLIMITED, init=False)
+    """How many requests may be in flight."""
+    _service_s: float = field(default=0.0, init=False)
+    _waited_s: float = field(default=0.0, init=False)
+    _noticed_s: float = field(default=-inf, init=False)
+    _period_began_s: float = field(default=0.0, init=False)
+    _replies_before: int = field(default=0, init=False)
+
+    def take(self, notice: Queued, now_s: float, replies: int) -> None:
+        """Take a notice. `replies` counts all that the client has ever received."""
+        self._service_s = notice.service_ms / 1000
+        self._waited_s = min(max(notice.waited_ms / 1000, QUEUE_S), notice.overloaded_ms / 1000)
+        self._noticed_s = now_s
+        if notice.is_paused or not self.is_active:
+            self._period_began_s, self._replies_before = now_s, replies
+        self.is_active = True
+
+    def update(self, now_s: float, replies: int) -> None:
+        """Adjust the limit, once in each round trip. Call it regularly while `is_active`."""
+        if now_s >= self._noticed_s + QUIET_S:
+            self.limit, self.is_active = UNLIMITED, False
+            return
+        period_s, elapsed_s = self._service_s + QUEUE_S, now_s - self._period_began_s
+        if elapsed_s < period_s:
+            return
+        answered = round((replies - self._replies_before) * period_s / elapsed_s)
+        if now_s - self._noticed_s < QUEUE_S:
+            self.limit = max(answered, 1)
+        elif answered:
+            self.limit = min(max(answered, 2 * self.limit), UNLIMITED)
+        self._period_began_s, self._replies_before = now_s, replies
+
+    @property
+    def recall_s(self) -> float:
+        """A request that is not admitted this long before its deadline may be answered too late."""
+        return SAFETY_FACTOR * self._service_s + SLACK_S
+
+    @property
+    def send_s(self) -> float:
+        """One that is sent with less time than this would probably have to be recalled."""
+        return self.recall_s + min(SAFETY_FACTOR * self._waited_s, WAIT_S_MAX)

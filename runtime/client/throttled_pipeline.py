@@ -1,0 +1,170 @@
+"""What a session does with its requests while the leader is overloaded. No I/O.
+
+It sends no more than the throttle allows (throttle.py), in order, and gives up on a request only
+when its deadline is near:
+
+- One that still waits here fails with Overloaded. If it has a number, an empty command uses that up.
+- One that waits at the leader is recalled first, along with the commands after it. Only the leader's
+  refusal shows that it is in no log.
+- A command that was sent on an earlier connection may have run, so it never fails this way.
+"""
+
+from bisect import insort
+from itertools import islice
+from math import inf
+
+from ...actors.protocol.slot_layout import SlotType
+from ..protocol import client_frames as frames
+from .errors import overloaded
+from .pipeline import Pipeline, filler
+from .refusals import OVERLOADED, why
+from .request import Request
+from .throttle import PACE_S, Throttle
+
+EXCESS_FACTOR = 4
+"""Requests beyond this many times the limit are recalled. The leader keeps a session's order, so a
+burst of commands would otherwise hold up its queries, and the reverse."""
+FRESH_SHARE = 0.75
+"""A request that may be late makes way only for much fresher ones: it must have less than this share
+of the newest request's time. So calls with one deadline go on until the last moment."""
+
+
+class ThrottledPipeline(Pipeline):
+    """A pipeline that sets its `limit`, and minds its requests' deadlines."""
+
+    def __init__(self, id: bytes, cluster_id: bytes, caller: bytes) -> None:
+        super().__init__(id, cluster_id, caller)
+        self.throttle = Throttle()
+        self.missed_deadline_s = -inf
+        """The latest deadline of a command that was given up. No other command that is due by then
+        is sent, so those of one `ask_many` never overtake one that has failed."""
+        self._may_recall = False
+        self._next_pace_s = 0.0
+        self._filler_replies = 0
+
+    def take_queued(self, notice: frames.Queued, now_s: float) -> None:
+        """The leader says that requests are waiting. From now on, call `pace` before `outgoing`,
+        and at least every PACE_S, while the throttle is active."""
+        self._may_recall = True
+        self.throttle.take(notice, now_s, self.replies - self._filler_replies)
+
+    def disconnected(self) -> None:
+        """The connection is lost. The next replica may be of an older release."""
+        self._may_recall = False
+        super().disconnected()
+
+    def forget_query(self, number: int) -> None:
+        """The caller no longer waits for this query, so the leader need not run it."""
+        if self._may_recall and self.throttle.is_active and number in self._queries:
+            self._out.append(frames.recall(SlotType.QUERY, self.id, number, number))
+        super().forget_query(number)
+
+    def pace(self, now_s: float) -> None:
+        """Adjust the limit, and recall or fail the requests that would be late."""
+        if now_s < self._next_pace_s:
+            return
+        self._next_pace_s = now_s + PACE_S / 2
+        throttle = self.throttle
+        throttle.update(now_s, self.replies - self._filler_replies)
+        kinds = 2 if self._backlog and self._query_backlog else 1
+        self.limit = max(1, throttle.limit // kinds) + len(self.long_polls)
+        if not throttle.is_active:
+            return
+        self._fail_late_commands(now_s)
+        self._fail_late_queries(now_s)
+        if self._may_recall:
+            self._recall_commands(now_s + throttle.recall_s)
+            self._recall_queries(now_s + throttle.recall_s)
+
+    # Giving up
+
+    def _cutoff_s(
+        self, now_s: float, numbered: dict[int, Request], backlog: list[Request]
+    ) -> float:
+        """Unsent requests that are due by this time are given up."""
+        newest = backlog[-1:] or islice(reversed(numbered.values()), 1)
+        fresh_s = max((FRESH_SHARE * (each.deadline_s - now_s) for each in newest), default=0)
+        return now_s + max(self.throttle.recall_s, min(self.throttle.send_s, fresh_s))
+
+    def _late_in(self, backlog: list[Request], room: int, cutoff_s: float) -> list[Request]:
+        """The late requests among those that are sent next, unless there is room for all."""
+        late: list[Request] = []
+        for seen, request in enumerate(backlog if len(backlog) > room else ()):
+            if seen - len(late) > min(self.limit, self.window):
+                break
+            if request.deadline_s <= cutoff_s and not request.number:
+                late.append(request)
+        return late
+
+    def _fail_late_commands(self, now_s: float) -> None:
+        cutoff_s = self._cutoff_s(now_s, self._commands, self._backlog)
+        cutoff_s = max(cutoff_s, self.missed_deadline_s)
+        late = [
+            request
+            for request in self._commands.values()
+            if request.deadline_s <= cutoff_s and self._is_held_back(request)
+        ]
+        for request in late + self._late_in(self._backlog, 0 if late else self.room, cutoff_s):
+            self.missed_deadline_s = max(self.missed_deadline_s, request.deadline_s)
+            if request.number:  # First, so that no interrupt lets a failed command be sent.
+                self._commands[request.number] = filler(request.number)
+            request.settle(None, overloaded(is_query=False))
+
+    def _is_held_back(self, command: Request) -> bool:
+        """Whether it is in no log, and is not simply about to be sent for the first time."""
+        if command.in_flight or not _may_fail(command):
+            return False
+        is_missed = command.deadline_s <= self.missed_deadline_s
+        return is_missed or self.room <= 0 or bool(command.reason or self._returned)
+
+    def _fail_late_queries(self, now_s: float) -> None:
+        cutoff_s = self._cutoff_s(now_s, self._queries, self._query_backlog)
+        unsent = filter(None, map(self._queries.get, self._unsent_queries))
+        late = [query for query in unsent if query.reason and query.deadline_s <= cutoff_s]
+        for query in late + self._late_in(self._query_backlog, self.query_room, cutoff_s):
+            query.settle(None, overloaded(is_query=True))
+            self._queries.pop(query.number, None)
+
+    # Recalling
+
+    def _recall_commands(self, cutoff_s: float) -> None:
+        sent = (each for each in self._commands.values() if each.in_flight and not each.filler)
+        for place, command in enumerate(sent):
+            is_late = command.deadline_s <= cutoff_s and _may_fail(command)
+            if is_late or place > EXCESS_FACTOR * self.limit:
+                self._out.append(frames.recall(SlotType.COMMAND, self.id, command.number))
+                return
+
+    def _recall_queries(self, cutoff_s: float) -> None:
+        unsent = set(self._unsent_queries)
+        sent = [query for query in self._queries.values() if query.number not in unsent]
+        late = [query for query in sent if query.deadline_s <= cutoff_s]
+        for queries in filter(None, (late, sent[EXCESS_FACTOR * self.limit :])):
+            first, last = queries[0].number, queries[-1].number
+            self._out.append(frames.recall(SlotType.QUERY, self.id, first, last))
+
+    def _take_refused(self, frame: frames.Refused) -> None:
+        """Unlike other refusals, that of a recalled request is no reason to pause."""
+        is_command = frame.refused_type == SlotType.COMMAND
+        request = (self._commands if is_command else self._queries).get(frame.request)
+        if frame.reason != OVERLOADED or request is None:
+            super()._take_refused(frame)
+            return
+        self._next_pace_s = 0.0  # If it is late, it must fail before it is sent again.
+        if not is_command:
+            request.reason = why(frame)
+            insort(self._unsent_queries, request.number)
+        elif request.in_flight:
+            self._queue_for_resend(request, why(frame))
+
+    def _take_reply(self, reply: frames.Reply) -> None:
+        if (command := self._commands.get(reply.request)) is not None:
+            self._filler_replies += command.filler
+            if command.deadline_s <= self.missed_deadline_s:
+                self._next_pace_s = 0.0  # It may have come back as out of order.
+        super()._take_reply(reply)
+
+
+def _may_fail(command: Request) -> bool:
+    """Whether no earlier copy may be in a log, and its caller still waits."""
+    return not (command.exposed or command.pinned or command.raw)

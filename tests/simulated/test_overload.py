@@ -1,0 +1,268 @@
+"""Beyond its capacity, a cluster serves at capacity, shares it fairly, and tells callers the truth."""
+
+import asyncio
+import random
+from collections import Counter
+from itertools import combinations
+from unittest import mock
+
+import pytest
+from campaign_length import fresh_seeds, in_campaign, rounds
+from simulated_cluster import CLIENTS, MS, Cluster, build_of
+from simulated_cluster.crowd import OVERLOADED, SALE, SERVED, SOURCE, UNKNOWN, Crowd, Desk
+
+from leftfold import Disconnected, Overloaded, QueryOverloaded, TimedOut, Unknown
+from leftfold.runtime.client import session_renewal
+from leftfold.runtime.consensus.admission import headroom
+from leftfold.runtime.protocol import client_frames as frames
+
+
+@pytest.fixture
+def alone():
+    with Cluster(SALE, size=1) as cluster, mock.patch.object(session_renewal, "QUIET_S", 300):
+        cluster.ask(0, Desk.greet())
+        yield cluster
+
+
+@pytest.fixture(params=["new clients", "released clients"])
+def any_clients(request, monkeypatch):
+    if request.param == "released clients":
+        monkeypatch.setattr(frames, "READS_QUEUED", 0)
+
+
+def sales(count, cost_ns):
+    return [(0, Desk.sell(buyer, cost_ns)) for buyer in range(count)]
+
+
+def time_s(cluster, call):
+    began_s = cluster.now_s
+    cluster.complete(call)
+    return cluster.now_s - began_s
+
+
+@pytest.mark.parametrize(
+    ("cost_ms", "load", "clients", "query_share", "deadline_s"),
+    [
+        (10, 1.5, 4, 0, 2),
+        (10, 3, 4, 1, 2),
+        (10, 3, 4, 0, 0.5),
+        (200, 3, 4, 0, 2),
+        *in_campaign((10, 10, 1, 0, 2), (10, 10, 4, 0.5, 2), (10, 3, 40, 0, 2)),
+    ],
+)
+def test_a_peak_is_served_at_capacity_and_leaves_no_trace(
+    alone, cost_ms, load, clients, query_share, deadline_s
+):
+    options = {"clients": clients, "query_share": query_share, "deadline_s": deadline_s}
+    crowd = Crowd(alone, cost_ms * MS, **options)
+    alone.complete(crowd.arrive(load, 7))
+    assert crowd.goodput(4) >= 0.93
+    assert alone[1].counter("overloaded_s") >= 4
+    ended_s = alone.now_s
+    alone.complete(crowd.arrive(0.3, 6))
+    assert set(crowd.outcomes(ended_s + 2)) == {SERVED}
+    assert set(crowd.outcomes()) == {SERVED, OVERLOADED}
+    assert alone[1].counter("overloaded_s") == 0
+    crowd.check()
+
+
+def test_nothing_is_refused_at_four_fifths_of_the_capacity(alone):
+    crowd = Crowd(alone, 10 * MS, query_share=0.3)
+    alone.complete(crowd.arrive(0.8, 10))
+    assert set(crowd.outcomes()) == {SERVED}
+
+
+@pytest.mark.parametrize("caller", [None, "alice"])
+def test_a_bulk_client_keeps_its_order_and_delays_nobody(alone, any_clients, caller):
+    bulk, other = alone.open_client(), alone.open_client()
+    alone.complete(bulk.ask_many([(0, Desk.greet())] * 2000, caller=caller))
+    loading = alone.spawn(bulk.ask_many(sales(1000, 5 * MS), deadline_s=5.5, caller=caller))
+    alone.run(1)
+    assert time_s(alone, other.ask(0, Desk.greet(5 * MS))) < 0.2
+    assert time_s(alone, other.query(0, Desk.look(5 * MS))) < 0.2
+    assert alone.complete(loading) == [None] * 1000
+    assert alone.query(0, Desk.buyers()) == list(range(1000))
+
+
+def test_gathered_calls_that_fit_their_deadline_all_succeed(alone, any_clients):
+    client = alone.open_client(deadline_s=3.5)
+
+    async def gather():
+        return await asyncio.gather(*(client.ask(*sale) for sale in sales(10_000, 300_000)))
+
+    assert alone.complete(gather()) == [None] * 10_000
+    assert alone.query(0, Desk.buyers()) == list(range(10_000))
+
+
+def test_a_list_that_does_not_fit_its_deadline_runs_up_to_one_point(alone):
+    outcomes = alone.complete(alone.open_client().ask_many(sales(6000, 5 * MS), deadline_s=2))
+    ran = outcomes.count(None)
+    assert 350 < ran < 400
+    assert {type(outcome) for outcome in outcomes[ran:]} == {Overloaded}
+    alone.run(1)
+    assert alone.query(0, Desk.buyers()) == list(range(ran))
+
+
+def test_a_client_can_read_during_its_own_bulk_load(alone):
+    client = alone.open_client()
+    alone.complete(client.query(0, Desk.look(0)))
+    loading = alone.spawn(client.ask_many(sales(1000, 5 * MS)))
+    alone.run(0.1)
+    assert time_s(alone, client.query(0, Desk.look(0))) < 2
+    assert alone.complete(loading) == [None] * 1000
+
+
+@pytest.mark.parametrize("query_share", [0.05, 0.95])
+def test_neither_reads_nor_writes_starve_the_other(alone, query_share):
+    crowd = Crowd(alone, 10 * MS, clients=1, query_share=query_share)
+    alone.complete(crowd.arrive(4, 6))
+    rare = [call for call in crowd.calls if call.is_query == (query_share < 0.5)]
+    assert {call.outcome for call in rare[len(rare) // 2 :]} == {SERVED}
+
+
+def test_clients_share_time_rather_than_calls(alone):
+    cheap, dear = alone.open_client(deadline_s=60), alone.open_client(deadline_s=60)
+    alone.spawn(dear.ask_many(sales(200, 50 * MS)))
+    assert time_s(alone, cheap.ask_many([(0, Desk.greet(MS))] * 2000)) == pytest.approx(4, rel=0.25)
+
+
+def test_calls_outlast_a_single_pause(alone, any_clients):
+    crowd = Crowd(alone, 5 * MS, deadline_s=5)
+    arriving = alone.spawn(crowd.arrive(0.5, 8))
+    alone.run(1)
+    alone.ask(0, Desk.greet(4000 * MS))
+    assert alone[1].counter("overloaded_s") == 0
+    alone.complete(arriving)
+    assert set(crowd.outcomes()) == {SERVED}
+
+
+def test_the_errors_name_overload_and_allow_a_retry(alone):
+    client = alone.open_client()
+    alone.spawn(client.ask_many(sales(400, 10 * MS)))
+    alone.run(1)
+    with pytest.raises(Overloaded, match="overloaded, so the command was not run") as command:
+        alone.complete(client.ask(0, Desk.greet(), deadline_s=0.3))
+    with pytest.raises(QueryOverloaded, match="overloaded") as query:
+        alone.complete(client.query(0, Desk.look(0), deadline_s=0.1))
+    assert isinstance(command.value, Disconnected) and isinstance(query.value, TimedOut)
+    assert command.value.may_retry and query.value.may_retry
+
+
+def test_a_command_without_any_time_is_still_sent_while_there_is_room(alone):
+    client = alone.open_client()
+    alone.complete(client.ask_many(sales(100, 10 * MS)))
+    assert client.session.throttle.is_active
+    with pytest.raises(Unknown) as unknown:
+        alone.complete(client.ask(0, Desk.sell(100, 0), deadline_s=0))
+    assert alone.complete(client.resolve(unknown.value)) is None
+
+
+def test_cancelled_queries_do_not_run(alone):
+    client = alone.open_client()
+    queries = [alone.loop.create_task(client.query(0, Desk.look(50 * MS))) for _ in range(200)]
+    alone.run(0.5)
+    for query in queries:
+        query.cancel()
+    assert time_s(alone, client.ask(0, Desk.greet())) < 0.5
+
+
+def test_a_stop_does_not_wait_for_the_queue(alone, any_clients):
+    loading = alone.spawn(alone.open_client().ask_many(sales(600, 10 * MS), deadline_s=60))
+    alone.run(0.5)
+    began_s = alone.now_s
+    alone.stop()
+    assert alone.now_s - began_s < 2
+    alone[1].start()
+    assert alone.complete(loading) == [None] * 600
+    assert alone.query(0, Desk.buyers()) == list(range(600))
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("delay", ["links", "disks", "clients"])
+def test_time_outside_of_logic_costs_no_capacity(delay):
+    with Cluster(SALE) as cluster:
+        for first, second in combinations([CLIENTS, *cluster.replicas], 2):
+            if delay == "disks":
+                cluster[second].disk.sync_ns = 60 * MS
+            elif (first == CLIENTS) == (delay == "clients"):
+                cluster.network.link(first, second, round_trip_ns=150 * MS)
+        cluster.heal()
+        crowd = Crowd(cluster, 10 * MS)
+        cluster.complete(crowd.arrive(3, 8))
+        assert crowd.goodput(4) >= 0.9
+        assert crowd.outcomes()[UNKNOWN] < len(crowd.calls) / 100
+
+
+@pytest.mark.campaign
+def test_a_failover_and_a_release_during_a_peak():
+    with Cluster(SALE) as cluster:
+        crowd = Crowd(cluster, 20 * MS)
+        cluster.spawn(crowd.arrive(3, 600))
+        cluster.run(3)
+        (killed := cluster.leader()).kill()
+        cluster.run(3)
+        assert crowd.goodput(3) > 0.7
+
+        began_s = cluster.now_s
+        killed.start(fixed := build_of(SOURCE + "FIXED = True\n"))
+        cluster.run_until(lambda: killed.applied >= cluster.current_leader().applied, within_s=60)
+        assert crowd.goodput(cluster.now_s - began_s) >= 0.7
+
+        before = killed.machine.build.name
+        for replica in cluster:
+            if replica is not killed:
+                cluster.restart(replica, fixed)
+        cluster.run_until(lambda: killed.machine.build.name != before, "the fix is active")
+
+
+@pytest.mark.campaign
+def test_a_follower_that_never_catches_up_does_not_throttle_for_good(monkeypatch):
+    with Cluster(SALE) as cluster:
+        monkeypatch.setattr(headroom, "RATION_NS", 4000 * MS)
+        cluster.followers()[0].generation.logic.is_paused = True
+        crowd = Crowd(cluster, 20 * MS)
+        cluster.complete(crowd.arrive(3, 5))
+        assert crowd.goodput(3) == pytest.approx(0.75, abs=0.05)
+        cluster.complete(crowd.arrive(3, 8))
+        assert crowd.goodput(5) > 0.93
+
+
+def peak_with_faults(seed):
+    rng = random.Random(seed)
+    with Cluster(SALE, seed=seed) as cluster:
+        crowd = Crowd(
+            cluster,
+            rng.choice((10, 30, 100)) * MS,
+            clients=rng.choice((1, 3, 8)),
+            deadline_s=lambda: rng.choice((0, 0.3, 1, 1, 1, 3)),
+            query_share=rng.choice((0, 0.3)),
+        )
+        arriving = cluster.spawn(crowd.arrive(rng.uniform(1.5, 5), 5))
+        while not arriving.done():
+            cluster.run(rng.uniform(0.1, 1.5))
+            leader = cluster.leader()
+            match rng.choice(("kill", "stop", "partition", "lose replies", "hang up")):
+                case "kill":
+                    leader.kill()
+                case "stop":
+                    cluster.stop(leader)
+                case "partition":
+                    cluster.partition(leader)
+                case "lose replies":
+                    cluster.cut(leader.id, CLIENTS)
+                case "hang up":
+                    rng.choice(crowd.clients)._drop()
+            cluster.run(rng.uniform(0, 1))
+            cluster.heal()
+            if not leader.is_up:
+                leader.start()
+        crowd.check()
+        return crowd.outcomes()
+
+
+@pytest.mark.parametrize("count", [*in_campaign(40), pytest.param(2000, marks=pytest.mark.long)])
+@pytest.mark.timeout(3600)
+def test_callers_are_told_the_truth_through_overload_and_failovers(count):
+    outcomes = sum(map(peak_with_faults, fresh_seeds(rounds(count))), Counter())
+    print(outcomes)
+    assert outcomes[SERVED] and outcomes[OVERLOADED]
