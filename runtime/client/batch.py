@@ -29,6 +29,9 @@ Item: TypeAlias = tuple[Key, Command[Reply]] | Command[Reply]
 
 CHUNK = 512
 """Commands that are encoded before they are sent, so that the cluster works while the client does."""
+STREAM_START, STREAM_GROWTH = 16, 8
+"""A stream begins with this many commands in flight, and each reply allows this many more. Its
+commands' deadlines run from when they are read, so it must not read far ahead of slow handlers."""
 
 
 @define(eq=False)
@@ -47,6 +50,7 @@ class Batch:
     notice_idleness: Callable[[], None] = lambda: None
     deadline_s: float = field(default=inf, init=False)
     """When the whole call is due, unless each command has a deadline of its own."""
+    _added: int = field(default=0, init=False)
     _span: Any = field(default=None, init=False)
     """The span of the batch, until it has the position of the first reply."""
     requests: deque[Request] = field(factory=deque[Request], init=False)
@@ -87,7 +91,10 @@ class Batch:
         """How many commands to add now. If others fill the window, one waits in line with them."""
         if self._is_too_late:
             return 0 if self.requests else CHUNK
-        room = min(CHUNK, self.session.room, self.session.window - len(self.requests))
+        window = self.session.window
+        if self.deadline_s == inf:
+            window = min(window, STREAM_START + STREAM_GROWTH * (self._added - len(self.requests)))
+        room = min(CHUNK, self.session.room, window - len(self.requests))
         return max(room, 0 if self.requests else 1)
 
     @property
@@ -117,6 +124,7 @@ class Batch:
             append(request)
             submit(request)
         self.notice_idleness()  # The input may have taken any time.
+        self._added += len(self.requests) - before
         return list(islice(reversed(self.requests), len(self.requests) - before))
 
     def _notice_gap(self) -> None:

@@ -103,6 +103,15 @@ def test_a_list_that_does_not_fit_its_deadline_runs_up_to_one_point(alone):
     assert alone.query(0, Desk.buyers()) == list(range(ran))
 
 
+def test_a_stream_reads_no_further_ahead_than_its_deadline_allows(alone):
+    client = alone.open_client(deadline_s=6)
+
+    async def stream():
+        return [reply async for reply in client.ask_many(sales(500, 20 * MS))]
+
+    assert alone.complete(stream()) == [None] * 500
+
+
 def test_a_client_can_read_during_its_own_bulk_load(alone):
     client = alone.open_client()
     alone.complete(client.query(0, Desk.look(0)))
