@@ -24,6 +24,7 @@ STEPS = {
     "the gateway": f"{PYTEST} tests/runtime/gateway",
     "rings and fast paths": (
         f"{PYTEST} tests/shm tests/runtime/consensus/fast_path "
+        "tests/runtime/consensus/admission tests/runtime/replica/test_request_costs.py "
         "tests/runtime/journal/test_batch_writer.py tests/runtime/logic/test_entry_io.py"
     ),
     "generated apps": "-m generated_apps --seeds 0-9 --jobs 1",

@@ -21,6 +21,7 @@ cluster.py     what a scenario does: time, clients, the network, the operator's 
 replica.py     one replica and its faults; stands in for the supervisor
 processes.py   consensus, journal and logic as steps, with their threads and forks
 costs.py       the time that an app's code takes
+crowd.py       buyers who do not wait for each other
 rings.py       delays what a busy process writes
 gateway.py     stands in for the gateway
 builds.py      an app's successive builds
