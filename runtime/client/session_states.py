@@ -8,7 +8,7 @@
 Once OPEN has been answered for an id, no transition leads to sending it again: the cluster would
 recreate an expired session empty, and run its resent commands twice (I9).
 
-session.py acts on the states.
+session.py acts on the states. A page has three of them (runtime/web/script/leftfold-session.js).
 """
 
 from enum import Enum, auto

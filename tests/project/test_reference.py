@@ -43,6 +43,7 @@ def test_the_page_of_limits_has_the_values_of_the_source():
         "Returned posts": f"{limits.RETURNS_KEPT_MAX:,}",
         "Connections": f"{TransportLimits().connections_max:,}",
         "Sessions": f"{replicated.sessions_max:,}",
+        "Further sessions for workers, streams and operators": f"{limits.SESSIONS_RESERVE:,}",
         "Requests in flight": f"{replicated.session_window:,}",
         "Members": MEMBERS_MAX,
     }
