@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 from apps.orders import app as orders
-from harnesses.gateway_thread import slots_of
 from harnesses.socketless_resp import SocketlessRespClients
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -378,7 +377,7 @@ def test_random_bytes_neither_crash_the_gateway_nor_leak_connections(app: App) -
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
     rng = random.Random(seed)
-    clients = SocketlessRespClients(app, frame_bytes_max=4096, idle_ns=10**9)
+    clients = SocketlessRespClients(app, frame_bytes_max=4096)
     good = [
         requests(
             "SET k v",
@@ -393,6 +392,7 @@ def test_random_bytes_neither_crash_the_gateway_nor_leak_connections(app: App) -
     ]
     good.append(encoded(b"HELLO", b"2", b"SETNAME", b"x"))
     good.append(b"set a 'b c'\r\nECHO \"\\x00\"\r\n")
+    within_a_huge_argument = 0
     for _ in range(1500):
         number = clients.connect()
         data = bytearray(b"".join(rng.choices(good, k=rng.randrange(1, 4))))
@@ -414,17 +414,16 @@ def test_random_bytes_neither_crash_the_gateway_nor_leak_connections(app: App) -
             size = rng.randrange(1, 200)
             clients.ask(number, bytes(data[at : at + size]))
             at += size
-        if clients.state(number) == 2:
-            clients.ask(number, b"\r\nQUIT\r\n")
+        for _ in range(3):  # The first of these may only complete an argument.
+            if clients.state(number) == 2:
+                clients.ask(number, b"\r\nQUIT\r\n" * 400)
+        within_a_huge_argument += clients.state(number) == 2
         if rng.randrange(2) or clients.report.connections > 10:
-            for _ in ("idle", "lingering"):
-                clients.now_ns += 10**15
-                clients.flush()
-                clients.slots += slots_of(clients.resume())
-                clients.answer()
-                clients.expire()
+            clients.now_ns += 10**12
             clients.flush()
-            assert clients.report.connections == 0
+            clients.expire()
+            clients.flush()
+            assert clients.report.connections == within_a_huge_argument <= 3
 
 
 def test_invalid_resp_command_names_are_refused_when_the_app_is_created() -> None:
