@@ -135,7 +135,8 @@ class Client(ClusterClient):
         self._check_process()
         loop = asyncio.get_running_loop()
         if self._loop is None:
-            self._begin_recording()
+            if not self._has_begun_recording:
+                self._begin_recording()
             self._loop = loop
             self._start()
         elif loop is not self._loop:

@@ -104,8 +104,8 @@ class BlockingClient(ClusterClient):
         return shared_copy, (self.session.first_id, create)
 
     def __enter__(self) -> Self:
-        self._begin_recording()
         self._check_process()
+        self._begin_recording()
         deadline = time.monotonic() + self.connect_s
         try:
             while not self.session.opened:

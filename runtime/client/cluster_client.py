@@ -115,6 +115,8 @@ class ClusterClient:
     on_restore: "Callable[[], object] | None" = field(default=None, kw_only=True)
     """If set, the client moves to a cluster that was restored from a backup, and then calls this."""
     _recorder: Recorder | None = field(default=None, init=False)
+    _has_begun_recording: bool = field(default=False, init=False, repr=False)
+    """Each process begins at its first call, since it may set a tracer provider until then."""
     _is_traced: bool = field(default=False, init=False, repr=False)
     _is_observed: bool = field(default=False, init=False, repr=False)
     """Whether calls are recorded or traced, so that C cannot make them alone."""
@@ -166,8 +168,7 @@ class ClusterClient:
         inherited.expire(ClientClosed("the request was made by the parent process"))
         self._unresolved.clear()
         self._adopt_session(Session(cluster_id=inherited.cluster_id))
-        if self._recorder is not None:
-            self._begin_recording()
+        self._begin_recording()
 
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         return recipe_for(self, self._tls.credentials.authority), ()
@@ -381,6 +382,7 @@ class ClusterClient:
             self._recorder = history if isinstance(history, Recorder) else Recorder(Path(history))
         self._is_traced = tracing.is_on()
         self._is_observed = self._is_traced or self._recorder is not None
+        self._has_begun_recording = True
 
     def _stop_recording(self) -> None:
         """Close the recorder, unless the caller created it."""
@@ -407,6 +409,8 @@ class ClusterClient:
         is_single: bool = True,
         caller: str | None = None,
     ) -> Request:
+        if not self._has_begun_recording:
+            self._begin_recording()
         if message is None:
             key, message = key_and_message(key, message)
         if caller is None or caller == self.caller:
@@ -420,6 +424,8 @@ class ClusterClient:
         return request
 
     def _batch(self, caller: str | None) -> Batch:
+        if not self._has_begun_recording:
+            self._begin_recording()
         self._check_process()
         if caller == self.caller:
             caller = None

@@ -116,6 +116,31 @@ def test_they_lead_to_a_position_and_no_replay_repeats_them(tmp_path, sources) -
     assert spans(sources, "Till.total")[0]["leftfold.position"] == counted["position"]
 
 
+LONG_LIVED_CLIENTS = """
+import asyncio, sys
+from leftfold import BlockingClient, Client
+
+blocking, with_asyncio = BlockingClient.connect(sys.argv[1]), Client.connect(sys.argv[1])
+from traced import Till  # Only this sets the tracer provider.
+
+async def sell():
+    print(*await with_asyncio.ask_many([("ann", Till.sell(1))]))
+
+print(blocking.ask("ann", Till.sell(1)))
+print(*BlockingClient.connect(sys.argv[1]).ask_many([("ann", Till.sell(1))]))
+asyncio.run(sell())
+"""
+
+
+def test_the_first_call_of_a_client_without_with_makes_a_span(tmp_path, sources) -> None:
+    with replica(tmp_path / "replica", APP, app_directory=str(sources)) as running:
+        address = f"127.0.0.1:{running.port}"
+        positions = run(sources, sys.executable, "-c", LONG_LIVED_CLIENTS, address).split()
+
+    made = spans(sources, "Till.sell") + spans(sources, "ask_many")
+    assert [span["leftfold.position"] for span in made] == positions
+
+
 @pytest.mark.parametrize(("follower_logs", "copies"), [(False, 1), *in_long((True, 3))])
 def test_followers_are_silent_by_default(tmp_path, sources, follower_logs, copies) -> None:
     options = {"app_directory": str(sources), "follower_logs": follower_logs, **STEADY}
