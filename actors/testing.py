@@ -181,7 +181,7 @@ class Event(ClientEvent[Any]):
 
     position: Any
     time_ns: int
-    actor: type
+    actor: type  # pyright: ignore[reportGeneralTypeIssues]  # attrs uses the order given here.
     key: Key
     message: Any
     to: tuple[str, ...] | None = None

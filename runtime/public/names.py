@@ -32,7 +32,7 @@ SECTIONS = {
     },
     "leftfold.testing": {
         "Testing": (
-            "Folded Scenario simulate Simulation check_determinism carry FixMember "
+            "Folded FoldedClient Scenario simulate Simulation check_determinism carry FixMember "
             "CommandFailed UpgradeRefused StrictViolation BrokenInvariant SimulationFailed "
             "Nondeterminism AppWarning ReleaseWarning"
         ),

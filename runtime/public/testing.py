@@ -6,6 +6,7 @@ from leftfold.actors.invariants import BrokenInvariant
 from leftfold.actors.simulation.scenario import Scenario
 from leftfold.actors.testing import CommandFailed, Folded, UpgradeRefused, carry
 from leftfold.runtime.builds.other_release import import_release
+from leftfold.runtime.client.folded_client import FoldedClient
 from leftfold.runtime.fix.testing import FixMember
 from leftfold.tools.simulation.replayers import Nondeterminism, check_determinism
 from leftfold.tools.simulation.simulate import Simulation, SimulationFailed, simulate
@@ -16,6 +17,7 @@ __all__ = [
     "CommandFailed",
     "FixMember",
     "Folded",
+    "FoldedClient",
     "Nondeterminism",
     "ReleaseWarning",
     "Scenario",

@@ -41,7 +41,6 @@ from leftfold.tools.terminal.spellings import respell
 
 ELSEWHERE = {
     r"api: ": "project/test_docstrings.py::test_the_example_runs",
-    r"clients: # service.py": "runtime/client/test_web_service.py::test_the_service_of_the_docs",
     r"effects: # alarms.py": "system/test_outside.py::test_the_webhook_of_the_manual",
     r"cli: time_ns,": "tools/orders/test_order_table.py::test_the_example_is_right",
     r"order-files: leftfold demo": "tools/commands/test_demo.py::test_orders_come_from_a_csv_file",
@@ -467,6 +466,7 @@ def test_simulation(reader: Reader):
 @follows("clients", "python-clients")
 def test_clients(reader: Reader):
     reader.follow()
+    reader.unused.remove("service")  # Its test imports it, in another process.
 
 
 @pytest.mark.campaign
