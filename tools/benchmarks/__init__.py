@@ -8,6 +8,7 @@ bank.py          an actor for each account
 alternatives.py  the same bank, against PostgreSQL
 orders.py        a warehouse's whole order, against PostgreSQL
 crowd.py         more buyers than it can serve, against PostgreSQL
+tpcc.py          a workload derived from TPC-C, against PostgreSQL
 effects.py       how soon an effect starts and what it costs, against Celery and Dramatiq
 
 The state machine alone:

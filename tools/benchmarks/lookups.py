@@ -20,7 +20,7 @@ from rich.table import Table
 from ...runtime.errors import OperatorError
 from ..terminal.console import stdout_console
 from .measure.report import Flag, machine, program
-from .mixes.loans import KINDS, NO_LOOKUP, Desk, Loan, Status
+from .mixes.loans import KINDS, NO_LOOKUP, Desk, Loan, Status, tags_of
 from .mixes.machine_side import MachineSide
 
 LOANS_MIN, LOANS_MAX = 2_000, 100_000
@@ -59,6 +59,12 @@ class Contest:
                 rows.append((f"loan-{number:06}", *self._draw(), *others))
             self._side.ask("fill", [(Loan, key, "ann", "put", *fields) for key, *fields in rows])
             database.executemany("INSERT INTO loans VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
+        database.execute(
+            "CREATE TABLE tags (tag, due, key, PRIMARY KEY (tag, due, key)) WITHOUT ROWID"
+        )
+        loans = database.execute("SELECT book, fine, due, key FROM loans").fetchall()
+        tags = ((tag, due, key) for book, fine, due, key in loans for tag in tags_of(book, fine))
+        database.executemany("INSERT INTO tags VALUES (?, ?, ?)", tags)
         for number, fields in enumerate(INDEXES):
             database.execute(f"CREATE INDEX index_{number} ON loans ({fields})")
         database.execute("ANALYZE")

@@ -14,6 +14,7 @@ everyday_app.py  the app of the benchmark of everyday handlers
 everyday_worker.py  its process for one release    bare_objects.py  an app without leftfold
 fx_app.py, world_app.py, math_app.py  its apps that also run on bare objects
 app_loads.py     the calls to those three
+tpcc_load.py     the rows and the transactions of TPC-C
 notes_app.py     the app of the benchmark of distant replicas
 ping_app.py      the app of the benchmark of effects
 fix_app.py       the app of the FIX benchmark

@@ -9,5 +9,6 @@ machine_side.py  a state machine, as a replica builds it
 floor_side.py    bare Python objects, with the stand-ins of stand_ins.py
 worker.py     the process of one side
 partners.py   the warehouse's effects, for a real worker
+wholesaler.py the app of ../tpcc.py
 loans.py      the app of ../lookups.py, which is written for that benchmark
 """

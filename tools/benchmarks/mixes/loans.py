@@ -19,7 +19,12 @@ class Status(Enum):
     LOST = "lost"
 
 
-class Loan(Actor[str], allow="users", indexes=[Index("branch", "due")]):
+def tags_of(book: str, fine: int) -> tuple[str, ...]:
+    """Half of all loans have the tag "fiction"."""
+    return book, "fiction" if fine % 2 else "science"
+
+
+class Loan(Actor[str], allow="users", indexes=[Index("branch", "due"), Index("tags", "due")]):
     member: str = index("")
     book: str = index("")
     branch: str = index("")
@@ -27,6 +32,7 @@ class Loan(Actor[str], allow="users", indexes=[Index("branch", "due")]):
     due: datetime = index(START, ordered=True)
     fine: int = 0
     renewed: bool = False
+    tags: tuple[str, ...] = ()
 
     @command
     def put(
@@ -34,6 +40,7 @@ class Loan(Actor[str], allow="users", indexes=[Index("branch", "due")]):
     ) -> None:
         self.member, self.book, self.branch, self.status = member, book, branch, Status(status)
         self.due, self.fine, self.renewed = START + timedelta(seconds=due_s), fine, renewed
+        self.tags = tags_of(book, fine)
 
 
 class Given(NamedTuple):
@@ -120,6 +127,16 @@ KINDS = {
         100,
         f"{KEYS} branch = :branch AND (due, key) > (:due, 'loan-0') ORDER BY due, key LIMIT 20",
         lambda it: Loan.find(branch=it.branch, order_by="due", limit=20, after=(it.due, "loan-0")),
+    ),
+    "page of a tag that half have": Kind(
+        100,
+        "SELECT key FROM tags WHERE tag = 'fiction' ORDER BY due DESC, key DESC LIMIT 20",
+        lambda _: Loan.find(tags__contains="fiction", order_by="-due", limit=20),
+    ),
+    "page of a prefix": Kind(
+        100,
+        f"{KEYS} branch >= :branch AND branch < :branch || '~' ORDER BY branch, key LIMIT 20",
+        lambda it: Loan.find(branch__startswith=it.branch, order_by="branch", limit=20),
     ),
     "__in on an index, 30 found": Kind(
         50,

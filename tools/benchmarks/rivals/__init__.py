@@ -2,6 +2,7 @@
 
 postgresql_bank.py                the bank; bank_interface.py is its API
 postgresql_warehouse.py           runs postgresql_warehouse.sql; warehouse_interface.py is its API
+postgresql_tpcc.py                TPC-C's transactions, on the tables of postgresql_tpcc.sql
 etcd.py  pysyncobj.py             three nodes each
 redis_server.py                   a Redis that syncs before each answer
 task_queues.py                    Celery and Dramatiq on that Redis
