@@ -48,9 +48,29 @@ class DefaultValue:
 def _copier(value: Any) -> Callable[[Any], object]:
     """The fastest function that does for this value what `deepcopy` does."""
     cls = value.__class__
-    if cls in (list, dict, set) and not value:
-        return cast(Any, cls).copy
-    return _copy_tree if _is_tree(value, {}) else deepcopy
+    if _is_flat(value):
+        return cls.copy
+    if not _is_tree(value, {}):
+        return deepcopy
+    has_own_state = hasattr(cls, "__setstate__") or cls.__getstate__ is not object.__getstate__
+    if is_record(cls) and not has_own_state and _is_flat(value.__getstate__()):
+        return _copy_flat_record
+    return _copy_tree
+
+
+def _is_flat(value: Any) -> bool:
+    """Whether it is a list or a dict of atoms, or an empty set."""
+    if value.__class__ is set:
+        return not value
+    if value.__class__ is dict:
+        value = [*value, *value.values()]
+    return value.__class__ is list and all(item.__class__ in ATOMS for item in value)
+
+
+def _copy_flat_record(record: Any) -> object:
+    copy: Any = object.__new__(record.__class__)
+    copy.__dict__.update(record.__getstate__())
+    return copy
 
 
 def _is_tree(value: Any, seen: dict[int, object]) -> bool:

@@ -9,7 +9,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from types import NoneType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 from uuid import UUID
 
 from .. import _native
@@ -96,11 +96,10 @@ class Condition(NamedTuple):
 
     def _is_prefix_of(self, value: Any) -> bool:
         prefix = comparable(self.value)
-        if not any(
-            isinstance(value, cls) and isinstance(prefix, cls) for cls in (str, bytes, tuple)
-        ):
+        kinds: tuple[Any, ...] = str, bytes, tuple
+        if not any(isinstance(value, kind) and isinstance(prefix, kind) for kind in kinds):
             raise incomparable(self.field, self.value, TypeError(NO_PREFIX))
-        return value[: len(prefix)] == prefix
+        return value[: len(cast(Any, prefix))] == prefix
 
 
 def matcher(conditions: list[Condition]) -> Callable[[object], bool]:

@@ -1,7 +1,8 @@
 """The order of an actor class's keys, and the conditions on them.
 
 Each key has a rank: bytes that sort as the keys do, and that follow the value in an index's entry.
-A tuple is stored as JSON, and ranks part by part. index.c repeats that for the common parts.
+A tuple is stored as JSON, and ranks part by part. tuple_keys.c and reducers.c repeat that for the
+common parts.
 """
 
 from bisect import bisect_right
@@ -14,6 +15,7 @@ from typing import Any, NamedTuple, cast
 import msgspec
 from msgspec import inspect
 
+from .. import _native
 from ..codec.message_codec import CLASSES_MAX
 from ..codec.unions import expanded
 from ..fields.text_keys import text_key_of, text_of_key
@@ -48,6 +50,8 @@ class KeyOrder(NamedTuple):
     def rank(self, key: Any) -> bytes:
         """Raises TypeError for another type of key."""
         if self.parts is not None:
+            if rank := _native.rank_first_parts(self.parts, key):
+                return rank
             text = text_of_key(key)
             if not isinstance(text, str):
                 raise TypeError("the key must be a tuple")
@@ -75,13 +79,15 @@ class KeyOrder(NamedTuple):
             stored = {self.actor.encode_key(key): self.span(key) for key in keys}
             return KeySet(self, sorted(stored.values()), [*stored])
         if self.parts is not None:
-            self._first_parts(value, self.parts)
+            self._prefix(value)  # It checks the types of the parts.
         at, after = self.span(value)
         spans = {"gt": (after, TOP), "gte": (at, TOP), "lt": (b"", at), "lte": (b"", after)}
         return KeySet(self, [spans[operator]], None)
 
     def _prefix(self, value: Any) -> bytes:
         if self.parts is not None:
+            if rank := _native.rank_first_parts(self.parts, value):
+                return rank
             return b"".join(map(_rank_of_part, self._first_parts(value, self.parts)))
         if self.actor.key not in (str, bytes) or type(value) is not self.actor.key:
             raise TypeError(wordings.WRONG_PREFIX.text(RUNNING_ENTRY.rules))

@@ -141,6 +141,8 @@ class Lookup:
             raise ContextMisuse("find: the limit is 0 or more")
         search = Search(conditions, order, limit, self._cursor(order, order_by, after))
         try:
+            if plan and self.is_paged and (path := plan.direct_path(filters)):
+                return self._in_order(path, search, self.scan_max)
             return self._planned(search) if self.is_planned else self._unplanned(search)
         except Exhausted:
             raise self._too_many(search) from None

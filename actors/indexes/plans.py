@@ -4,18 +4,19 @@ Which indexes can serve a lookup, and how well, depends on its values only if on
 type than its field. So a plan is made from the names alone, by the code in lookups.py that also plans
 single lookups, and it declines any such value. What is left for each call is to encode the values,
 and to count the candidates. Results, errors and limits are the same with and without a plan.
-reader.c runs the plans. A lookup that it declines is planned again, with its values.
+reader.c runs the plans. If the order mixes directions, it only makes the ranges. Any other lookup
+that it declines is planned again, with its values.
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from attrs import frozen
 
 from .. import _native
 from .criteria import CONTAINS, IN, Order
 from .domains import Domain
-from .index_paths import Path
+from .index_paths import Path, Range
 from .indexes import KEY, DeclaredIndex
 from .keys import KeyOrder
 
@@ -102,3 +103,29 @@ class Plan:
         ordered = tuple(at[id(path)] for path in chosen.ordered)
         narrowed = tuple(at[id(path)] for path in chosen.narrowed)
         return cls(tuple(terms), order, tuple(used), bool(chosen.direct), ordered, narrowed)
+
+    def direct_path(self, filters: dict[str, Any]) -> Path | None:
+        """The path for these values, if they are usual, and its free fields are those of the order."""
+        if not self.is_direct or self.reader is None:
+            return None
+        path = self.outlines[0].path
+        if path.declared.names[path.fixed_count :] != self.order.fields:
+            return None
+        if (
+            not path.has_whole(self.order, may_mix=True)
+            or (bounds := self.reader.ranges(filters)) is None
+        ):
+            return None
+        # No walk in this order tells the fixed fields apart, so one item stands for all of them.
+        ranges = [
+            Range((bounds[at],), bounds[at + 1], bounds[at + 2]) for at in range(0, len(bounds), 3)
+        ]
+        return Path(
+            path.keys,
+            path.declared,
+            path.index,
+            ranges,
+            path.fixed_count,
+            path.is_narrowed,
+            path.is_exact,
+        )

@@ -277,6 +277,15 @@ static PyObject *reader_count(PyObject *self, PyObject *filters)
     return end_lookup(&lookup, count < 0 ? NULL : keep(&lookup, PyLong_FromSsize_t(count)));
 }
 
+static PyObject *reader_ranges(PyObject *self, PyObject *filters)
+{
+    struct lookup lookup;
+    int is_usual = begin_lookup(&lookup, self, filters) && lookup.reader->is_direct;
+    PyObject *new_ranges = is_usual ? Py_NewRef(lookup.ranges[0]) : PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    Py_XDECREF(lookup.new_kept);
+    return new_ranges;
+}
+
 static int are_below(struct positions positions, Py_ssize_t end)
 {
     for (Py_ssize_t at = 0; at < positions.count; at++)
@@ -343,6 +352,7 @@ static PyMethodDef methods[] = {
     {"find", (PyCFunction)(void (*)(void))reader_find, METH_FASTCALL,
      "(conditions by name, limit, cursor): the actors, and how many it has examined; None if it declines."},
     {"count", reader_count, METH_O, "(conditions by name): the same, with the number of the actors."},
+    {"ranges", reader_ranges, METH_O, "(conditions by name): the base, start and end of each range of a direct plan; or None."},
     {NULL, NULL, 0, NULL},
 };
 

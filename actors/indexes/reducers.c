@@ -81,6 +81,16 @@ static PyObject *microseconds_since(PyObject *module, PyObject *const *arguments
     return new_number;
 }
 
+/* The length of its bytes. 0: it takes Python. */
+static size_t encode_part(PyObject *part, uint8_t bytes[SHORT_BYTES])
+{
+    if (!PyLong_CheckExact(part))
+        return PyUnicode_CheckExact(part) ? encode_text(part, bytes) : 0;
+    int overflow;
+    int64_t number = PyLong_AsLongLongAndOverflow(part, &overflow);
+    return overflow ? 0 : encode_integer(number, bytes);
+}
+
 static PyObject *encode_parts(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2 || !PyTuple_Check(arguments[0]) || !PyTuple_Check(arguments[1]))
@@ -94,16 +104,32 @@ static PyObject *encode_parts(PyObject *Py_UNUSED(module), PyObject *const *argu
         PyObject *part = PyTuple_GetItem(parts, at);
         if ((PyObject *)Py_TYPE(part) != PyTuple_GetItem(kinds, at) || total > SHORT_BYTES)
             Py_RETURN_NONE;
-        size_t length = 0;
-        if (PyUnicode_CheckExact(part)) {
-            length = encode_text(part, bytes + total);
-        } else if (PyLong_CheckExact(part)) {
-            int overflow;
-            int64_t number = PyLong_AsLongLongAndOverflow(part, &overflow);
-            length = overflow ? 0 : encode_integer(number, bytes + total);
-        }
+        size_t length = encode_part(part, bytes + total);
         if (!length)
             Py_RETURN_NONE;
+        total += length;
+    }
+    return bytes_from(bytes, total);
+}
+
+/* For a condition on a tuple key, as `KeyOrder._prefix` in keys.py. */
+static PyObject *rank_first_parts(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count != 2 || !PyTuple_Check(arguments[0]))
+        return PyErr_Format(PyExc_TypeError, "it takes a tuple and a value");
+    PyObject *types = arguments[0], *parts = arguments[1];
+    if (!PyTuple_CheckExact(parts) || Py_SIZE(parts) > Py_SIZE(types))
+        Py_RETURN_NONE;
+    uint8_t bytes[2 * SHORT_BYTES] = {0};
+    size_t total = 0;
+    for (Py_ssize_t at = 0; at < Py_SIZE(parts); at++) {
+        PyObject *part = PyTuple_GetItem(parts, at);
+        size_t length = total <= SHORT_BYTES ? encode_part(part, bytes + total) : 0;
+        int fits = length ? PySet_Contains(PyTuple_GetItem(types, at), (PyObject *)Py_TYPE(part)) : 0;
+        if (fits <= 0)
+            return fits ? NULL : Py_NewRef(Py_None);
+        if (PyUnicode_CheckExact(part))
+            bytes[total] = TEXT_PART;
         total += length;
     }
     return bytes_from(bytes, total);
@@ -115,6 +141,8 @@ int add_reducers(PyObject *module)
         {"encode_decimal", encode_decimal, METH_O, "(Decimal): its bytes in an index; None if it is long or not finite."},
         {"encode_parts", (PyCFunction)(void (*)(void))encode_parts, METH_FASTCALL,
          "(the types of a tuple's parts, such a tuple): the same; None unless it has only small integers and short strings."},
+        {"rank_first_parts", (PyCFunction)(void (*)(void))rank_first_parts, METH_FASTCALL,
+         "(`KeyOrder.parts`, a key or its first parts): their rank; None for any other or unusual value."},
         {"microseconds_in", microseconds_in, METH_O, "(timedelta): None if it is huge."},
         {"microseconds_since", (PyCFunction)(void (*)(void))microseconds_since, METH_FASTCALL, "(origin, datetime)"},
         {NULL, NULL, 0, NULL},

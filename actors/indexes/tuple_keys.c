@@ -5,7 +5,7 @@
 
 #include <string.h>
 
-enum { TEXT_PART = 0x02, DIGITS_MAX = 18 };
+enum { DIGITS_MAX = 18 };
 
 size_t rank_of_parts(const uint8_t *key, size_t length, uint8_t *rank)
 {

@@ -72,10 +72,19 @@ static int check_defaults(const struct actors *actors, const struct shape *shape
     return recheck_fields(actors, instance);
 }
 
+static int may_be_malformed(const struct actors *actors, PyObject *key)
+{
+    if (!actors->has_text_keys)
+        return 0;
+    PyObject *new_tuple = decode_tuple_key(actors, key);
+    Py_XDECREF(new_tuple);
+    return !new_tuple;
+}
+
 int create_actor(struct transaction *self, const struct actors *actors, PyObject *key)
 {
-    int may_be_refused = count_actors(self) >= self->lifetimes.actors_max || actors->has_text_keys || PyDict_Size(self->quarantined) ||
-                         find_actor(actors, key);
+    int may_be_refused = count_actors(self) >= self->lifetimes.actors_max || may_be_malformed(actors, key) ||
+                         PyDict_Size(self->quarantined) || find_actor(actors, key);
     if (may_be_refused && !tell_context(self, names[CHECK_CREATION], actors->actor, key, NULL))
         return 0;
     struct shape *shape = class_shape(&self->log, (PyTypeObject *)actors->class);

@@ -2,6 +2,7 @@
 
 actor_class.py   `Actor`, and how a subclass becomes an actor type; actor_base.c has `key`, `context`, `at`
 methods.py       `@command`, `@timer` and `@query`: the message class of each; method.c calls them
+tuple_key_decoding.c  turns the usual tuple keys from JSON into tuples
 inheritance.py   mixins and abstract bases
 pickling.py      lets `pickle` find those classes
 mentions.py      finds the events and effects that an actor's code names

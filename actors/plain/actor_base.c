@@ -1,6 +1,8 @@
 /* The base of `Actor`: an instance knows its key, and finds its context in the running transaction. */
 #include "plain.h"
 
+static PyObject *bound_to_name, *missing_name;
+
 struct actors *actors_of(struct transaction *transaction, PyObject *instance)
 {
     PyObject *class = (PyObject *)Py_TYPE(instance);
@@ -32,8 +34,11 @@ static PyObject *actor_key(PyObject *self, void *unused)
     if (!from_bytes_name && (!(decode_name = PyUnicode_InternFromString("__decode_key__")) ||
                              !(from_bytes_name = PyUnicode_InternFromString("from_bytes"))))
         return NULL;
-    if (!PyType_Check(new_type)) /* a TextKey */
-        return PyObject_CallMethodObjArgs(new_type, from_bytes_name, key, NULL);
+    if (!PyType_Check(new_type)) { /* a TextKey */
+        const struct actors *actors = active_log ? actors_of(active_transaction(), self) : NULL;
+        PyObject *new_tuple = actors ? decode_tuple_key(actors, key) : NULL;
+        return new_tuple ? new_tuple : PyObject_CallMethodObjArgs(new_type, from_bytes_name, key, NULL);
+    }
     return PyObject_CallMethodObjArgs(self, decode_name, new_type, key, NULL);
 }
 
@@ -55,7 +60,7 @@ static PyObject *actor_context(PyObject *self, void *unused)
         return PyErr_Format(PyExc_AttributeError, "this object has no context: get an actor with `at`, and not by calling its class");
     if (actors == transaction->current && is_same_key(key, current))
         return Py_NewRef(transaction->context);
-    return PyObject_CallMethod(transaction->context, "_bound_to", "O", self);
+    return PyObject_CallMethodObjArgs(transaction->context, bound_to_name, self, NULL);
 }
 
 /* NULL: the context has raised for a class that is not the app's. */
@@ -96,7 +101,7 @@ static PyObject *actor_at(PyObject *class, PyObject *key)
         return NULL;
     int is_missing = actors->is_created_explicitly &&
                      !table_object(actors->instances, (uint8_t *)PyBytes_AsString(new_key), (uint32_t)Py_SIZE(new_key));
-    PyObject *new_actor = is_missing ? PyObject_CallMethod(transaction->context, "_missing", "OO", class, key)
+    PyObject *new_actor = is_missing ? PyObject_CallMethodObjArgs(transaction->context, missing_name, class, key, NULL)
                                      : Py_XNewRef(reach_actor(transaction, actors, new_key, NULL));
     Py_DECREF(new_key);
     return new_actor;
@@ -217,5 +222,6 @@ int add_actor_functions(PyObject *module)
          "(actor, function, its arguments): call it while the context is that actor's."},
         {NULL, NULL, 0, NULL},
     };
-    return PyModule_AddFunctions(module, functions) == 0;
+    return (bound_to_name = PyUnicode_InternFromString("_bound_to")) && (missing_name = PyUnicode_InternFromString("_missing")) &&
+           PyModule_AddFunctions(module, functions) == 0;
 }

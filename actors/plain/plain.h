@@ -5,6 +5,9 @@
 /* prefetch.c: for the actors with the next of a list's keys. Returns where it stopped. */
 Py_ssize_t prefetch_actors(const struct actors *actors, PyObject *keys, Py_ssize_t at);
 
+/* tuple_key_decoding.c: a new reference. NULL, without an exception: it takes Python. */
+PyObject *decode_tuple_key(const struct actors *actors, PyObject *key);
+
 extern PyTypeObject *actor_base_type, *method_type, *index_type;
 extern PyType_Spec actor_base_spec, method_spec, index_spec;
 

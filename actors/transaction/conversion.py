@@ -11,7 +11,7 @@ from datetime import UTC, datetime, time
 from decimal import Decimal
 from enum import Enum
 from functools import cache
-from typing import Any, Union, cast, get_args, get_origin
+from typing import Annotated, Any, Union, cast, get_args, get_origin
 
 import msgspec
 
@@ -43,10 +43,26 @@ def takes_moments(hint: Any) -> bool:
     return hint is MOMENT or (get_origin(hint) is Union and MOMENT in get_args(hint))
 
 
+def _bounded_integers(hint: Any) -> range:
+    """If the type is an `int` with bounds: those of its values that fit into 64 bits. Else empty."""
+    match get_args(hint) if get_origin(hint) is Annotated else ():
+        case [cls, msgspec.Meta(multiple_of=None) as meta] if cls is int:
+            bounds: Any = meta
+            if any(type(one) is float for one in (bounds.ge, bounds.gt, bounds.le, bounds.lt)):
+                return range(0)
+            starts = -(1 << 63), bounds.ge, None if bounds.gt is None else bounds.gt + 1
+            stops = 1 << 63, bounds.lt, None if bounds.le is None else bounds.le + 1
+            start = max(one for one in starts if one is not None)
+            return range(start, min(one for one in stops if one is not None))
+        case _:
+            return range(0)
+
+
 def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
     """Returns a value as a snapshot would restore it: the value itself, if the two are the same."""
     decode = cache(lambda: decoder(hint))  # Most types never need one.
     moment, is_for_moments = cast(type[datetime], MOMENT), takes_moments(hint)
+    integers = _bounded_integers(hint)
 
     def is_settled(value: Any) -> bool:
         if type(value) is not moment or value.tzinfo is not UTC:
@@ -54,7 +70,7 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
         return not (value.fold and RUNNING_ENTRY.rules.datetime_folds_dropped)
 
     def convert(value: Any) -> Any:
-        if is_for_moments and is_settled(value):
+        if (type(value) is int and value in integers) or (is_for_moments and is_settled(value)):
             return value
         try:
             decoded = decode()(encode(value))

@@ -282,10 +282,11 @@ def keys(fold, cls, scan_max=100, **arguments):
         ({"tags__contains": "all", "order_by": "-title"}, [9, 8]),
         ({"tags__contains": "all", "order_by": "-key", "after": 20}, [19, 18]),
         ({"title__startswith": "title 2", "order_by": "title"}, [2, 20]),
+        ({"tags__contains": "all", "order_by": ("-title", "key")}, [9, 8]),
         ({"author": ("ann", 1)}, [1, 3]),
     ],
 )
-def test_a_page_examines_only_its_actors_and_needs_no_python(arguments, expected, monkeypatch):
+def test_a_page_examines_only_its_actors_and_is_planned_only_once(arguments, expected, monkeypatch):
     cls = articles(Index("tags", "title"), Index("title"), Index("author"))
     monkeypatch.delattr(lookups.Lookup, "_planned")
 

@@ -18,7 +18,10 @@ from leftfold import (
     index,
     query,
 )
-from leftfold.actors.fields.text_keys import TextKey
+from leftfold.actors import _native
+from leftfold.actors.fields.text_keys import TextKey, text_of_key
+from leftfold.actors.indexes.keys import order_of, rank_of_parts
+from leftfold.actors.protocol.rules import NEWEST, Rules
 from leftfold.runtime.client.codec import Codec
 from leftfold.testing import Scenario, simulate
 
@@ -149,3 +152,35 @@ def test_a_stored_key_is_read_as_its_text_is(hint):
 
     assert outcomes == [outcome(key.decode, text) for text in texts]
     assert any(not isinstance(each, str) for each in outcomes)
+
+
+class Bin(Actor[tuple[int, str, int]]):
+    pass
+
+
+def test_c_creates_decodes_and_ranks_a_tuple_key_as_python_does():
+    rng, fold, valid = Random(1), Folded(App(actors=[Bin]), strict=False), 0
+    order = order_of(fold.machine.app.actor_type(Bin), Rules(NEWEST))
+    numbers = [0, -1, 10, 10**18 - 1, -(10**18), 1 << 70]
+    texts = ["", "a,b]", '"', "é", "\0", "\x7f", "x" * 125, "x" * 126]
+
+    def created():
+        try:
+            return _native.reach_actors(Bin, [stored])[0].key
+        except Rejected:
+            return None
+
+    for _ in range(2000):
+        key = rng.choice(numbers), rng.choice(texts), rng.choice(numbers)
+        stored = text_of_key(key).encode()
+        assert order.rank(key) == rank_of_parts(stored)
+        at, inserted = rng.randint(0, len(stored)), bytes([rng.choice(b'01-,"[] \\\0\xff')])
+        stored = stored[:at] + inserted * rng.randint(0, 1) + stored[at + rng.choice([0, 1, 999]) :]
+        try:
+            expected = Bin.__key_type__.from_bytes(stored)
+            valid += 1
+        except ValueError:
+            expected = None
+        assert fold.machine.read(created) == expected, stored
+
+    assert 300 < valid < 1700

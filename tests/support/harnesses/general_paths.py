@@ -57,7 +57,7 @@ SWITCHES = {
     "plain sorting": [(criteria, "PLAIN_KEYS", frozenset())],
     "plain comparisons": [(criteria, "ORDERED_AS_THEY_ARE", frozenset())],
     "enums and None in indexes": [(IndexedField, "constants", _always(dict))],
-    "tuple keys": [(TextKey, "plain_parts", ())],
+    "tuple keys": [(TextKey, "plain_parts", ()), (_native, "rank_first_parts", _declined)],
     "exists": [(_native, "actor_exists", _exists)],
     "unset fields": [(transaction_executor, "UNSET", None)],
     "defaults": [(DefaultValue, "__call__", _deep_copy)],

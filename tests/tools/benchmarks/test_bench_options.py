@@ -13,7 +13,7 @@ from leftfold.tools.benchmarks import options
 CALLS_MAX = {
     "a new actor": 2,
     "a new actor, allow=function": 2,
-    "a new actor with mutable defaults": 30,
+    "a new actor with mutable defaults": 20,
     "a new actor without defaults": 2,
     "a new actor through at()": 10,
     "exists": 1,
@@ -24,7 +24,7 @@ CALLS_MAX = {
     "context.now": 1,
     "a constrained argument": 2,
     "a call with a constrained argument": 8,
-    "a constrained field": 11,
+    "a constrained field": 3,
     "__post_init__": 18,
     "an event for a function's callers": 10,
     "a timer with at=": 2,
