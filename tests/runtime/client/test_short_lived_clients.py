@@ -20,14 +20,19 @@ from leftfold import (
     Client,
     ClientClosed,
     TimedOut,
+    TooManySessions,
     Unknown,
     command,
     query,
 )
+from leftfold.actors.limits import Limits
 from leftfold.runtime.client import blocking_client, cluster_client, ownership
 from leftfold.runtime.client.reconnecting import asyncio_lookout
+from leftfold.runtime.client.service_client import ServiceClient
 from leftfold.runtime.client.session import Session
 from leftfold.runtime.client.session_renewal import QUIET_S
+from leftfold.runtime.client.session_states import State
+from leftfold.tools.replicas.system_client import system_client
 
 NEVER_S = 3_600
 IMAGE = b"i" * 16
@@ -82,6 +87,23 @@ each_client = pytest.mark.parametrize("kind", [BlockingClient, Client])
 def test_a_client_that_is_never_closed_leaves_no_session(served, kind):
     assert [visit(served.address, kind) for _ in range(3)] == [1, 2, 3]
     until(lambda: len(served.sessions) == 0, "no session is left")
+
+
+def test_workers_and_operators_connect_after_clients_have_taken_all_sessions():
+    async def work(address):
+        async with ServiceClient(address, print, patience_s=0) as worker:
+            return (await worker._connect()).session.state
+
+    fold = Fold(app, Limits(sessions_max=1))
+    fold.start_term()
+    with RunningGateway(fold, linger_ns=10**8) as served:
+        address = f"{served.host}:{served.port}"
+        visit(address, BlockingClient, keep=True)
+        with pytest.raises(TooManySessions):
+            visit(address, Client)
+        with system_client(address) as operator:
+            assert operator.ask("a", Visits.add()) == 2
+        assert asyncio.run(work(address)) is State.OPEN
 
 
 def test_a_script_that_just_ends_leaves_no_session(served):
