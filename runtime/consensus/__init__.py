@@ -1,7 +1,8 @@
 """Process 2 of a replica: runs Raft over the rings. Start with process.py.
 
 process.py            the main loop: read the inputs, step Raft, execute its output
-startup.py            builds Raft and the other components from the recovered state
+startup.py            builds Raft from the recovered state
+assembly.py           builds the other components, and wires them together
 rings.py              the ends of the rings, and which of them wake the process
 lifecycle.py          whether the replica serves, drains or leads
 readiness.py          decides when a replica that has started may serve
