@@ -81,7 +81,7 @@ static uint64_t forward(struct loop *loop, const uint8_t *run, uint64_t bytes)
 {
     if (wire_type(run) != WIRE_RAFT_MESSAGE || wire_length(run) < 16)
         return 0;
-    uint64_t peer = wire_u64(run + 8);
+    uint64_t peer = wire_u64(run + RAFT_TARGET_AT);
     for (int at = 0; at < LOOP_LINKS_MAX; at++)
         if (loop->forwarders[at] && loop->forwarders[at]->peer == peer)
             return forwarder_send(loop->forwarders[at], run, bytes, loop->now_ns);

@@ -72,7 +72,7 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
         return -1;
     subscription->request = request;
     subscription->connection = connection;
-    subscription->actor = wire_u16(frame + 48);
+    subscription->actor = wire_u16(frame + WIRE_SUBSCRIBE_ACTOR_AT);
     subscription->key_bytes = key_bytes;
     subscription->live = 0;
     memcpy(subscription->session, session, 16);
@@ -137,7 +137,7 @@ void subscriptions_drop(struct subscriptions *set, uint32_t connection)
 
 static int may_receive(const struct subscription *subscription, const uint8_t *event)
 {
-    uint16_t audience_bytes = wire_u16(event + 30);
+    uint16_t audience_bytes = wire_u16(event + WIRE_EVENT_AUDIENCE_LENGTH_AT);
     return !audience_bytes || subscription->all_private ||
            memmem(event + wire_length(event) - audience_bytes, audience_bytes,
                   subscription->key + subscription->key_bytes, subscription->caller_bytes);
@@ -159,7 +159,7 @@ void subscriptions_match(const struct subscriptions *set, const uint8_t *event,
 {
     if (set->live == 0)
         return;
-    uint16_t actor = wire_u16(event + 24), key_bytes = wire_u16(event + 26);
+    uint16_t actor = wire_u16(event + WIRE_EVENT_ACTOR_AT), key_bytes = wire_u16(event + WIRE_EVENT_KEY_LENGTH_AT);
     match_filter(set, event, 0, 0, visit, context);
     match_filter(set, event, actor, 0, visit, context);
     if (key_bytes) {

@@ -43,14 +43,15 @@ static int may_precede_welcome(const struct connection *connection, uint16_t typ
 static int greet(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
 {
     static const uint8_t zeros[16];
-    const uint8_t *cluster = gateway->limits.welcome + 8;
+    const uint8_t *cluster = gateway->limits.welcome + WIRE_WELCOME_CLUSTER_AT;
     if (connection->state != CONNECTION_GREETING)
         return WIRE_UNKNOWN_TYPE;
-    if (memcmp(frame + 24, "leftfold", 8) != 0)
+    if (memcmp(frame + WIRE_HELLO_MAGIC_AT, "leftfold", 8) != 0)
         return WIRE_NO_HELLO;
     if (wire_u16(frame + WIRE_TAG_AT) != WIRE_VERSION)
         return WIRE_WRONG_VERSION;
-    if (memcmp(frame + 8, zeros, 16) != 0 && memcmp(frame + 8, cluster, 16) != 0)
+    if (memcmp(frame + WIRE_HELLO_CLUSTER_AT, zeros, 16) != 0 &&
+        memcmp(frame + WIRE_HELLO_CLUSTER_AT, cluster, 16) != 0)
         return WIRE_WRONG_CLUSTER;
     connection->token = (uint8_t)token_find(&gateway->limits, frame + WIRE_HELLO_BYTES,
                                             wire_length(frame) - WIRE_HELLO_BYTES);

@@ -19,7 +19,7 @@ static int is_fast_path(const uint8_t *run, uint64_t bytes)
     for (uint64_t at = 0, count = 0; at < bytes; at += wire_padded(wire_length(run + at))) {
         const uint8_t *slot = run + at;
         if (++count > ENTRY_IO_ENTRIES_MAX || wire_type(slot) != WIRE_ENTRY || wire_length(slot) < WIRE_ENTRY_BYTES ||
-            wire_u16(slot + 32) != ENTRY_COMMANDS || (wire_u16(slot + WIRE_TAG_AT) & ~ENTRY_SILENT))
+            wire_u16(slot + WIRE_ENTRY_KIND_AT) != ENTRY_COMMANDS || (wire_u16(slot + WIRE_TAG_AT) & ~ENTRY_SILENT))
             return 0;
     }
     return 1;
@@ -47,8 +47,8 @@ int entry_io_take(struct entry_io *io)
     if (io->done_bytes == io->run_bytes && !take_run(io))
         return 0;
     const uint8_t *slot = io->run + io->done_bytes;
-    io->source.index = wire_u64(slot + 8);
-    io->source.time_ns = (int64_t)wire_u64(slot + 24);
+    io->source.index = wire_u64(slot + WIRE_ENTRY_INDEX_AT);
+    io->source.time_ns = (int64_t)wire_u64(slot + WIRE_ENTRY_TIME_AT);
     io->source.body = slot + WIRE_ENTRY_BYTES;
     io->source.body_bytes = wire_length(slot) - WIRE_ENTRY_BYTES;
     io->silent_count = wire_u16(slot + WIRE_TAG_AT) ? io->silent_count + 1 : 0;
@@ -63,14 +63,14 @@ static void make_report(struct entry_io *io)
     if (io->has_peers) {
         uint32_t length = WIRE_DIGESTS_BYTES + 4 * (uint32_t)io->done_count;
         wire_header(slot, length, WIRE_DIGESTS, 0);
-        wire_put_u64(slot + 8, io->source.index + 1 - io->done_count);
+        wire_put_u64(slot + WIRE_DIGESTS_FIRST_AT, io->source.index + 1 - io->done_count);
         memset(slot + length, 0, 4);
         slot += wire_padded(length);
     }
     wire_header(slot, WIRE_APPLIED_BYTES, WIRE_APPLIED, 0);
-    wire_put_u64(slot + 8, io->source.index);
-    wire_put_u64(slot + 16, io->source.digest);
-    wire_put_u64(slot + 24, (uint64_t)io->source.deadline_ns);
+    wire_put_u64(slot + WIRE_APPLIED_INDEX_AT, io->source.index);
+    wire_put_u64(slot + WIRE_APPLIED_DIGEST_AT, io->source.digest);
+    wire_put_u64(slot + WIRE_APPLIED_DEADLINE_AT, (uint64_t)io->source.deadline_ns);
     io->report_bytes = (uint64_t)(slot - io->report) + WIRE_APPLIED_BYTES;
 }
 

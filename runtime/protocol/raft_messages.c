@@ -16,11 +16,11 @@ static int entries_are_valid(const uint8_t *run, uint64_t bytes, uint64_t index)
             return 0;
         uint64_t length = wire_u32(entry);
         end = at + ((length + 7) & ~UINT64_C(7));
-        if (wire_u16(entry + 4) != WIRE_ENTRY || length < WIRE_ENTRY_BYTES || end > bytes)
+        if (wire_u16(entry + WIRE_TYPE_AT) != WIRE_ENTRY || length < WIRE_ENTRY_BYTES || end > bytes)
             return 0;
-        if (wire_u64(entry + 8) != ++index || wire_u64(entry + 16) > NUMBER_MAX)
+        if (wire_u64(entry + WIRE_ENTRY_INDEX_AT) != ++index || wire_u64(entry + WIRE_ENTRY_TERM_AT) > NUMBER_MAX)
             return 0;
-        if (wire_u16(entry + 6))
+        if (wire_u16(entry + WIRE_TAG_AT))
             return 0;
         for (uint64_t padding = at + length; padding < end; padding++)
             if (run[padding])

@@ -60,19 +60,19 @@ int wire_fold(struct wire_fold *f)
             return 0;
         uint16_t kind = wire_type(slot);
         if (kind == WIRE_ENTRY && wire_length(slot) >= WIRE_ENTRY_BYTES) {
-            uint64_t index = wire_u64(slot + 8);
-            uint16_t entry_kind = wire_u16(slot + 32);
-            if (index != f->last + 1 || wire_u64(slot + 16) != f->last_term ||
+            uint64_t index = wire_u64(slot + WIRE_ENTRY_INDEX_AT);
+            uint16_t entry_kind = wire_u16(slot + WIRE_ENTRY_KIND_AT);
+            if (index != f->last + 1 || wire_u64(slot + WIRE_ENTRY_TERM_AT) != f->last_term ||
                 entry_kind == ENTRY_SKIP || entry_kind == ENTRY_CONFIGURATION)
                 return 0;
             f->last = index;
-            f->last_time_ns = (int64_t)wire_u64(slot + 24);
+            f->last_time_ns = (int64_t)wire_u64(slot + WIRE_ENTRY_TIME_AT);
             if (!f->first)
                 f->first = index;
         } else if (kind == WIRE_HARD_STATE && size == WIRE_HARD_STATE_BYTES) {
-            f->term = wire_u64(slot + 8);
-            f->voted_for = wire_u64(slot + 16);
-            f->commit = wire_u64(slot + 24);
+            f->term = wire_u64(slot + WIRE_HARD_STATE_TERM_AT);
+            f->voted_for = wire_u64(slot + WIRE_HARD_STATE_VOTE_AT);
+            f->commit = wire_u64(slot + WIRE_HARD_STATE_COMMIT_AT);
             f->hard_states++;
         } else {
             return 0;

@@ -133,22 +133,37 @@ int64_t wire_tally_frames(struct wire_tally *tally, const uint8_t *frames, uint6
 void wire_split_begin(struct wire_split *separation);
 int wire_split_slot(struct wire_split *separation, const uint8_t *slot, uint64_t size);
 
-/* The offsets of the index in an ENTRY, a REPLY and an append reply, and of its success flag. */
-enum { WIRE_ENTRY_INDEX_AT = 8, WIRE_REPLY_INDEX_AT = 32, RAFT_REPLY_INDEX_AT = 32, RAFT_REPLY_SUCCESS_AT = 56 };
+/* The offsets of the fields that only C reads by position. The Structs in Python define the layouts. */
+enum { WIRE_TYPE_AT = 4 };
+/* client_frames.py and actors/protocol/slot_layout.py */
+enum { WIRE_HELLO_CLUSTER_AT = 8, WIRE_HELLO_MAGIC_AT = 24, WIRE_WELCOME_CLUSTER_AT = 8 };
+enum { WIRE_REPLY_INDEX_AT = 32, WIRE_SUBSCRIBE_ACTOR_AT = 48, WIRE_SUBSCRIBED_RUN_BYTES_AT = 40 };
+enum { WIRE_EVENT_ACTOR_AT = 24, WIRE_EVENT_KEY_LENGTH_AT = 26, WIRE_EVENT_AUDIENCE_LENGTH_AT = 30 };
+/* slots.py and digests.py */
+enum { WIRE_ENTRY_INDEX_AT = 8, WIRE_ENTRY_TERM_AT = 16, WIRE_ENTRY_TIME_AT = 24, WIRE_ENTRY_KIND_AT = 32 };
+enum { WIRE_HARD_STATE_TERM_AT = 8, WIRE_HARD_STATE_VOTE_AT = 16, WIRE_HARD_STATE_COMMIT_AT = 24 };
+enum { WIRE_PERSISTED_INDEX_AT = 16, WIRE_PERSISTED_BYTES_AT = 24 };
+enum { WIRE_APPLIED_INDEX_AT = 8, WIRE_APPLIED_DIGEST_AT = 16, WIRE_APPLIED_DEADLINE_AT = 24 };
+enum { WIRE_DIGESTS_FIRST_AT = 8 };
+/* raft_messages.py: every message, an append, its reply, and a heartbeat with its reply */
+enum { RAFT_TARGET_AT = 8, RAFT_SOURCE_AT = 16, RAFT_TERM_AT = 24 };
+enum { RAFT_PREV_INDEX_AT = 32, RAFT_PREV_TERM_AT = 40, RAFT_APPEND_COMMIT_AT = 48, RAFT_BULK_AT = 56 };
+enum { RAFT_REPLY_INDEX_AT = 32, RAFT_REPLY_SUCCESS_AT = 56 };
+enum { RAFT_HEARTBEAT_COMMIT_AT = 32, RAFT_ROUND_AT = 40, RAFT_REPLY_ROUND_AT = 32 };
 
 static inline uint16_t wire_u16(const uint8_t *at) { uint16_t v; memcpy(&v, at, 2); return v; }
 static inline uint32_t wire_u32(const uint8_t *at) { uint32_t v; memcpy(&v, at, 4); return v; }
 static inline uint64_t wire_u64(const uint8_t *at) { uint64_t v; memcpy(&v, at, 8); return v; }
 static inline void wire_put_u64(uint8_t *at, uint64_t v) { memcpy(at, &v, 8); }
 static inline uint32_t wire_length(const uint8_t *slot) { return wire_u32(slot); }
-static inline uint16_t wire_type(const uint8_t *slot) { return wire_u16(slot + 4); }
+static inline uint16_t wire_type(const uint8_t *slot) { return wire_u16(slot + WIRE_TYPE_AT); }
 static inline uint64_t wire_padded(uint64_t length) { return (length + 7) & ~UINT64_C(7); }
 
 static inline void wire_header(uint8_t *at, uint32_t length, uint16_t type, uint16_t tag)
 {
     memcpy(at, &length, 4);
-    memcpy(at + 4, &type, 2);
-    memcpy(at + 6, &tag, 2);
+    memcpy(at + WIRE_TYPE_AT, &type, 2);
+    memcpy(at + WIRE_TAG_AT, &tag, 2);
 }
 
 /* The length of a slot for a client that cannot read the details of a rejection. */

@@ -1,11 +1,6 @@
 /* See follower_loop.h. Each iteration mirrors `work` in ../process.py, step for step. */
 #include "follower_loop.h"
 
-/* The offsets of the fields in each message, as runtime/protocol/raft_messages.py writes them. */
-enum { TARGET = 8, SOURCE = 16, TERM = 24 };
-enum { PREV_INDEX = 32, PREV_TERM = 40, APPEND_COMMIT = 48, BULK = 56 };
-enum { HEARTBEAT_COMMIT = 32, ROUND = 40 };
-
 enum { INTERRUPTED = 2 }; /* the result of a wait that a signal has ended; see shm/waiting.h */
 
 static const int64_t SLEEP_NS_MAX = 100000000;
@@ -59,7 +54,7 @@ static int keep_digests(struct iteration *it, const uint8_t *slot, uint64_t leng
     struct follower_numbers *n = &it->n;
     if (length <= WIRE_DIGESTS_BYTES || length % 4)
         return FOLLOWER_OTHER;
-    uint64_t first = wire_u64(slot + 8), bytes = length - WIRE_DIGESTS_BYTES;
+    uint64_t first = wire_u64(slot + WIRE_DIGESTS_FIRST_AT), bytes = length - WIRE_DIGESTS_BYTES;
     if (!n->digests_bytes)
         n->digests_first = first;
     if (first != n->digests_first + n->digests_bytes / 4)
@@ -85,12 +80,12 @@ static int take_applied(struct iteration *it, struct run run)
         }
         if (wire_type(slot) != WIRE_APPLIED || length != WIRE_APPLIED_BYTES)
             return FOLLOWER_OTHER;
-        uint64_t index = wire_u64(slot + 8);
+        uint64_t index = wire_u64(slot + WIRE_APPLIED_INDEX_AT);
         if (index < n->applied || index > n->applying)
             return FOLLOWER_OTHER;
         n->applied = index;
-        n->digest = wire_u64(slot + 16);
-        n->deadline_ns = (int64_t)wire_u64(slot + 24);
+        n->digest = wire_u64(slot + WIRE_APPLIED_DIGEST_AT);
+        n->deadline_ns = (int64_t)wire_u64(slot + WIRE_APPLIED_DEADLINE_AT);
     }
     return FOLLOWER_DONE;
 }
@@ -105,9 +100,9 @@ static uint8_t *add_message(struct iteration *it, uint16_t tag, uint32_t length)
     uint8_t *slot = it->f->messages + it->messages_bytes;
     it->messages_bytes += length;
     wire_header(slot, length, WIRE_RAFT_MESSAGE, tag);
-    wire_put_u64(slot + TARGET, f->leader);
-    wire_put_u64(slot + SOURCE, f->id);
-    wire_put_u64(slot + TERM, f->term);
+    wire_put_u64(slot + RAFT_TARGET_AT, f->leader);
+    wire_put_u64(slot + RAFT_SOURCE_AT, f->id);
+    wire_put_u64(slot + RAFT_TERM_AT, f->term);
     it->updates_commit = 1;
     return slot;
 }
@@ -121,8 +116,8 @@ static void commit_to(struct follower_numbers *n, uint64_t commit)
 
 static int entry_qualifies(const struct follower_loop *f, const uint8_t *entry)
 {
-    uint16_t kind = wire_u16(entry + 32);
-    return wire_u64(entry + 16) == f->term && wire_padded(wire_length(entry)) <= f->slot_bytes_max &&
+    uint16_t kind = wire_u16(entry + WIRE_ENTRY_KIND_AT);
+    return wire_u64(entry + WIRE_ENTRY_TERM_AT) == f->term && wire_padded(wire_length(entry)) <= f->slot_bytes_max &&
            (kind == ENTRY_COMMANDS || kind == ENTRY_TIME || kind == ENTRY_CHECK);
 }
 
@@ -152,14 +147,15 @@ static int take_append(struct iteration *it, const uint8_t *slot, uint64_t lengt
 {
     struct follower_loop *f = it->f;
     struct follower_numbers *n = &it->n;
-    if (wire_u64(slot + PREV_INDEX) != n->last || wire_u64(slot + PREV_TERM) != f->term || wire_u64(slot + BULK))
+    if (wire_u64(slot + RAFT_PREV_INDEX_AT) != n->last || wire_u64(slot + RAFT_PREV_TERM_AT) != f->term ||
+        wire_u64(slot + RAFT_BULK_AT))
         return FOLLOWER_OTHER;
     int appended = append(it, slot + RAFT_APPEND_BYTES, length - RAFT_APPEND_BYTES);
     if (appended != FOLLOWER_DONE)
         return appended;
     if (n->reply_count == FOLLOWER_REPLIES)
         return FOLLOWER_FULL;
-    commit_to(n, wire_u64(slot + APPEND_COMMIT));
+    commit_to(n, wire_u64(slot + RAFT_APPEND_COMMIT_AT));
     /* I4: the entries of this iteration are in the next write. */
     f->replies[(n->reply_first + n->reply_count++) % FOLLOWER_REPLIES] =
         (struct follower_reply){n->sequence + (it->appended_bytes != 0), n->last};
@@ -168,13 +164,13 @@ static int take_append(struct iteration *it, const uint8_t *slot, uint64_t lengt
 
 static int take_heartbeat(struct iteration *it, const uint8_t *slot)
 {
-    if (wire_u64(slot + HEARTBEAT_COMMIT) > it->n.last)
+    if (wire_u64(slot + RAFT_HEARTBEAT_COMMIT_AT) > it->n.last)
         return FOLLOWER_OTHER; /* acknowledged entries were lost (raft/repair.py) */
     uint8_t *reply = add_message(it, RAFT_HEARTBEAT_REPLY, RAFT_HEARTBEAT_REPLY_BYTES);
     if (!reply)
         return FOLLOWER_FULL;
-    commit_to(&it->n, wire_u64(slot + HEARTBEAT_COMMIT));
-    memcpy(reply + 32, slot + ROUND, 8);
+    commit_to(&it->n, wire_u64(slot + RAFT_HEARTBEAT_COMMIT_AT));
+    memcpy(reply + RAFT_REPLY_ROUND_AT, slot + RAFT_ROUND_AT, 8);
     return FOLLOWER_DONE;
 }
 
@@ -184,7 +180,8 @@ static int take_receive(struct iteration *it, struct run run)
     for (uint64_t at = 0; at < run.bytes; at += wire_padded(wire_length(run.slots + at))) {
         const uint8_t *slot = run.slots + at;
         uint64_t length = wire_length(slot);
-        if (!raft_message_is_valid(f->layouts, slot, length, f->leader, f->id) || wire_u64(slot + TERM) != f->term)
+        if (!raft_message_is_valid(f->layouts, slot, length, f->leader, f->id) ||
+            wire_u64(slot + RAFT_TERM_AT) != f->term)
             return FOLLOWER_OTHER;
         int result = FOLLOWER_OTHER;
         if (wire_u16(slot + WIRE_TAG_AT) == RAFT_APPEND)

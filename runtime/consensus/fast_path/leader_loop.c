@@ -53,8 +53,8 @@ static int inspect_persisted(struct leader_loop *l, struct iteration_input *f)
         if (wire_slot_bytes(slot, f->persisted_bytes - at) != WIRE_PERSISTED_BYTES ||
             wire_type(slot) != WIRE_PERSISTED || wire_length(slot) != WIRE_PERSISTED_BYTES)
             return 0;
-        f->durable_index = wire_u64(slot + 16);
-        f->durable_bytes = wire_u64(slot + 24);
+        f->durable_index = wire_u64(slot + WIRE_PERSISTED_INDEX_AT);
+        f->durable_bytes = wire_u64(slot + WIRE_PERSISTED_BYTES_AT);
     }
     return f->durable_index <= l->last && f->durable_bytes <= l->handed_bytes;
 }
@@ -80,16 +80,16 @@ static int inspect_applied(struct leader_loop *l, struct iteration_input *f)
         size = wire_slot_bytes(slot, f->applied_bytes - at);
         uint64_t length = size ? wire_length(slot) : 0;
         if (length == WIRE_APPLIED_BYTES && wire_type(slot) == WIRE_APPLIED) {
-            uint64_t index = wire_u64(slot + 8);
+            uint64_t index = wire_u64(slot + WIRE_APPLIED_INDEX_AT);
             if (index < f->applied || index > l->applying)
                 return 0;
             f->applied = index;
-            f->digest = wire_u64(slot + 16);
-            f->deadline_ns = (int64_t)wire_u64(slot + 24);
+            f->digest = wire_u64(slot + WIRE_APPLIED_DIGEST_AT);
+            f->deadline_ns = (int64_t)wire_u64(slot + WIRE_APPLIED_DEADLINE_AT);
             if (f->deadline_ns < -1)
                 return 0;
         } else if (length > WIRE_DIGESTS_BYTES && wire_type(slot) == WIRE_DIGESTS && length % 4 == 0) {
-            uint64_t first = wire_u64(slot + 8), bytes = length - WIRE_DIGESTS_BYTES;
+            uint64_t first = wire_u64(slot + WIRE_DIGESTS_FIRST_AT), bytes = length - WIRE_DIGESTS_BYTES;
             if (l->digests_bytes + f->digests_bytes == 0)
                 f->digests_first = first;
             if (first != f->digests_first + (l->digests_bytes + f->digests_bytes) / 4 ||
@@ -323,10 +323,10 @@ static void propose(struct leader_loop *l, const struct iteration_input *f, uint
         time_ns = l->last_time_ns;
     uint8_t *slot = l->slots + l->slots_bytes;
     wire_header(slot, WIRE_ENTRY_BYTES + (uint32_t)f->body_bytes, WIRE_ENTRY, 0);
-    wire_put_u64(slot + 8, ++l->last);
-    wire_put_u64(slot + 16, l->term);
-    wire_put_u64(slot + 24, (uint64_t)time_ns);
-    wire_put_u64(slot + 32, kind | outputs_note(l));
+    wire_put_u64(slot + WIRE_ENTRY_INDEX_AT, ++l->last);
+    wire_put_u64(slot + WIRE_ENTRY_TERM_AT, l->term);
+    wire_put_u64(slot + WIRE_ENTRY_TIME_AT, (uint64_t)time_ns);
+    wire_put_u64(slot + WIRE_ENTRY_KIND_AT, kind | outputs_note(l));
     *leader_entry(l, l->last) = (struct leader_entry){
         (uint64_t)f->now_ns, l->slots_bytes, (uint32_t)f->body_bytes, (uint32_t)f->body_count};
     l->last_time_ns = time_ns;

@@ -15,7 +15,7 @@ static struct leader_peer *peer_of(struct leader_loop *l, uint64_t id)
 }
 
 /* A field of a message: target, source, term, then those of its type. */
-static uint64_t number(const uint8_t *slot, int at) { return wire_u64(slot + 8 + 8 * at); }
+static uint64_t number(const uint8_t *slot, int at) { return wire_u64(slot + RAFT_TARGET_AT + 8 * at); }
 
 static int numbers_qualify(const uint8_t *slot, int count)
 {
@@ -103,13 +103,14 @@ static void send_append(struct leader_loop *l, struct leader_peer *peer, int wit
     }
     if (slot) {
         wire_header(slot, (uint32_t)bytes, WIRE_RAFT_MESSAGE, RAFT_APPEND);
-        wire_put_u64(slot + 8, peer->id);
-        wire_put_u64(slot + 16, l->id);
-        wire_put_u64(slot + 24, l->term);
-        wire_put_u64(slot + 32, peer->next - 1);
-        wire_put_u64(slot + 40, l->term); /* the entry before is of this term too, or `Raft.is_steady` would be false */
-        wire_put_u64(slot + 48, l->commit);
-        wire_put_u64(slot + 56, 0);
+        wire_put_u64(slot + RAFT_TARGET_AT, peer->id);
+        wire_put_u64(slot + RAFT_SOURCE_AT, l->id);
+        wire_put_u64(slot + RAFT_TERM_AT, l->term);
+        wire_put_u64(slot + RAFT_PREV_INDEX_AT, peer->next - 1);
+        /* the entry before is of this term too, or `Raft.is_steady` would be false */
+        wire_put_u64(slot + RAFT_PREV_TERM_AT, l->term);
+        wire_put_u64(slot + RAFT_APPEND_COMMIT_AT, l->commit);
+        wire_put_u64(slot + RAFT_BULK_AT, 0);
     }
     if (with_entry && slot) {
         memcpy(slot + RAFT_APPEND_BYTES, l->slots + entry->at, bytes - RAFT_APPEND_BYTES);
@@ -191,11 +192,11 @@ static int send_heartbeats(struct leader_loop *l)
         const struct leader_peer *peer = &l->peers[at];
         uint8_t slot[RAFT_HEARTBEAT_BYTES];
         wire_header(slot, RAFT_HEARTBEAT_BYTES, WIRE_RAFT_MESSAGE, RAFT_HEARTBEAT);
-        wire_put_u64(slot + 8, peer->id);
-        wire_put_u64(slot + 16, l->id);
-        wire_put_u64(slot + 24, l->term);
-        wire_put_u64(slot + 32, l->commit < peer->match ? l->commit : peer->match);
-        wire_put_u64(slot + 40, l->round);
+        wire_put_u64(slot + RAFT_TARGET_AT, peer->id);
+        wire_put_u64(slot + RAFT_SOURCE_AT, l->id);
+        wire_put_u64(slot + RAFT_TERM_AT, l->term);
+        wire_put_u64(slot + RAFT_HEARTBEAT_COMMIT_AT, l->commit < peer->match ? l->commit : peer->match);
+        wire_put_u64(slot + RAFT_ROUND_AT, l->round);
         l->dropped += l->calls->write(l->send, slot, RAFT_HEARTBEAT_BYTES) != 1;
     }
     return l->peers_count != 0;
