@@ -20,6 +20,7 @@ from leftfold.runtime.logic.query_guard import QueryInterrupted
 from leftfold.runtime.logic.startup import start_logic
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.duty_cycle import SLEEP_NS_MAX
+from leftfold.runtime.replica.request_costs import RequestCosts
 from leftfold.runtime.replica.running_command import INDEX
 from leftfold.runtime.supervisor.stalls import STUCK_BUDGETS
 from leftfold.shm import CALLS, Waiter
@@ -293,6 +294,7 @@ class LogicProcess(Process):
         self._handlers_since_slice = 0
         self._unsent = deque()
         self._producers = list(generation.wiring("logic").producers.values())
+        self._costs = RequestCosts(generation.position.costs)
         self._hidden = deque()
         self._written = []
         """(time, the position of each producer and logic's progress), whenever one moved in this step."""
@@ -367,7 +369,7 @@ class LogicProcess(Process):
         self.logic._entry_io.io.calls = ffi.cast("struct shm_calls *", self._calls)
 
     def _note_written(self):
-        costs = self.logic._request_costs.table
+        costs = self._costs.table
         positions = [producer.position for producer in self._producers]
         positions += costs.applied_index, costs.answered_bytes
         if not self._written or positions != self._written[-1][1]:
@@ -395,7 +397,7 @@ class LogicProcess(Process):
     def _show(self, positions):
         if self.generation.has_ended:
             return
-        costs = self.logic._request_costs.table
+        costs = self._costs.table
         *positions, costs.applied_index, costs.answered_bytes = positions
         for producer, position in zip(self._producers, positions, strict=True):
             rings.show_up_to(producer, position)
