@@ -10,6 +10,7 @@ program.py               what it runs: the App, under the rules and limits of th
 cursor.py                where it is within an entry
 session_slots.py         opens and closes sessions
 targets.py               for each message: its decoder, its method and its checks
+dispatch.py              the targets of clients, actors, timers and importers
 execution.py             `Executor`: one command, timer or query, from its bytes to its answer
 transaction_executor.py  the executor that runs each as a transaction
 transaction_context.py   the context of its handlers

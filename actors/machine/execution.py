@@ -25,7 +25,6 @@ from msgspec import UNSET
 from .. import _native
 from ..access import OWNER, USERS, Guard, is_among
 from ..app import App
-from ..codec.message_codec import codec_for
 from ..context import CancelJob, CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import handler_calls
 from ..errors import Rejected, StrictViolation
@@ -67,6 +66,7 @@ from ..system_messages.system_requests import SYSTEM
 from ..table import Table
 from . import lifetimes
 from .cursor import Cursor
+from .dispatch import Dispatch
 from .explanations import explanation_of
 from .failures import Failure, frames_of_the_app, stack_of
 from .program import Program
@@ -144,8 +144,10 @@ class Executor(ABC):
         """In strict mode: the exception of the last handler that failed."""
         # Strict mode checks the whole actor, and a transaction checks every write.
         checks_nested = program.checks_calls and not self._strict and not rules.transactions
-        self._add_targets(Targets(app, state, rules, metrics, checks_nested))
+        targets = Targets(app, state, rules, metrics, checks_nested)
+        self.dispatch, self.ignored_fields = Dispatch(app, rules, targets), targets.ignored_fields
         # What command_loop.c reads.
+        self.commands, self.guarded = self.dispatch.commands, self.dispatch.guarded
         self.quarantined = state.quarantined
         self.events, self.versions = state.events.kept, app.versions
         self.timers = state.timers.by_id
@@ -165,42 +167,6 @@ class Executor(ABC):
         self._prepare()
         self.observe(observers.reads, observers.changed)
         self.report_to(observers.witness)
-
-    def _add_targets(self, targets: Targets) -> None:
-        app, rules = self._app, self._rules
-        self._sends = targets.of(app.commands)
-        # What clients may send.
-        self.commands = targets.of(
-            {id: route for id, route in app.commands.items() if not route.method.internal},
-            known_fields=rules.unknown_fields_refused,
-        )
-        self._all_queries = targets.of(app.queries)
-        self.ignored_fields = ignored = targets.ignored_fields
-        self._queries = {
-            id: target._replace(
-                decode=ignored.sampling(target.route, from_clients(target.route, target.decode))
-            )
-            for id, target in self._all_queries.items()
-            if not target.route.method.internal
-        }
-        self._query_codecs = {
-            (id, target.route.versions.current): codec_for(target.route.message)
-            for id, target in self._queries.items()
-        }
-        self.guarded = {
-            id: target
-            for id, target in (self.commands | self._queries).items()
-            if target.route.guard
-        }
-        """What only some callers may send."""
-        self._timers = targets.of(app.timers)
-        imports = {id: route for id, route in app.commands.items() if route.message in app.imports}
-        self._imports = self.commands | targets.of(imports, known_fields=True)
-        self._results = {
-            (actor_type, id): targets.of({id: route})[id]
-            for (actor_type, id), route in app.results.items()
-        }
-        self._corrections = targets.for_corrections(app)
 
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:  # noqa: B027
         """See `Machine.observe`."""
@@ -310,7 +276,7 @@ class Executor(ABC):
     ) -> Answer:
         """Run a command from a stream, a web server or an operator, within the request that
         delivered it. An operator's may be internal."""
-        targets = self._sends if is_operator else self._imports
+        targets = self.dispatch.sends if is_operator else self.dispatch.imports
         answer = self._run_imported(command, cause, is_trusted, targets)
         self.observers.witness.command(self.context.position, command, cause, answer)
         return answer
@@ -393,7 +359,7 @@ class Executor(ABC):
             )
         else:
             self.begin(ordinal, timer.message_id)
-            target = self._timers[timer.message_id]
+            target = self.dispatch.timers[timer.message_id]
             if failure := self._run_without_reply(target, timer.key, timer.body, timer):
                 self.park(timer, failure)
 
@@ -431,7 +397,9 @@ class Executor(ABC):
         id = self._position[2] = self._app.id_of(type(message)) or 0
         self.note_actor(self._app.results[actor_type, id], key)
         cause = effect_key, self._app.id_of(type(result))
-        return self._run_without_reply(self._results[actor_type, id], key, (message, result), cause)
+        return self._run_without_reply(
+            self.dispatch.results[actor_type, id], key, (message, result), cause
+        )
 
     def _run_without_reply(
         self, target: Target, key: bytes, message: Any, cause: object
@@ -467,7 +435,7 @@ class Executor(ABC):
         is_admitted: bool = False,
     ) -> Answer:
         """Run a query on the state as it is. With `is_admitted`, its guard has been checked."""
-        target = self._queries.get(id)
+        target = self.dispatch.queries.get(id)
         if target is None:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes message %d as a query" % id
         if not is_admitted:
@@ -481,7 +449,7 @@ class Executor(ABC):
         if refusal is not None:
             return self._text(Status.BAD_REQUEST, refusal)
         try:
-            codec = self._query_codecs.get((id, version))
+            codec = self.dispatch.query_codecs.get((id, version))
             if codec is None or (message := codec.decode(body)) is None:
                 decode = from_clients(target.route, target.route.decoder(version))
                 message = self._with_stack(decode, body)
@@ -504,7 +472,7 @@ class Executor(ABC):
 
     def time_live_query(self, id: int, key: bytes, caller: str) -> None:
         """Give the time from now on to this query, which includes the guards of all its callers."""
-        if target := self._queries.get(id):
+        if target := self.dispatch.queries.get(id):
             self.stopwatch.begin(target.row, key, caller, True)
         else:
             self.stopwatch.enter(Activity.SYSTEM)
@@ -547,7 +515,7 @@ class Executor(ABC):
             return self._rejection(error)
         if self._strict:
             self.last_error = error
-        route = (self._queries.get(id) or self.commands[id]).route
+        route = (self.dispatch.queries.get(id) or self.commands[id]).route
         text = f"{Code.RAISED} {route.method.name}: {explanation_of(error, self._app, route)}"
         if self._rules.transactions and (stack := stack_of(error)):
             file, line, _ = (frames_of_the_app(stack) or stack)[-1]
@@ -559,13 +527,13 @@ class Executor(ABC):
         """The answer to a query, unless it is too large. execution.c skips this for small ones."""
         if len(body) <= ANSWER_BYTES_MAX:
             if len(body) > ANSWER_BYTES_MAX // 2:
-                method, remedy = self._queries[id].route.method, "return one page at a time"
+                method, remedy = self.dispatch.queries[id].route.method, "return one page at a time"
                 near_limit(
                     "bytes in an answer", len(body), ANSWER_BYTES_MAX, remedy, at=method.function
                 )
             return OK, reply_id, body
         size = b"the answer has %d bytes" % len(body)
-        name = self._queries[id].route.method.name
+        name = self.dispatch.queries[id].route.method.name
         remedy = f", and {ANSWER_BYTES_MAX} are allowed: let {name} return one page at a time"
         return Status.REPLY_TOO_LARGE, 0, size + remedy.encode()
 

@@ -100,12 +100,14 @@ class TransactionExecutor(Executor):
         self.indexes = self.context._indexes
         self.context._on_change = self.observers.on_change
         actors = list(app.actor_types.values())
-        called = [*self._sends.values(), *self._all_queries.values()]
-        self._routes = [*called, *self._timers.values(), *self._results.values()]
-        self._routes += self._corrections.values()
+        called = [*self.dispatch.sends.values(), *self.dispatch.all_queries.values()]
+        self._routes = [*called, *self.dispatch.timers.values(), *self.dispatch.results.values()]
+        self._routes += self.dispatch.corrections.values()
         self._timer_codecs = {id: codec_for(route.message) for id, route in app.timers.items()}
         self._numbers = {target.route: number for number, target in enumerate(self._routes)}
-        self._timer_routes = {id: self._numbers[each.route] for id, each in self._timers.items()}
+        self._timer_routes = {
+            id: self._numbers[each.route] for id, each in self.dispatch.timers.items()
+        }
         self.transaction = self._transaction = _native.Transaction(
             context=self.context,
             outputs=self.outputs,
@@ -203,7 +205,7 @@ class TransactionExecutor(Executor):
     def targets(self) -> dict[int, dict[str, Any]]:
         return {
             id: target.for_command_loop(self._numbers[target.route])
-            for id, target in (self.commands | self._queries).items()
+            for id, target in (self.commands | self.dispatch.queries).items()
         }
 
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:
@@ -308,7 +310,7 @@ class TransactionExecutor(Executor):
         self, error: BaseException, timer: Timer, effect: PendingEffect, outcome: Outcome
     ) -> None:
         """Keep a result whose method has raised in effect_calls.c."""
-        target = self._results[timer.actor_type, effect.message_id]
+        target = self.dispatch.results[timer.actor_type, effect.message_id]
         effect.phase, effect.outcome = FINISHED, outcome
         self.park_effect(timer, effect, self._end_without_reply(error, target, timer.key))
 
@@ -317,14 +319,16 @@ class TransactionExecutor(Executor):
         if error is None:
             return ordinal
         timer = due[ordinal]
-        self.park(timer, self._end_without_reply(error, self._timers[timer.message_id], timer.key))
+        self.park(
+            timer, self._end_without_reply(error, self.dispatch.timers[timer.message_id], timer.key)
+        )
         return ordinal + 1
 
     def correct(self, actor: ActorType, key: bytes, write: Callable[[object], None]) -> Answer:
         """Have a function write to an actor, as if it were the handler of a command."""
         if self.context.position in self._skips:
             return Status.SKIPPED, 0, SKIPPED_TEXT
-        target = self._corrections[actor.id]
+        target = self.dispatch.corrections[actor.id]
         self.note_actor(target.route, key)
         return self._execute(target, key, write)
 
@@ -342,7 +346,7 @@ class TransactionExecutor(Executor):
         self.context._on_timer_set = on_timer_set
         self._transaction.set_witnessed(True)  # The judge has to see their timers.
         reached: list[str] = []
-        target = self._sends[last.message_id]
+        target = self.dispatch.sends[last.message_id]
         try:
             self._transact(target, NO_KEY, last.message(), earlier, judge, reached)
         except FATAL:
@@ -455,7 +459,7 @@ class TransactionExecutor(Executor):
     def begin_steps(self, steps: JobSteps, message_id: int) -> Target:
         """Make these steps the cause of what runs until `end_steps`, and return their target."""
         self.context._cause = steps
-        target = self._sends.get(message_id) or self._timers[message_id]
+        target = self.dispatch.sends.get(message_id) or self.dispatch.timers[message_id]
         # Nobody receives a step's reply, and one with the id 0 is not encoded.
         return target._replace(replies=dict.fromkeys(target.replies, 0))
 

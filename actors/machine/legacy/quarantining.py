@@ -188,7 +188,7 @@ class QuarantiningExecutor(Executor):
         self._method = ""
 
     def _deliver(self, send: Send) -> None:
-        target = self._sends[send.route.message_id]
+        target = self.dispatch.sends[send.route.message_id]
         actor = target.actor
         self._method = target.route.method.name
         self._touched.append((actor, send.key))

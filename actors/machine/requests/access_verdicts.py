@@ -75,7 +75,7 @@ def _audience_guard(executor: Executor, actor: ActorType, key: bytes) -> Guard:
 
 def _lists(executor: Executor, guard: Guard, actor: ActorType, key: bytes, caller: str) -> bool:
     context = executor.context
-    target = next((each for each in executor._sends.values() if each.actor is actor), None)
+    target = next((each for each in executor.dispatch.sends.values() if each.actor is actor), None)
     before = context._asking, context._actor, context._key
     context._asking, context._actor, context._key = caller, actor, key
     try:

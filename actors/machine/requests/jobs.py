@@ -75,7 +75,7 @@ class JobRequests:
         """Start a job over a whole class. Its message is checked as a client's would be."""
         state = self.state
         executor = self.executor
-        targets = executor._sends if request.attribution else executor.commands  # pyright: ignore[reportPrivateUsage]
+        targets = executor.dispatch.sends if request.attribution else executor.commands
         target = targets.get(request.message_id)
         if target is None or target.actor.is_keyless or target.route.method.creates:
             raise Rejected("a job needs a command that clients may send to actors that exist")

@@ -11,7 +11,13 @@ from leftfold.actors.fields.default_values import DefaultValue
 from leftfold.actors.fields.text_keys import TextKey
 from leftfold.actors.indexes import criteria, lookups
 from leftfold.actors.indexes.indexed_fields import IndexedField
-from leftfold.actors.machine import execution, simple_effects, targets, transaction_executor
+from leftfold.actors.machine import (
+    dispatch,
+    execution,
+    simple_effects,
+    targets,
+    transaction_executor,
+)
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.transaction_context import TransactionContext
 from leftfold.actors.machine_state import pending_effects
@@ -44,7 +50,7 @@ def _always(make):
 SWITCHES = {
     "codecs": [
         (module, "codec_for", _declined)
-        for module in (context, execution, targets, transaction_executor)
+        for module in (context, dispatch, targets, transaction_executor)
     ],
     "events and timers": [
         (TransactionContext, name, getattr(context.Context, name)) for name in ("emit", "set_timer")
