@@ -33,8 +33,8 @@ SECTIONS = {
     "leftfold.testing": {
         "Testing": (
             "Folded FoldedClient Scenario simulate Simulation check_determinism carry FixMember "
-            "CommandFailed UpgradeRefused StrictViolation BrokenInvariant SimulationFailed "
-            "Nondeterminism AppWarning ReleaseWarning"
+            "import_release CommandFailed UpgradeRefused StrictViolation BrokenInvariant "
+            "SimulationFailed Nondeterminism AppWarning ReleaseWarning"
         ),
     },
     "leftfold.fix": {"FIX": "Session on message group tag Hours BusinessReject"},

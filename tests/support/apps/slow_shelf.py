@@ -7,6 +7,10 @@ def weigh() -> int:
     return sum(range(100))
 
 
+def librarians(shelf) -> list[str]:
+    return ["ann"]
+
+
 class Book(Actor[int]):
     title: str = ""
     number: int = index(0)
@@ -24,7 +28,7 @@ class Shelf(Actor[str]):
         for times in 5, 6, 7:
             self.context.set_timer(Shelf.dust(times), after_ns=1)
 
-    @command
+    @command(allow=librarians)
     def search(self, times: int) -> None:
         for _ in range(times):
             weigh()

@@ -6,12 +6,12 @@ import pstats
 import pytest
 from paths import APPS
 from processes.command import leftfold
-from samples.written_log import WrittenLog
+from samples.written_log import SESSION, WrittenLog
 from slow_shelf import Shelf, app
 
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
-from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind, SlotType, pack_command, padded
 
 pytestmark = pytest.mark.campaign
 
@@ -24,7 +24,7 @@ def replay(tmp_path):
     """Entry 4 has three timers, and 5 has three searches."""
     log = WrittenLog(tmp_path / "data", app, "slow_shelf:app")
     log.append(EntryKind.TERM_START, [BuildRecord("", NEWEST).encode()])
-    log.commands(log.open_session())
+    log.commands(padded(pack_command(0, SESSION, 0, 0, b"ann", b"", type_=SlotType.OPEN)))
     log.commands(log.command("a", Shelf.fill()))
     log.append(EntryKind.TIME)
     log.commands(*(log.command("a", Shelf.search(times)) for times in (10, 2, 30)))
@@ -48,12 +48,11 @@ def test_it_has_the_calls_of_its_position_and_changes_no_state(replay, to, calls
 
 def test_it_names_the_missing_index_and_writes_a_standard_file(replay, tmp_path):
     text = replay("--to", "5.1", "--profile-output", tmp_path / "out.prof").stdout
-    print(text)
 
     scan = f"2 lookups at slow_shelf.py:{SCAN_LINE} examined 600 actors of Book"
     assert f'{scan}: declare Index("title")' in text and "search (slow_shelf.py:" in text
     functions = pstats.Stats(str(tmp_path / "out.prof")).get_stats_profile().func_profiles
-    assert functions["weigh"].ncalls == "2"
+    assert (functions["weigh"].ncalls, functions["librarians"].ncalls) == ("2", "1")
 
 
 @pytest.mark.parametrize(
