@@ -85,7 +85,7 @@ class Disconnected(ClientError):
 
 class Overloaded(Disconnected):
     """The cluster had too much to do to run the command by its deadline. It has not run, and never
-    will. The connection is intact."""
+    will."""
 
 
 class ClientClosed(Disconnected):
