@@ -18,7 +18,7 @@ from attrs import evolve, frozen
 
 from leftfold.runtime.builds import source_archive
 from leftfold.runtime.builds.build_loader import BuildLoader
-from leftfold.runtime.builds.code_hash import SHIPPED
+from leftfold.runtime.builds.code_hash import SHIPPED, Code
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.protocol import build_names
 
@@ -80,7 +80,7 @@ class Loader:
         known[real.offered.names] = real
         self.app, self.unkept, self.omitted = real.app, real.unkept, real.omitted
         self.offered = evolve(real.offered, rules=build.rules or real.offered.rules)
-        self.code = real.code
+        self.code = Code()  # These apps import the simulator, which needs no warning.
         self._known = known
 
     def load(self, record):
