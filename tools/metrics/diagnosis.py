@@ -54,7 +54,7 @@ def _cause_in(window: Window, process: str, delay_ns: float) -> str:
         return f"{_logic(window)}, and {starvation}"
     disk_ns = max(window.histogram(JOURNAL, name).max for name in ("fsync_ns", "write_ns"))
     if process == JOURNAL and 2 * disk_ns >= delay_ns:
-        also = f", and the journal {starvation}" if is_starved else ""
+        also = f", and the journal {starvation}" if waited >= 50 else ""
         return f"the disk took up to {format_ns(disk_ns)} for a batch{also}"
     if is_starved:
         return f"{process} {starvation}"
