@@ -9,7 +9,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from types import NoneType
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from .. import _native
@@ -99,7 +99,7 @@ class Condition(NamedTuple):
         kinds: tuple[Any, ...] = str, bytes, tuple
         if not any(isinstance(value, kind) and isinstance(prefix, kind) for kind in kinds):
             raise incomparable(self.field, self.value, TypeError(NO_PREFIX))
-        return value[: len(cast(Any, prefix))] == prefix
+        return value[: len(prefix)] == prefix
 
 
 def matcher(conditions: list[Condition]) -> Callable[[object], bool]:

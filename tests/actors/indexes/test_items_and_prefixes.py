@@ -24,6 +24,7 @@ from leftfold import (
 )
 from leftfold.actors.errors import ContextMisuse, DefinitionError
 from leftfold.actors.indexes import index_paths, lookups
+from leftfold.actors.indexes.indexes import index_one
 from leftfold.actors.machine.machine import Machine
 from leftfold.testing import UpgradeRefused
 
@@ -369,3 +370,19 @@ def test_other_collections_cannot_be_indexed(hint):
 def test_an_index_takes_one_collection():
     with pytest.raises(DefinitionError, match="takes one collection"):
         App(actors=[posts([Index("tags", "colors")])])
+
+
+def test_an_actor_leaves_and_joins_with_all_its_items_between_transactions():
+    """A quarantine and the preparation of a release do that."""
+    cls = articles(Index("tags", unique=True), Index("tags", "title"))
+    fold = Folded(App(actors=[cls]))
+    fold.at(cls, 1).put(tags=("a", "long" * 40, "a"))
+    machine, actor = fold.machine, fold.machine.app.actor_type(cls)
+    first = machine.indexes, machine.state, (actor.id, actor.encode_key(1))
+    for adds in (False, True, False):
+        assert index_one(*first, adds=adds)
+        assert keys(fold, cls, tags__contains="a") == [1] * adds
+        assert keys(fold, cls, tags__contains="long" * 40, order_by="title") == [1] * adds
+    fold.at(cls, 2).put(tags=("a",))
+
+    assert not index_one(*first, adds=True)
