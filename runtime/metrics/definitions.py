@@ -3,7 +3,6 @@
 from collections import deque
 from collections.abc import Mapping
 
-from ...actors.machine.recording.activities import Activity
 from ...actors.protocol.slot_layout import HANDLER_WORDS
 from ...shm import Consumer, Counters, Histogram, Schema
 from ..protocol.kept_slots import KEPT_INDEXES_MAX
@@ -15,6 +14,8 @@ from .member_rows import ROW_WORDS, ROWS_MAX
 
 HANDLERS_MAX = 512
 """The number of rows for handlers in logic's metrics. Further handlers share the last row."""
+ACTIVITIES_MAX = 16
+"""Rows for logic's other activities (actors/machine/recording/activities.py)."""
 
 GATEWAY_COUNTERS = (
     "connections",
@@ -102,7 +103,7 @@ _SCHEMAS = {
         ),
         histograms=("apply_ns", "fork_ns"),
         words={
-            "times": HANDLER_WORDS * (len(Activity) + HANDLERS_MAX),
+            "times": HANDLER_WORDS * (ACTIVITIES_MAX + HANDLERS_MAX),
             "recovery_costs": COST_WORDS,
         },
     ),
