@@ -16,14 +16,12 @@ import sys
 import tempfile
 import traceback
 import weakref
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from contextlib import suppress
 from decimal import Context, getcontext, setcontext
 from hashlib import blake2b
-from inspect import get_annotations
 from pathlib import Path
 from types import ModuleType
-from typing import get_type_hints
 
 from attrs import define, field
 
@@ -44,7 +42,7 @@ from .data_files import DataFiles, files_read, name_within
 from .first_release.first_build import first_name
 from .import_effects import DjangoState, in_child
 from .libraries import changes_since
-from .load_app import import_of
+from .load_app import import_of, resolve_annotations
 from .source_archive import BYTES_MAX, DecimalContext, SourceArchive
 
 
@@ -351,27 +349,6 @@ def _unless_passed(trial: Callable[[], str], inputs: bytes, note: Path | None) -
         with suppress(OSError):
             note.write_bytes(passed)
     return failure
-
-
-def resolve_annotations(app: App, names: Collection[str]) -> None:
-    """Resolve the string annotations of all classes in these modules. Resolving them later would
-    look in `sys.modules`, which may hold another build by then."""
-    # Functions may have made the classes that the App knows.
-    pending: list[object] = [actor.cls for actor in app.actor_types.values()]
-    pending += app.messages.values()
-    for name in names:
-        if name in sys.modules:
-            pending += vars(sys.modules[name]).values()
-    done: set[type] = set()
-    while pending:
-        cls = pending.pop()
-        if not isinstance(cls, type) or cls.__module__ not in names or cls in done:
-            continue
-        done.add(cls)
-        pending += vars(cls).values()
-        with suppress(Exception):  # It is defined only for type checkers, so no message uses it.
-            hints = get_type_hints(cls, include_extras=True)
-            cls.__annotations__ = {name: hints[name] for name in get_annotations(cls)}
 
 
 @define(eq=False)

@@ -12,10 +12,12 @@ import importlib
 import sys
 import sysconfig
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from inspect import get_annotations
 from pathlib import Path
 from types import FrameType
-from typing import Any
+from typing import Any, get_type_hints
 from weakref import WeakKeyDictionary
 
 from attrs import frozen
@@ -171,6 +173,27 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
         has_own_remedy = isinstance(error, DefinitionError | SyntaxError)
         hint = f" {failure_hint}" if failure_hint and not has_own_remedy else ""
         raise OperatorError(f"Module {name} cannot be imported: {_where(error)}.{hint}") from None
+
+
+def resolve_annotations(app: App, names: Collection[str]) -> None:
+    """Resolve the string annotations of all classes in these modules. Resolving them later would
+    look in `sys.modules`, which may hold another build by then."""
+    # Functions may have made the classes that the App knows.
+    pending: list[object] = [actor.cls for actor in app.actor_types.values()]
+    pending += app.messages.values()
+    for name in names:
+        if name in sys.modules:
+            pending += vars(sys.modules[name]).values()
+    done: set[type] = set()
+    while pending:
+        cls = pending.pop()
+        if not isinstance(cls, type) or cls.__module__ not in names or cls in done:
+            continue
+        done.add(cls)
+        pending += vars(cls).values()
+        with suppress(Exception):  # It is defined only for type checkers, so no message uses it.
+            hints = get_type_hints(cls, include_extras=True)
+            cls.__annotations__ = {name: hints[name] for name in get_annotations(cls)}
 
 
 def _missing_import(name: str, error: ModuleNotFoundError, directory: str) -> str:

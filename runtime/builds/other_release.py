@@ -8,8 +8,8 @@ from pathlib import Path
 from types import ModuleType
 
 from ...actors.app import App
-from .build_loader import resolve_annotations
 from .code_hash import ImportRoot
+from .load_app import resolve_annotations
 from .source_finder import without_bytecode
 
 
