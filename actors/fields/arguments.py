@@ -59,7 +59,7 @@ def built_from_plain(
     return _Builder(native_types=()).value(data, type_info(cls), cls, ROOT)
 
 
-def built_from_msgpack(data: object, cls: type[T]) -> T:
+def built_from_msgpack(data: object, cls: type) -> object:
     """The message in msgpack that was decoded without types."""
     data = with_current_names(data, cls)
     return _Builder(native_types=(bytes,)).value(data, type_info(cls), cls, ROOT)

@@ -293,22 +293,26 @@ def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
         by_group["map" if cls is Table else BY_INFO[type(info)].group] = check
 
     def check_member(value: Any) -> str | None:
-        cls = value.__class__
+        cls: type = value.__class__
         for constants, check in literals:
             if any(each.__class__ is cls and each == value for each in constants):
                 return check and check(value)
-        base = cls if cls in by_class else next(filter(by_class.__contains__, cls.__mro__), None)
+        base = cls if cls in by_class else _nearest_base(cls, by_class)
         if base is not None:
             check = by_class[base]
         elif issubclass(cls, dict) and type(tag := value.get(TAG)) is str and tag in by_tag:
             check = by_tag[tag]
-        elif issubclass(cls, MAPPINGS) or is_record(cls):
+        elif issubclass(cls, MAPPINGS) or is_record(value.__class__):
             check = by_group.get("map")
         else:
             check = by_group.get("array") if issubclass(cls, ARRAYS) else by_first_class
         return check and check(value)
 
     return check_member
+
+
+def _nearest_base(cls: type, among: dict[type, Any]) -> type | None:
+    return next((base for base in cls.__mro__ if base in among), None)
 
 
 def _by_first_class(choices: list[Member], checks: list[Check | None]) -> Check:
@@ -335,12 +339,28 @@ def _by_first_class(choices: list[Member], checks: list[Check | None]) -> Check:
 
 
 @lru_cache(CLASSES_MAX)
-def checker(cls: type, with_limits: bool = False, with_nested: bool = True) -> Check | None:
+def checker(cls: type, with_limits: bool = False) -> Check | None:
     """Checks an instance, at any depth; None if its class has no constraints. `with_limits`: also
     those of `msgspec.Meta`, for values that have not been decoded."""
+    return _checkers(cls, with_limits)[0]
+
+
+def checker_under(rules: Rules, cls: type, with_limits: bool = False) -> Check | None:
+    """The `checker` of a cluster version."""
+    check, former_check = _checkers(cls, with_limits)
+    if check is None or rules.nested_constraints_checked:
+        return check
+    return former_check if rules.constraints_checked else None
+
+
+@lru_cache(CLASSES_MAX)
+def _checkers(cls: type, with_limits: bool) -> tuple[Check | None, Check | None]:
+    """With and without the nested constraints. Both are compiled at once, so that no handler has to."""
     if has_only_scalars(cls):
-        return None
-    return _Compiler(with_limits, with_nested).check(inspect.type_info(cls))
+        return None, None
+    info = inspect.type_info(cls)
+    check = _Compiler(with_limits, with_nested=True).check(info)
+    return check, check and _Compiler(with_limits, with_nested=False).check(info)
 
 
 @attrs.define
@@ -406,21 +426,6 @@ def _for_items(info: inspect.Type, checks: list[Check | None]) -> Check:
         return None
 
     return check_items
-
-
-def checker_under(rules: Rules, cls: type, with_limits: bool = False) -> Check | None:
-    """The `checker` of a cluster version."""
-    return _checker_of_version(rules.version, cls, with_limits)
-
-
-@lru_cache(CLASSES_MAX)
-def _checker_of_version(version: int, cls: type, with_limits: bool) -> Check | None:
-    rules = Rules(version)
-    if not rules.constraints_checked:
-        return None
-    if with_limits or not rules.nested_constraints_checked:
-        return checker(cls, with_limits, rules.nested_constraints_checked)
-    return checker(cls)  # This one was compiled before its build took over.
 
 
 class StateCheck:

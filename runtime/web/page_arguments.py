@@ -50,7 +50,7 @@ def _constructed(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:
         return _refused(reason)
     is_current = version == versions.current
     data = decode_any(body if is_current else versions.lift_body(version, body))
-    message: object = built_from_msgpack(data, route.message)
+    message = built_from_msgpack(data, route.message)
     # An upcaster may leave former fields behind.
     if is_current and (unknown := unknown_field(data, route.message)):
         raise msgspec.ValidationError(
