@@ -182,13 +182,14 @@ static void run_threads(int count, uint64_t messages, uint64_t seed, int event_f
     struct ring_end *ends[PRODUCERS_MAX];
     struct doorbell *bell, *to_consumer, *from_producer[PRODUCERS_MAX];
     uint64_t next[PRODUCERS_MAX] = {0}, left = messages * (uint64_t)count;
-    uint8_t *memory = aligned_alloc(128, (size_t)(count + 1) * 128 + (size_t)count * 1024);
+    size_t stride = (ring_size() + 127) / 128 * 128;
+    uint8_t *memory = aligned_alloc(128, (size_t)(count + 1) * 128 + (size_t)count * stride);
     if (!memory) fail("memory");
     memset(memory, 0, (size_t)(count + 1) * 128);
     make_bells(memory, event_fd, &bell, &to_consumer);
     for (int i = 0; i < count; i++) {
         struct producer *producer = &producers[i];
-        producer->ring = memory + (count + 1) * 128 + i * 1024;
+        producer->ring = memory + (count + 1) * 128 + (size_t)i * stride;
         producer->messages = messages;
         producer->seed = seed + (uint64_t)i + 1;
         producer->peer_bell = to_consumer;
