@@ -19,6 +19,8 @@ logins.py              who is calling, and until when
 quotas.py              what each caller has used
 actor_quota.py         charges callers for new actors
 idempotency_keys.py    refuses the keys of a caller who has none left
+overload.py            what happens while the leader has more than it can do
+waiting_room.py        where users' requests then take turns; page_requests.py holds those of a page
 origins.py             which web pages may connect
 cluster_link.py        the connection to the leader, which all browsers share
 cluster_calls.py       the web server's own requests on it

@@ -66,6 +66,7 @@ from .live_queries import Request
 from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
 from .page_arguments import TOO_LARGE, checked_frame
 from .page_events import PageEvents
+from .page_requests import PageRequests
 from .page_spans import PageSpans
 from .presence import owner_of, page_owners
 from .quotas import BYTES_PER_REQUEST, HOUR_S
@@ -103,6 +104,7 @@ class BrowserConnection:
         self.caller = b""
         self.follows_builds = False
         self.events = PageEvents(socket, self.send_text, self._flush_soon)
+        self.requests = PageRequests(server.overload.pages, server.link.send)
         self.live: set[int] = set()
         self._quota = server.quotas.of("")
         self._account = ""
@@ -117,7 +119,8 @@ class BrowserConnection:
         self._sync: tuple[int, int] | None = None
         """The lowest and the highest index that the page waits for."""
         self._spans = PageSpans() if tracing.is_on() else None
-        self._behind = False
+        self._reads_slowly = False
+        self._is_late = False
         self._closing: tuple[WSCloseCode, str] | None = None
         self._reading: asyncio.Timeout | None = None
 
@@ -309,9 +312,8 @@ class BrowserConnection:
             if (unknown := server.actor_quota.unknown(sent)) and server.link.connected:
                 denied = await server.actor_quota.charge(self._quota, self.caller.decode(), unknown)
         if self._closing is None:
-            forwarded = b"".join([self._pass_on(frame, denied) for frame in requests])
-            if forwarded:  # After a ping, the link must not expect an answer.
-                server.link.send(forwarded)
+            forwarded = [self._pass_on(frame, denied) for frame in requests]
+            await self.requests.forward(forwarded, self._account or self)
         await self._spend(len(requests))
 
     def _pass_on(self, frame: Frame, denied: set[Sent]) -> bytes:
@@ -377,24 +379,13 @@ class BrowserConnection:
             return self._fail_command(frame, TOO_MANY_REQUESTS, reason)
         if kind != SlotType.COMMAND:
             command = EncodedCommand(cast(Any, route.actor.key.__name__), key, id, version, body)
-            will = self._will(kind, command)
+            will = self.server.presence.will_for(kind, command, self.owner, self._page)
             if kind in (WILL, PRESENT):
                 self.server.presence.expect_will(will.owner)
             id, version, key, body = SYSTEM, message_version(SetWill), NO_KEY, encode_body(will)
             if COMMAND.size + len(body) > self.server.calls.frame_bytes_max:
                 return self._fail_command(frame, Status.BAD_REQUEST, TOO_LARGE)
         return frames.command(id, self.address, number, unanswered, key, body, version)
-
-    def _will(self, kind: int, command: EncodedCommand) -> SetWill:
-        grace_ns = self.server.presence.grace_ns
-        if kind in (WILL, CANCEL_WILL):
-            return SetWill(self.owner, grace_ns, command, cancel=kind == CANCEL_WILL)
-        if self._page is None:
-            raise Violation("A page must identify itself first: use /leftfold.js.")
-        present, absent = self._page
-        if kind == PRESENT:
-            return SetWill(present, grace_ns, command, former_owner=absent, is_presence=True)
-        return SetWill(absent, 0, command, former_owner=present, is_presence=True)
 
     def _fail_command(self, frame: Frame, status: int, reason: str, details: bytes = b"") -> bytes:
         """A session's numbers have no gaps, so an empty command takes this one's place. If another
@@ -546,6 +537,11 @@ class BrowserConnection:
         self._send_out()
         self._send(WSMsgType.TEXT, text_of(message))
 
+    def set_late(self, is_late: bool) -> None:
+        """Tell the page whether an overload delays its replies or its live queries."""
+        self._is_late = is_late
+        self.send_text(Behind(is_late or self._reads_slowly))
+
     def flush(self) -> None:
         """Send the queued output, and events as far as the browser has room for them."""
         self.socket.cork()
@@ -557,8 +553,8 @@ class BrowserConnection:
     def _send_pending(self) -> None:
         self._send_out()
         if self.socket.draining is not None:
-            if not self._behind and self.events.has_more:
-                self._behind = True
+            if not self._reads_slowly and self.events.has_more:
+                self._reads_slowly = True
                 self.send_text(Behind(True))
             return
         if self._answers:
@@ -567,9 +563,9 @@ class BrowserConnection:
             self._send_synced(*self._sync)
         if self._closing is None:
             self.events.send()
-        if self._behind and self._has_room and not self.events.has_more:
-            self._behind = False
-            self.send_text(Behind(False))
+        if self._reads_slowly and self._has_room and not self.events.has_more:
+            self._reads_slowly = False
+            self.send_text(Behind(self._is_late))
 
     def _send_synced(self, low: int, high: int) -> None:
         valid = self.server.live.confirm(self) if self.live else high

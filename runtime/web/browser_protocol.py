@@ -199,7 +199,7 @@ class Subscribed(msgspec.Struct, tag="subscribed"):
 
 
 class Behind(msgspec.Struct, tag="behind"):
-    """Whether the browser reads more slowly than events arrive."""
+    """Whether the browser reads more slowly than events arrive, or an overload delays its answers."""
 
     behind: bool
 

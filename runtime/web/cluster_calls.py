@@ -1,9 +1,9 @@
 """The web server's own requests to the cluster, and those of HTTP clients.
 
 Each is sent again on every new connection, and after a refusal, until it is answered or its task is
-cancelled; only an HTTP client's command fails if the cluster has no room for it. A command has a
-session of its own, so it is applied once; an HTTP client's is never resent once that session may have
-expired. Nothing is ever sent that would make a replica close the shared connection.
+cancelled; only an HTTP client's request fails if the cluster has no room or no time for it. A command
+has a session of its own, so it is applied once; an HTTP client's is never resent once that session may
+have expired. Nothing is ever sent that would make a replica close the shared connection.
 """
 
 import asyncio
@@ -21,7 +21,8 @@ from ...actors.message import Command, message_version
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from ...actors.schema.routes import encode_body, reply_types
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
-from ..client.refusals import DISK_FULL, MEMORY_FULL, why
+from ...actors.system_messages.web_requests import FindActor
+from ..client.refusals import DISK_FULL, MEMORY_FULL, OVERLOADED, why
 from ..protocol import client_frames as frames
 
 R = TypeVar("R")
@@ -33,6 +34,7 @@ ANSWER_S_MAX = 30.0
 RESEND_S_MAX = 1_800.0
 """Half of a session's life. A request gets this old only if the machine was suspended, which stops
 its timers."""
+QUERY_SESSIONS = 64
 NO_ROOM = "The cluster has no room, and has not accepted this command: try again later."
 
 
@@ -48,6 +50,10 @@ class NoRoom(Exception):
         self.title = "MemoryFull" if refusal.reason == MEMORY_FULL else "DiskFull"
 
 
+class TurnedAway(Exception):
+    """This attempt was not executed, because the cluster is overloaded."""
+
+
 @define(eq=False)
 class Call:
     """A request without an answer."""
@@ -57,6 +63,8 @@ class Call:
     stand_in: bytes = b""
     """The frames of an empty command with the same number, if it ends with NoRoom rather than
     waiting for room."""
+    recallable: SlotType | None = None
+    """The type of an HTTP client's request, until it has been recalled from the leader's queue."""
     retry: asyncio.TimerHandle | None = None
     sent_at_s: float = field(factory=lambda: time.time())
     was_resent: bool = False
@@ -71,8 +79,15 @@ class ClusterCalls:
     send: Callable[[bytes], None]
     frame_bytes_max: int = 1024
     """The smallest possible limit, until the cluster has reported its own."""
-    _session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
-    """Queries share it, since the gateway keeps a route for each session that it has seen."""
+    may_recall: bool = field(default=False, init=False)
+    """Whether the leader has reported a queue on this connection. Older replicas know no RECALL."""
+    _own_session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
+    """For the web server's own queries, which must not wait behind those of its users."""
+    _query_sessions: list[bytes] = field(
+        factory=lambda: [secrets.token_bytes(16) for _ in range(QUERY_SESSIONS)], init=False
+    )
+    """Users' queries share these, since the gateway keeps a route for each session that it has seen.
+    With only one, an overloaded leader would give all queries the share of a single command."""
     _calls: dict[tuple[bytes, int], Call] = field(factory=dict[tuple[bytes, int], Call], init=False)
     """By session and request number."""
     _last_number: int = field(default=0, init=False)
@@ -88,11 +103,15 @@ class ClusterCalls:
     async def query(
         self, id: int, version: int, key: bytes, body: bytes, caller: bytes
     ) -> Response:
-        """The answer to a query. Raises TooLarge."""
+        """The answer to a query. Raises TooLarge; and for one of the app's, TurnedAway."""
         self._check_size(key, len(body) + len(caller))
         self._last_number += 1
-        frame = frames.query(id, self._session, self._last_number, key, body, version, caller)
-        return await self._call((self._session, self._last_number), frame)
+        number = self._last_number
+        is_own = id == SYSTEM and version != message_version(FindActor)
+        session = self._own_session if is_own else self._query_sessions[number % QUERY_SESSIONS]
+        frame = frames.query(id, session, number, key, body, version, caller)
+        recallable = None if id == SYSTEM else SlotType.QUERY
+        return await self._call((session, number), frame, b"", recallable)
 
     async def command(
         self,
@@ -106,7 +125,8 @@ class ClusterCalls:
         may_fail: bool = False,
     ) -> Response:
         """The reply to a command. An explicit `session` stays open, and keeps that reply.
-        Raises TooLarge; and if it `may_fail`, NoRoom, or TimeoutError for an unknown outcome."""
+        Raises TooLarge; and if it `may_fail`, NoRoom, TurnedAway, or TimeoutError for an unknown
+        outcome."""
         self._check_size(key, len(body))
         used = session or secrets.token_bytes(16)
         opening = frames.open_session(used, caller)
@@ -114,7 +134,9 @@ class ClusterCalls:
         assert not (session and may_fail), "an earlier call may have run in that session"
         stand_in = opening + frames.command(SYSTEM, used, 1, 1, NO_KEY, b"") if may_fail else b""
         try:
-            return await self._call((used, 1), sent, stand_in)
+            return await self._call(
+                (used, 1), sent, stand_in, SlotType.COMMAND if may_fail else None
+            )
         finally:
             if not session:
                 self.send(frames.close_session(used))
@@ -140,22 +162,42 @@ class ClusterCalls:
             problem = f"The request takes {size} bytes; {self.frame_bytes_max} are allowed"
             raise TooLarge(f"{problem}: {REQUEST_REMEDY}.")
 
-    async def _call(self, name: tuple[bytes, int], sent: bytes, stand_in: bytes = b"") -> Response:
+    async def _call(
+        self, name: tuple[bytes, int], sent: bytes, stand_in: bytes, recallable: SlotType | None
+    ) -> Response:
         while (earlier := self._calls.get(name)) is not None:
             await asyncio.wait([earlier.answer])  # It has the same idempotency key.
             await asyncio.sleep(0)
         answer: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
-        call = self._calls[name] = Call(sent, answer, stand_in)
+        call = self._calls[name] = Call(sent, answer, stand_in, recallable)
         self.send(sent)
         try:
             return await call.answer
+        except asyncio.CancelledError:
+            self._recall(name, call)  # Nobody waits for it any more.
+            raise
         finally:
             del self._calls[name]
             if call.retry is not None:
                 call.retry.cancel()
 
+    def recall_older(self, age_s: float) -> None:
+        """Have HTTP clients' requests of this age end with TurnedAway, if they still wait at the
+        leader. One that was resent is left alone, since its earlier copy may have run."""
+        before_s = time.time() - age_s
+        for name, call in self._calls.items():
+            if call.sent_at_s <= before_s and not call.was_resent:
+                self._recall(name, call)
+
+    def _recall(self, name: tuple[bytes, int], call: Call) -> None:
+        if self.may_recall and call.recallable is not None:
+            session, number = name
+            self.send(frames.recall(call.recallable, session, number, number))
+            call.recallable = None
+
     def send_all(self) -> None:
         """Resend all requests on a new connection."""
+        self.may_recall = False
         for call in self._calls.values():
             self._send_again(call)
 
@@ -190,6 +232,9 @@ class ClusterCalls:
             call.answer.set_result(response)
 
     def _take_refused(self, call: Call, refusal: frames.Refused) -> None:
+        if refusal.reason == OVERLOADED and not call.was_resent:
+            call.answer.set_exception(TurnedAway())
+            return
         if call.stand_in and refusal.reason in (DISK_FULL, MEMORY_FULL) and refusal.request:
             if not call.was_resent:
                 call.answer.set_exception(NoRoom(refusal))

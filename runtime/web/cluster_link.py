@@ -227,7 +227,7 @@ class ClusterLink:
                 case SlotType.REFUSED:
                     if not self._leave_refusing(connection, frame):
                         forwarded.append((kind, frame))
-                case SlotType.PONG | SlotType.PROOF | SlotType.SECRET | SlotType.QUEUED:
+                case SlotType.PONG | SlotType.PROOF | SlotType.SECRET:
                     pass
                 case _:
                     if kind in (SlotType.REPLY, SlotType.ANSWER):

@@ -33,7 +33,15 @@ from ..client import tracing
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 from ..protocol.restore_point import last_shared_index
-from .cluster_calls import ANSWER_S_MAX, NO_ROOM, NoRoom, Response, TooLarge, system_reply
+from .cluster_calls import (
+    ANSWER_S_MAX,
+    NO_ROOM,
+    NoRoom,
+    Response,
+    TooLarge,
+    TurnedAway,
+    system_reply,
+)
 from .event_stream import Cursor
 from .exposure import LOGIN_NEEDED, Unreadable
 from .extreme_numbers import extreme_number
@@ -59,6 +67,10 @@ WAITING_MAX = 10_000
 """The most requests that may wait for the cluster."""
 QUIET_S = 15.0
 """After this long without an event, a comment is sent so that proxies keep the connection open."""
+OVERLOADED = (
+    "The cluster is overloaded, and has not accepted this attempt. An earlier attempt may have been "
+    "executed: try again later, with the same Idempotency-Key if there was one."
+)
 GAP = b"event: gap\ndata: null\n\n"
 
 STATUSES: dict[int, HTTPStatus] = {
@@ -138,6 +150,8 @@ class HttpApi:
         return Client(token, login, account)
 
     async def _wait_for_cluster(self) -> None:
+        if self._server.caught_up.is_set():
+            return
         try:
             async with asyncio.timeout(ANSWER_S_MAX):
                 await self._server.caught_up.wait()
@@ -157,9 +171,13 @@ class HttpApi:
         client = await self._client(request)
         if verb == "ask" and not client.login.may_write:
             raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", READ_ONLY)
+        user = client.account or request.remote
+        if server.overload.turns_away(user):  # First, since most of a crowd may end here.
+            return _overloaded()
         body = await request.read() or b"{}"
         await self._wait_for_cluster()
-        if len(server.calls) >= WAITING_MAX or not server.writable.is_set():
+        waiting = len(server.calls) + server.overload.http.waiting
+        if waiting >= WAITING_MAX or not server.writable.is_set():
             raise _busy("Too many requests are waiting.")
         route = self._route(verb, names)
         if not client.login.caller and server.exposure.needs_login(route):
@@ -167,7 +185,7 @@ class HttpApi:
             raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", reason)
         key = b"" if route.actor.is_keyless else key_of(route.actor.key, names[1])
         try:
-            async with asyncio.timeout(ANSWER_S_MAX):
+            async with asyncio.timeout(ANSWER_S_MAX), server.overload.turn_of(user):
                 name, attributes = route.message.__qualname__, tracing.rpc_attributes(route.message)
                 attributes["http.request.method"] = request.method
                 with tracing.current(name, "SERVER", attributes, request.headers):
@@ -183,6 +201,8 @@ class HttpApi:
             return await self._respond(0, rejected(error))
         except TooLarge as error:
             raise _too_large(str(error)) from None
+        except TurnedAway:
+            return _overloaded()
         except NoRoom as error:
             # The replica's own reason has paths and sizes, which are not for the public.
             detail, headers = NO_ROOM, {"Retry-After": "10"}
@@ -456,6 +476,11 @@ def _unauthorized() -> Problem:
 
 def _busy(detail: str) -> Problem:
     return Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", detail, {"Retry-After": "1"})
+
+
+def _overloaded() -> web.Response:
+    status, headers = HTTPStatus.SERVICE_UNAVAILABLE, {"Retry-After": "1"}
+    return Problem(status, "Overloaded", OVERLOADED, headers).response()
 
 
 def _too_large(detail: str) -> Problem:

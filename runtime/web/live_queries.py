@@ -15,7 +15,7 @@ Pages that start a round together share the runs of equal queries, even if their
 """
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from attrs import define, field
@@ -221,6 +221,12 @@ class LiveQueries:
     def needs_report(self) -> bool:
         """Whether answers are waiting for the next report of changes."""
         return bool(self._held)
+
+    def outdated_pages(self, now_s: float) -> Iterator[tuple[Any, int]]:
+        """The connections whose rounds are running or due, each with the index of its answers."""
+        for page in self._pages.values():
+            if page.pending and self._stale.get(page, now_s) <= now_s:
+                yield page.connection, page.index
 
     # Pages
 

@@ -45,6 +45,7 @@ FAILURES = {
     "401": "The token is missing or not accepted",
     "403": "This caller, or this origin, is not allowed",
     "429": "The caller has exceeded a limit; see Retry-After",
+    "503": "This attempt was not accepted, as during an overload; see Retry-After",
     "default": "Not executed",
 }
 COMMAND_FAILURES = {

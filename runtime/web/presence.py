@@ -15,8 +15,10 @@ from math import inf
 
 from attrs import define, field
 
-from ...actors.system_messages.web_requests import OWNER_BYTES, KeepPresent
+from ...actors.post import EncodedCommand
+from ...actors.system_messages.web_requests import OWNER_BYTES, KeepPresent, SetWill
 from ..serving.reports import keep_reporting, reported_grace_ns
+from .browser_protocol import CANCEL_WILL, PRESENT, WILL, Violation
 from .cluster_calls import ClusterCalls
 
 BATCH_S = 0.05
@@ -74,6 +76,19 @@ class Presence:
             del self._connected[owner]
             self._new.discard(owner)
             self._testators.discard(owner)
+
+    def will_for(
+        self, kind: int, command: EncodedCommand, owner: bytes, page: tuple[bytes, bytes] | None
+    ) -> SetWill:
+        """The request for a frame of this kind, from a page with these owners. Raises Violation."""
+        if kind in (WILL, CANCEL_WILL):
+            return SetWill(owner, self.grace_ns, command, cancel=kind == CANCEL_WILL)
+        if page is None:
+            raise Violation("A page must identify itself first: use /leftfold.js.")
+        present, absent = page
+        if kind == PRESENT:
+            return SetWill(present, self.grace_ns, command, former_owner=absent, is_presence=True)
+        return SetWill(absent, 0, command, former_owner=present, is_presence=True)
 
     def expect_will(self, owner: bytes) -> None:
         """A connected owner is setting a will. The cluster may stall before it says that it has

@@ -43,6 +43,7 @@ from .exposure import INTERNAL_ERROR, DeclaredOutcome, Exposure, Unreadable, is_
 from .live_answers import RecentPatches
 from .live_queries import INTERVAL_S, LiveQueries
 from .logins import Logins
+from .overload import Overload
 from .presence import Presence
 from .quotas import Quotas
 from .routes import Routes
@@ -105,6 +106,7 @@ class WebServer:
         """By session in the cluster."""
         self._visitors: dict[tuple[bytes, bytes], BrowserConnection] = {}
         """The same, by caller and visitor."""
+        self.overload = Overload(self.calls, self.live, self.browsers)
         self.syncing: set[BrowserConnection] = set()
         """The browsers that wait for their live queries to reach an index."""
         self.streams: dict[Callable[[], None], Callable[[], None]] = {}
@@ -154,6 +156,7 @@ class WebServer:
 
     def moved(self, connection: BrowserConnection, former_address: bytes) -> None:
         """A browser goes on in another session."""
+        connection.requests.leave()
         self._detach(former_address, connection)
         _take_over(self.browsers, connection.address, connection)
 
@@ -161,6 +164,7 @@ class WebServer:
         """A connection that was greeted is gone."""
         self.presence.disconnect(connection.owner)
         self.syncing.discard(connection)
+        self.overload.closed(connection)
         _release(self._visitors, (connection.caller, connection.visitor), connection)
         self._detach(connection.address, connection)
 
@@ -271,6 +275,7 @@ class WebServer:
         self._polled_index = 0
         self.writable.set()
         self.live.restart()
+        self.overload.reconnected()
         self.calls.send_all()
         self.feed.reconnected()
         self.poll_soon()  # Its answer shows that this replica is the leader.
@@ -335,7 +340,9 @@ class WebServer:
         for kind, frame in received:
             session = frame[SESSION]
             has_changed |= kind in (SlotType.EVENT, SlotType.REPLY)
-            if kind in FOR_THE_FEED or session == self.feed.session:
+            if kind == SlotType.QUEUED:
+                self.overload.take(frames.decode(frame))
+            elif kind in FOR_THE_FEED or session == self.feed.session:
                 self.feed.take(frames.decode(frame))
             elif session == self.live.session:
                 self.live.take(frames.decode(frame), asyncio.get_running_loop().time())
@@ -344,8 +351,10 @@ class WebServer:
                 self.calls.take(kind, frame)
             elif kind == SlotType.REFUSED:
                 connection.take_refusal(frame)
+                connection.requests.answered()
             else:
                 self._send_reply(connection, kind, frame)
+                connection.requests.answered()
         for stream in self.feed.streams.values():
             stream.wake_readers()
         return has_changed, has_live_answers

@@ -11,6 +11,7 @@ enum {
     CHARGE_NS_MAX = 1000 * NS_PER_MS,   /* bounds the turns that one request needs */
     NOTICE_AFTER_NS = 50 * NS_PER_MS,
     NOTICE_EVERY_NS = 100 * NS_PER_MS,
+    LIVE_QUERIES_MAX = 512,             /* more than a web server has in flight */
     /* Twice a client's window. Only one that abandons queries without recalling them gets further. */
     SESSION_QUERIES_MAX = 8192
 };
@@ -58,10 +59,17 @@ static void free_request(struct fair_queue *queue, struct queued_request *reques
     free(request);
 }
 
+static int is_live_query(const struct queued_request *request)
+{
+    return request && wire_type(request->slot) == WIRE_QUERY && !wire_u16(request->slot + WIRE_TAG_AT) &&
+           wire_u16(request->slot + WIRE_VERSION_AT) == WRAPPER_TRACK_QUERY;
+}
+
 /* The list for a session that has a request. */
 static struct session_list *turns_of(struct fair_queue *queue, const struct session_queue *session)
 {
-    return session->requests.first->kind < OWN_REQUEST_KINDS ? &queue->own : &queue->clients;
+    const struct queued_request *next = session->requests.first;
+    return next->kind < OWN_REQUEST_KINDS || is_live_query(next) ? &queue->own : &queue->clients;
 }
 
 static void line_up(struct fair_queue *queue, struct session_queue *session)
@@ -243,8 +251,9 @@ static void count_share(struct fair_queue *queue, const struct session_list *tur
 
 int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t room_ns, int64_t now_ns)
 {
+    int joined = 0; /* how many live queries the next one follows; it then needs no turn, room or credit */
     while (queue->own.first || queue->clients.first) {
-        int is_own_turn = queue->own.first && (queue->own_lead_ns <= 0 || !queue->clients.first);
+        int is_own_turn = queue->own.first && (joined || queue->own_lead_ns <= 0 || !queue->clients.first);
         struct session_list *turns = is_own_turn ? &queue->own : &queue->clients;
         struct session_queue *session = turns->first;
         const struct queued_request *request = session->requests.first;
@@ -252,11 +261,11 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t 
             end_turn(queue, turns);
             continue;
         }
-        if (room_ns <= 0)
+        if (room_ns <= 0 && !joined)
             break;
         int64_t cost_ns = request_cost_ns(queue->costs, request->kind, now_ns);
         int64_t due_ns = charge_ns(queue, request->kind, cost_ns);
-        if (session->credit_ns < due_ns) {
+        if (session->credit_ns < due_ns && !joined) {
             session->credit_ns += QUANTUM_NS;
             end_turn(queue, turns);
             continue;
@@ -267,6 +276,8 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t 
         session->credit_ns -= due_ns;
         session->queries -= wire_type(request->slot) == WIRE_QUERY;
         count_share(queue, turns, due_ns);
+        int is_joined = is_live_query(request) && is_live_query(request->next);
+        joined = is_joined && joined < LIVE_QUERIES_MAX ? joined + 1 : 0;
         free_request(queue, remove_request(&session->requests, NULL));
     }
     return 0;

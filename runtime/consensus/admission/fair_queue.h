@@ -4,6 +4,8 @@
  * - The requests of one session leave in the order in which they came.
  * - Sessions get equal shares of logic's time, by deficit round robin (Shreedhar and Varghese).
  * - leftfold's own requests, such as those of workers and operators, get up to half of that time.
+ * - Live queries count among those, since one session has them for all pages of a web server. They leave
+ *   together, because a page is shown only answers that agree on one index (runtime/web/live_queries.py).
  * - Each request leaves once: it is either given out or refused. So a refused one is in no log.
  * - The queue takes nothing more once it holds `bytes_max` (I10).
  */

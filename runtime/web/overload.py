@@ -1,0 +1,189 @@
+"""What the web server does while the leader reports a queue (runtime/consensus/admission/admission.py).
+
+Pages and HTTP clients have a waiting room each, so that neither can starve the other. A page waits for as
+long as it takes, and is told that it is behind. An HTTP request that would wait long is turned away,
+but only if the overload is *sustained*: the leader keeps working, and requests still arrive at least as fast
+as they end. So a single burst, and the backlog of a single pause, are served in full.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Hashable, Mapping
+from contextlib import asynccontextmanager
+from math import inf
+from typing import TYPE_CHECKING
+
+from attrs import define, field
+
+from ..protocol import client_frames as frames
+from .cluster_calls import ClusterCalls, TurnedAway
+from .live_queries import LiveQueries
+from .waiting_room import Ticket, WaitingRoom
+
+if TYPE_CHECKING:
+    from .browser_connection import BrowserConnection
+
+TICK_S = 0.1
+QUEUED_S = 0.1
+"""How long a request should wait at the leader, so that the leader never runs out of them."""
+WAIT_S_MAX = 0.5
+"""After this wait, an HTTP request may be turned away, and a page is behind."""
+RECALL_AFTER_S = 0.8
+CALM_S = 1.0
+"""An overload, or a page's delay, is over once there has been no sign of it for this long."""
+PERIOD_S, SUSTAINED_PERIODS = 0.35, 2
+"""An overload is sustained after so many periods in a row in which the backlog has not shrunk."""
+SHRINKING_SHARE = 0.95
+"""It shrinks if the arrivals are below this share of the requests that end."""
+
+
+@define
+class Period:
+    """What has happened to HTTP requests since `began_s`."""
+
+    began_s: float = 0.0
+    arrived: int = 0
+    ended: int = 0
+    was_queueing: bool = False
+    """Whether requests waited at the leader, or here while others were answered."""
+    was_paused: bool = False
+
+    @property
+    def was_overloaded(self) -> bool:
+        """Whether the leader was busy and advancing, and the backlog has not shrunk."""
+        has_shrunk = self.arrived <= SHRINKING_SHARE * self.ended
+        return self.was_queueing and not self.was_paused and not has_shrunk
+
+
+@define(eq=False)
+class Overload:
+    """It has nothing to do until the leader sends a notice."""
+
+    calls: ClusterCalls
+    live: LiveQueries
+    browsers: Mapping[bytes, "BrowserConnection"]
+    """By session in the cluster."""
+    pages: WaitingRoom = field(factory=WaitingRoom, init=False)
+    http: WaitingRoom = field(factory=WaitingRoom, init=False)
+    _noticed_s: float = field(default=-inf, init=False)
+    _waited_s: float = field(default=-inf, init=False)
+    """When an HTTP request last found no room."""
+    _period: Period = field(factory=Period, init=False)
+    _overloaded_periods: int = field(default=0, init=False)
+    _late_s: dict["BrowserConnection", float] = field(factory=dict, init=False)
+    """The pages that are behind, with the time of the last sign of that."""
+    _outdated: dict["BrowserConnection", tuple[int, float]] = field(factory=dict, init=False)
+    """The pages that wait for live answers: the index of their last ones, and since when."""
+
+    def take(self, notice: frames.Frame) -> None:
+        """The leader says that a session's requests are waiting."""
+        assert isinstance(notice, frames.Queued)
+        loop = asyncio.get_running_loop()
+        now_s = self._noticed_s = loop.time()
+        if not self.http.is_limited:
+            self._period, self._overloaded_periods = Period(now_s), 0
+            loop.call_later(TICK_S, self._tick)
+        self.calls.may_recall = self._period.was_queueing = True
+        self._period.was_paused |= notice.is_paused
+        for room in (self.pages, self.http):
+            room.limit(now_s - notice.service_ms / 1e3 - QUEUED_S)
+        if notice.waited_ms >= 1e3 * WAIT_S_MAX and (page := self.browsers.get(notice.session)):
+            self._note_late(page, now_s)
+
+    def closed(self, page: "BrowserConnection") -> None:
+        """A page is gone."""
+        page.requests.leave()
+        self._late_s.pop(page, None)
+
+    def reconnected(self) -> None:
+        """Forget the pages' requests, which they send again after the next Welcome."""
+        for page in self.browsers.values():
+            page.requests.withdraw()
+        for page in self.browsers.values():
+            page.requests.leave()
+
+    def turns_away(self, user: Hashable) -> bool:
+        """Whether to refuse an HTTP request at once, since it would only wait in vain."""
+        return self._is_sustained and self.http.is_crowded_for(user)
+
+    @asynccontextmanager
+    async def turn_of(self, user: Hashable) -> AsyncGenerator[None]:
+        """Wait until an HTTP request may use the cluster. Raises TurnedAway."""
+        clock, decided = asyncio.get_running_loop().time, asyncio.Event()
+        ticket = Ticket(user, clock(), decided.set, decided.set)
+        is_answered = True
+        self._period.arrived += 1
+        self.http.enter(ticket)
+        if not ticket.has_started:
+            self._waited_s = ticket.since_s
+        try:
+            await decided.wait()
+            if not ticket.has_started:
+                raise TurnedAway
+            yield
+        except (TurnedAway, asyncio.CancelledError):
+            is_answered = False
+            raise
+        finally:
+            self._period.ended += 1
+            if ticket.has_started:
+                self._period.was_queueing |= is_answered and self.http.waiting > 0
+                self.http.finish(clock() if is_answered else None)
+            else:
+                self.http.withdraw(ticket)
+
+    @property
+    def _is_sustained(self) -> bool:
+        return self._overloaded_periods >= SUSTAINED_PERIODS
+
+    def _tick(self) -> None:
+        loop = asyncio.get_running_loop()
+        now_s = loop.time()
+        if now_s >= self._period.began_s + PERIOD_S:
+            self._end_period(now_s)
+            self._find_outdated_pages(now_s)
+        self._update_late_pages(now_s)
+        if self._is_sustained:
+            self.http.turn_away(now_s - WAIT_S_MAX)
+            if self.http.in_flight > 2 * self.http.in_flight_max:  # They came before the limit.
+                self.calls.recall_older(RECALL_AFTER_S)
+        is_waiting = self.pages.waiting or self.http.waiting or self._late_s
+        if is_waiting or now_s < max(self._noticed_s, self._waited_s) + CALM_S:
+            loop.call_later(TICK_S, self._tick)
+            return
+        self.pages.lift_limit()
+        self.http.lift_limit()
+        self._outdated.clear()
+
+    def _end_period(self, now_s: float) -> None:
+        """Turning requests away shrinks the backlog too, so that goes on until none has to wait."""
+        if self._period.was_overloaded:
+            self._overloaded_periods += 1
+        elif not self._is_sustained or now_s >= self._waited_s + CALM_S:
+            self._overloaded_periods = 0
+        self._period = Period(now_s)
+
+    # Pages that are behind
+
+    def _find_outdated_pages(self, now_s: float) -> None:
+        before, self._outdated = self._outdated, {}
+        # Live queries have limits of their own, which must not prolong an overload.
+        is_calm = now_s >= self._noticed_s + CALM_S
+        for page, index in () if is_calm else self.live.outdated_pages(now_s):
+            has_advanced = page not in before or before[page][0] != index
+            _, since_s = self._outdated[page] = (index, now_s) if has_advanced else before[page]
+            if now_s - since_s >= WAIT_S_MAX:
+                self._note_late(page, now_s)
+
+    def _update_late_pages(self, now_s: float) -> None:
+        for page in self.browsers.values() if self.pages.waiting else ():
+            if page.requests.are_late(now_s - WAIT_S_MAX):
+                self._note_late(page, now_s)
+        for page, late_s in [*self._late_s.items()]:
+            if now_s - late_s >= CALM_S:
+                del self._late_s[page]
+                page.set_late(False)
+
+    def _note_late(self, page: "BrowserConnection", now_s: float) -> None:
+        if page not in self._late_s:
+            page.set_late(True)
+        self._late_s[page] = now_s

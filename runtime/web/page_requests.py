@@ -1,0 +1,89 @@
+"""One page's commands and queries on their way to the cluster.
+
+They pass straight through, unless the leader is overloaded. Then they take turns with those of other
+users (waiting_room.py). They keep their order and are never turned away, since a page has no deadline.
+The page is still read meanwhile, so that its pings are answered.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Hashable
+
+from attrs import define, field
+
+from .waiting_room import Ticket, WaitingRoom
+
+HELD_BYTES_MAX = 512 * 1024
+"""A page is not read while this much of it waits. That is more than a full window of small commands."""
+
+
+@define(eq=False)
+class PageRequests:
+    """The frames that are held back, and how many of those that had a turn are unanswered."""
+
+    room: WaitingRoom
+    send: Callable[[bytes], None]
+    _held: deque[tuple[Ticket, bytes]] | None = field(default=None, init=False)
+    """None until it is needed, since most pages never wait."""
+    _held_bytes: int = field(default=0, init=False)
+    _in_flight: int = field(default=0, init=False)
+    _shrunk: asyncio.Event | None = field(default=None, init=False)
+
+    def are_late(self, before_s: float) -> bool:
+        """Whether a frame has been held back since before this time, or is in for a long wait."""
+        if not self._held:
+            return False
+        oldest, _ = self._held[0]
+        return oldest.since_s < before_s or self.room.is_crowded_for(oldest.user)
+
+    async def forward(self, frames: list[bytes], user: Hashable) -> None:
+        """Send those frames that are not empty, now or later. Returns once there is room for more."""
+        if not self.room.is_limited:
+            if joined := b"".join(frames):  # After a ping, the link must not expect an answer.
+                self.send(joined)
+            return
+        self._held = self._held or deque()
+        now_s = asyncio.get_running_loop().time()
+        for frame in filter(None, frames):
+            ticket = Ticket(user, now_s, self._send_oldest)
+            self._held.append((ticket, frame))
+            self._held_bytes += len(frame)
+            self.room.enter(ticket)
+        while self._held_bytes > HELD_BYTES_MAX:
+            self._shrunk = asyncio.Event()
+            await self._shrunk.wait()
+
+    def answered(self) -> None:
+        """The cluster has answered or refused one of the page's requests."""
+        if self._in_flight:
+            self._in_flight -= 1
+            self.room.finish(asyncio.get_running_loop().time())
+
+    def withdraw(self) -> bytes:
+        """Take the frames that are held back out of the room, and return them."""
+        frames: list[bytes] = []
+        while self._held:
+            self.room.withdraw(self._held[0][0])
+            frames.append(self._take_oldest())
+        return b"".join(frames)
+
+    def leave(self) -> None:
+        """No more answers will come. What is held back is sent, as it would have been without an
+        overload: a user may click, and then close the tab."""
+        if rest := self.withdraw():
+            self.send(rest)
+        while self._in_flight:
+            self._in_flight -= 1
+            self.room.finish(None)
+
+    def _send_oldest(self) -> None:
+        self._in_flight += 1
+        self.send(self._take_oldest())
+
+    def _take_oldest(self) -> bytes:
+        assert self._held
+        _, frame = self._held.popleft()
+        self._held_bytes -= len(frame)
+        if self._shrunk is not None:
+            self._shrunk.set()
+        return frame

@@ -1,0 +1,106 @@
+"""Where users' requests wait, unsent, while the leader has more than it can do. No I/O.
+
+The leader gives each session an equal share, and a web server has one for each page and each HTTP
+command. If it passed them all on, a crowd would shut out every other client. So once the leader reports
+a queue, only as many requests are in flight as it has lately answered in a fraction of a second.
+
+Guarantees: users take turns, and each user's requests start in order. A request leaves the room once:
+it starts, is withdrawn, or is turned away.
+"""
+
+from collections import OrderedDict, deque
+from collections.abc import Callable, Hashable
+
+from attrs import define, field
+
+IN_FLIGHT_MIN = 4
+CROWDED_FACTOR = 2
+"""A request is in for a long wait if this many times the number in flight are ahead of it."""
+
+
+@define(eq=False)
+class Ticket:
+    """One request's place in the room."""
+
+    user: Hashable
+    since_s: float
+    start: Callable[[], object]
+    turn_away: Callable[[], object] = lambda: None
+    has_started: bool = False
+
+
+@define(eq=False)
+class WaitingRoom:
+    """Each ticket that has started is in flight until `finish` counts it."""
+
+    is_limited: bool = field(default=False, init=False)
+    waiting: int = field(default=0, init=False)
+    in_flight: int = field(default=0, init=False)
+    _lines: OrderedDict[Hashable, OrderedDict[Ticket, None]] = field(
+        factory=OrderedDict[Hashable, OrderedDict[Ticket, None]], init=False
+    )
+    """By user, in the order of their turns."""
+    _answers_s: deque[float] = field(factory=deque[float], init=False)
+    """When the recent requests were answered. Only `limit` forgets them, so while the leader reports no
+    queue, the number in flight doubles with each round trip."""
+
+    @property
+    def in_flight_max(self) -> int:
+        """It applies only while the room `is_limited`."""
+        return IN_FLIGHT_MIN + len(self._answers_s)
+
+    def is_crowded_for(self, user: Hashable) -> bool:
+        """Whether this user's next request would probably wait long."""
+        turns = 1 + len(self._lines.get(user, ()))
+        return min(self.waiting, turns * len(self._lines)) > CROWDED_FACTOR * self.in_flight_max
+
+    def limit(self, since_s: float) -> None:
+        """Keep about as many requests in flight as have been answered since this time."""
+        self.is_limited = True
+        while self._answers_s and self._answers_s[0] < since_s:
+            self._answers_s.popleft()
+
+    def lift_limit(self) -> None:
+        """Let each request start at once again."""
+        assert not self.waiting
+        self.is_limited = False
+        self._answers_s.clear()
+
+    def enter(self, ticket: Ticket) -> None:
+        """Start a request, now or in its turn."""
+        self._lines.setdefault(ticket.user, OrderedDict())[ticket] = None
+        self.waiting += 1
+        self._start_next()
+
+    def withdraw(self, ticket: Ticket) -> None:
+        """Remove a ticket, if it is still waiting."""
+        line = self._lines.get(ticket.user)
+        if line is not None and ticket in line:
+            del line[ticket]
+            self.waiting -= 1
+            if not line:
+                del self._lines[ticket.user]
+
+    def finish(self, answered_s: float | None) -> None:
+        """A request is no longer in flight. None: it has ended without an answer."""
+        self.in_flight -= 1
+        if self.is_limited and answered_s is not None:
+            self._answers_s.append(answered_s)
+        self._start_next()
+
+    def turn_away(self, before_s: float) -> None:
+        """Remove the requests that have waited since before this time."""
+        for line in [*self._lines.values()]:
+            while line and (ticket := next(iter(line))).since_s < before_s:
+                self.withdraw(ticket)
+                ticket.turn_away()
+
+    def _start_next(self) -> None:
+        while self._lines and not (self.is_limited and self.in_flight >= self.in_flight_max):
+            user, line = next(iter(self._lines.items()))
+            self._lines.move_to_end(user)
+            ticket = next(iter(line))
+            self.withdraw(ticket)
+            self.in_flight += 1
+            ticket.has_started = True
+            ticket.start()

@@ -1,0 +1,214 @@
+"""A web server in front of an overloaded cluster: who waits, who is turned away, and who is told."""
+
+import asyncio
+import json
+from typing import NamedTuple
+
+import pytest
+from simulated_cluster import MS, Cluster, build_of
+from simulated_cluster.web import web_server
+
+pytestmark = pytest.mark.campaign
+APP = build_of("""
+from leftfold import Actor, App, command, query
+from simulated_cluster.costs import spend
+
+class Show(Actor[int]):
+    seats: list[int] = []
+
+    @command(web=True)
+    def hold(self, seat: int = -1) -> None:
+        spend(10_000_000)
+        self.seats.append(seat)
+
+    @query(web=True)
+    def seat_map(self, block: int = 0) -> int:
+        spend(10_000_000)
+        return len(self.seats)
+
+    @query
+    def held(self) -> list[int]:
+        return self.seats
+
+    @command
+    def pause(self, duration_ns: int = 0) -> None:
+        spend(duration_ns)
+
+app = App(actors=[Show])
+""")
+Show = APP.Show
+CAPACITY = 100
+METHODS = {"ask": "Show.hold", "query": "Show.seat_map"}
+three_replicas = pytest.mark.parametrize("web", [3], indirect=True)
+
+
+class Visit(NamedTuple):
+    seat: int
+    response: object
+    took_s: float
+
+
+@pytest.fixture
+def web(request):
+    with Cluster(APP, size=getattr(request, "param", 1)) as cluster:
+        cluster.ask(0, Show.pause())
+        with web_server(cluster, APP.app) as web:
+            yield web
+
+
+def crowd(web, rate, count, verb="ask", remote="crowd"):
+    """A task in which this many HTTP requests arrive, whether or not earlier ones were answered."""
+    cluster = web.cluster
+
+    async def visit(seat):
+        await asyncio.sleep(seat / rate)
+        began_s = cluster.now_s
+        key = f"{remote} {seat}" if seat % 2 else ""
+        response = await web.http(verb, METHODS[verb], remote=remote, key=key, seat=seat)
+        return Visit(seat, response, cluster.now_s - began_s)
+
+    async def visit_all():
+        return await asyncio.gather(*map(visit, range(count)))
+
+    return cluster.spawn(visit_all())
+
+
+def served(visits):
+    return [visit.seat for visit in visits if visit.response.status == 200]
+
+
+def seconds_of_a_command(cluster):
+    began_s = cluster.now_s
+    cluster.ask(0, Show.hold())
+    return cluster.now_s - began_s
+
+
+def assert_calms_down(web):
+    overload = web.server.overload
+    web.cluster.run_until(lambda: not overload.http.is_limited, within_s=3)
+    assert overload.http.in_flight == overload.pages.in_flight == 0
+
+
+@pytest.mark.parametrize(("verb", "load"), [("ask", 1.5), ("ask", 10), ("query", 3)])
+def test_the_excess_of_a_lasting_overload_is_turned_away_soon(web, verb, load):
+    visits = web.cluster.complete(crowd(web, load * CAPACITY, int(3 * load * CAPACITY), verb))
+
+    assert len(served(visits)) > 3 * CAPACITY
+    assert max(visit.took_s for visit in visits) < 1.5
+    refused = [visit for visit in visits if visit.response.status != 200]
+    assert max(visit.took_s for visit in refused) < 1
+    for _, response, _ in refused:
+        assert (response.status, response.headers["Retry-After"]) == (503, "1")
+        assert "An earlier attempt may have been executed" in json.loads(response.body)["detail"]
+    if verb == "ask":
+        assert sorted(web.cluster.query(0, Show.held())) == served(visits)
+    assert_calms_down(web)
+
+
+@three_replicas
+@pytest.mark.parametrize("kill_at_s", [0.3, 1.5])
+def test_no_request_that_is_turned_away_has_run_despite_a_failover(web, kill_at_s):
+    visits = crowd(web, 5 * CAPACITY, 15 * CAPACITY)
+    web.cluster.run(kill_at_s)
+    web.cluster.leader().kill()
+    seats = served(web.cluster.complete(visits))
+
+    assert 2 * CAPACITY < len(seats) < 5 * CAPACITY
+    assert sorted(web.cluster.query(0, Show.held())) == seats
+    assert_calms_down(web)
+
+
+def test_a_burst_that_reached_the_leader_is_recalled_if_the_overload_lasts(web):
+    burst = crowd(web, 10**6, 6 * CAPACITY, remote="early")
+    later = web.cluster.complete(crowd(web, 2 * CAPACITY, 4 * CAPACITY))
+    visits = web.cluster.complete(burst) + later
+
+    assert max(visit.took_s for visit in visits) < 1.5
+    assert sorted(web.cluster.query(0, Show.held())) == sorted(served(visits))
+
+
+def test_a_single_burst_is_served_in_full(web):
+    assert len(served(web.cluster.complete(crowd(web, 1000, 300)))) == 300
+
+
+def test_the_backlog_of_a_single_pause_is_served_in_full(web):
+    visits = crowd(web, 0.7 * CAPACITY, 400)
+    web.cluster.run(0.5)
+    web.cluster.ask(0, Show.pause(2000 * MS))
+    assert len(served(web.cluster.complete(visits))) == 400
+
+
+def test_requests_whose_clients_have_hung_up_do_not_run(web):
+    visits = crowd(web, 2000, 500)
+    web.cluster.run(0.3)
+    visits.cancel()
+    assert_calms_down(web)
+    assert len(web.cluster.query(0, Show.held())) < 50
+
+
+def test_a_flood_leaves_other_users_and_other_clients_served(web):
+    crowd(web, 5 * CAPACITY, 20 * CAPACITY)
+    web.cluster.run(1.5)
+    assert len(served(web.cluster.complete(crowd(web, 20, 20, "query", remote="ann")))) == 20
+    assert seconds_of_a_command(web.cluster) < 0.5
+
+
+def click(web, pages, times):
+    """Each page holds seats in ascending order, starting at 100 times its own number."""
+    for time in range(times):
+        for number, page in enumerate(pages):
+            page.ask(Show.hold(100 * number + time))
+            web.cluster.run(0.002)
+
+
+@three_replicas
+@pytest.mark.parametrize("has_failover", [False, True])
+def test_pages_wait_in_order_and_are_told_that_they_are_behind(web, has_failover):
+    cluster = web.cluster
+    idle, *pages = web.pages(101)
+    click(web, pages, 4)
+    if has_failover:
+        cluster.leader().kill()
+    cluster.run(0.7)
+    assert seconds_of_a_command(cluster) < 0.5
+    assert served(cluster.complete(crowd(web, 1, 1, "query"))) == [0]
+    cluster.run_until(lambda: not any(page.unanswered for page in pages))
+    assert_calms_down(web)
+
+    held = cluster.query(0, Show.held())
+    for number in range(len(pages)):
+        assert [seat % 100 for seat in held if seat // 100 == number] == [0, 1, 2, 3]
+    assert sum(page.behind == [True, False] for page in pages) > 80
+    assert idle.behind == []
+
+
+def test_the_commands_of_a_page_that_is_closed_while_they_wait_still_run(web):
+    pages = web.pages(10)
+    click(web, pages, 10)
+    assert web.server.overload.pages.waiting
+    for page in pages:
+        page.leave()
+    assert_calms_down(web)
+    assert len(web.cluster.query(0, Show.held())) == 100
+
+
+def test_live_queries_and_commands_do_not_starve_each_other(web):
+    (page,) = web.pages(1)
+    for block in range(1, 9):
+        page.watch(block, Show.seat_map(block))
+    visits = crowd(web, 3 * CAPACITY, 12 * CAPACITY)
+    web.cluster.run(1)
+    before = page.live_answers
+    web.cluster.run(3)
+
+    assert page.live_answers - before >= 8 * 6
+    assert len(served(web.cluster.complete(visits))) > 2 * CAPACITY
+
+
+def test_a_page_whose_live_queries_are_late_is_behind(web):
+    (page,) = web.pages(1)
+    for block in range(1, 101):
+        page.watch(block, Show.seat_map(block))
+    web.cluster.complete(crowd(web, 2 * CAPACITY, 8 * CAPACITY))
+    assert page.behind[0]
+    web.cluster.run_until(lambda: not page.behind[-1], within_s=5)
