@@ -342,6 +342,8 @@ class ReadEvents(Command[Events]):
     """Include private events. Exporters of older releases do not ask: they cannot decode them."""
     wait_ms: Count = 0
     """As in ReadyEffects."""
+    read_ahead: bool = False
+    """Ask for a larger answer. Older replicas ignore this."""
 
 
 @system_message()

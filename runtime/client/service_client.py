@@ -30,6 +30,8 @@ from .errors import (
     DiskFull,
     Forbidden,
     NoSuchActor,
+    Overloaded,
+    QueryOverloaded,
     SessionExpired,
     UnknownMessage,
     WrongCluster,
@@ -200,6 +202,8 @@ class ServiceClient:
                 raise OperatorError(
                     f"The cluster refuses: {error}. Set LEFTFOLD_TOKEN to one with the role worker."
                 ) from None
+            except (Overloaded, QueryOverloaded):
+                await asyncio.sleep(RETRY_S)  # The cluster is there, so this is no outage.
             except DiskFull as error:  # A new connection would be accepted, and fare no better.
                 if not is_query:
                     self._awaits_space = True

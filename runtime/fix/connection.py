@@ -2,6 +2,7 @@
 
 One batch of commands is in flight at a time, while the next is being read. A member that sends too
 fast is served more slowly, and one that does not read is disconnected, so neither delays the others.
+While the cluster is slow, batches shrink, since other members and heartbeats wait behind them.
 """
 
 import asyncio
@@ -15,7 +16,7 @@ from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.fix.records import FixHangUp, FixOutgoing
-from ..client import Client, ClientError, MemoryFull, RequestFailed
+from ..client import Client, ClientError, MemoryFull, Overloaded, RequestFailed
 from ..replica.host_address import address_text
 from ..serving.token_bucket import Bucket
 from .conversation import Admission, Conversation, Refused
@@ -29,6 +30,10 @@ LINGER_S = 2.0
 Closing a socket with unread data resets it, which can lose the Logout."""
 MESSAGE_BYTES = 512
 """For the rate, this many bytes count as a message, even if they are garbage."""
+BATCH_S = 0.5
+"""A batch should be answered within this time."""
+FIRST_BATCH, BATCH_GROWTH = 16, 4
+"""A batch may have the first number of messages, or the second times as many as the one before."""
 NO_ROOM = "The venue has no room for messages: log on again later"
 
 
@@ -46,6 +51,7 @@ class Connection(asyncio.BufferedProtocol):
     """Limits what is read."""
     _turns: Bucket = field(init=False)
     """Limits what goes to the cluster, since one read may hold hundreds of messages."""
+    _batch_max: int = field(default=FIRST_BATCH, init=False)
     _transcript: Transcript | None = field(default=None, init=False)
     _previous: "Connection | None" = field(default=None, init=False)
     """The same member's connection that is still ending."""
@@ -228,7 +234,8 @@ class Connection(asyncio.BufferedProtocol):
             while not conversation.is_over:
                 self._has_work.clear()
                 now_s, may_resend = time.monotonic(), self._backlog_since_s is None
-                room = self._turns.available(now_s) if conversation.waiting else 0
+                allowed = self._turns.available(now_s) if conversation.waiting else 0
+                room = min(allowed, self._batch_max)
                 if not (batch := conversation.next_batch(may_resend=may_resend, room=room)):
                     await self._has_work.wait()
                     continue
@@ -243,6 +250,7 @@ class Connection(asyncio.BufferedProtocol):
                         raise
                     # A reject would have to be kept. The member resends what was not taken.
                     self.close(NO_ROOM, log_out=True, at_once=True)
+                self._batch_max = next_batch_max(len(batch), time.monotonic() - now_s)
                 if conversation.is_logged_on and not was_logged_on:
                     self.acceptor.logged_on(self)
         except (ClientError, Rejected) as error:
@@ -250,15 +258,31 @@ class Connection(asyncio.BufferedProtocol):
             self.drop(f"The cluster did not take its messages: {error}")
 
     async def _ask(self, client: Client, batch: list[Any]) -> list[object]:
-        """The replies, and the errors that are answers. Raises any other ClientError."""
-        member = self.conversation.member
-        if len(batch) == 1:
-            try:
-                return [await client.ask(member, batch[0])]
-            except (Rejected, RequestFailed) as error:
-                return [error]
-        outcomes: list[object] = [*await client.ask_many([(member, each) for each in batch])]
-        for outcome in outcomes:
-            if isinstance(outcome, ClientError) and not isinstance(outcome, RequestFailed):
-                raise outcome
+        """The replies, and the errors that are answers. It outwaits an overload, and raises any
+        other ClientError."""
+        outcomes: list[object] = []
+        while rest := batch[len(outcomes) :]:
+            for outcome in await self._ask_once(client, rest):
+                if isinstance(outcome, Overloaded):  # None of the later commands has run either.
+                    break
+                if isinstance(outcome, ClientError) and not isinstance(outcome, RequestFailed):
+                    raise outcome
+                outcomes.append(outcome)
         return outcomes
+
+    async def _ask_once(self, client: Client, batch: list[Any]) -> list[object]:
+        member = self.conversation.member
+        if len(batch) > 1:
+            return [*await client.ask_many([(member, each) for each in batch])]
+        try:
+            return [await client.ask(member, batch[0])]
+        except (Rejected, ClientError) as error:
+            return [error]
+
+
+def next_batch_max(count: int, took_s: float) -> int:
+    """How many messages may follow a batch of `count` that took this long."""
+    count_max = max(FIRST_BATCH, BATCH_GROWTH * count)
+    if took_s * count_max <= BATCH_S * count:
+        return count_max
+    return max(1, int(count * BATCH_S / took_s))

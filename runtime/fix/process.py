@@ -183,7 +183,12 @@ class Acceptor:
                 inherit_addresses(client, last)
                 async with client:
                     cluster, last = client.cluster_id, client
-                    await self._serve_with(client, outage)
+                    # In one session with the members' messages, the reports would wait behind
+                    # them during an overload, and the wills would hang up on everybody.
+                    reporter = Client.connect(self.config.connect, cluster=cluster, **options)
+                    inherit_addresses(reporter, client)
+                    async with reporter:
+                        await self._serve_with(client, reporter, outage)
             except Forbidden as error:
                 raise OperatorError(
                     f"The cluster refuses: {error}. Set LEFTFOLD_TOKEN to one with the role gateway."
@@ -193,7 +198,7 @@ class Acceptor:
             except ClientError as error:
                 await outage.wait(error)
 
-    async def _serve_with(self, client: Client, outage: Outage) -> None:
+    async def _serve_with(self, client: Client, reporter: Client, outage: Outage) -> None:
         names = [message_names(type(will))[0] for will in self._wills(1)]
         ids, position = await client.query_with_position(NO_KEY, ReadIds(names))
         if not ids.assigned.keys() >= {*names}:
@@ -202,7 +207,7 @@ class Acceptor:
         self._client, self._ids = client, ids.assigned
         self._announce_change()
         reports = asyncio.create_task(
-            keep_reporting(lambda: self._report_presence(client), self.config.grace_s)
+            keep_reporting(lambda: self._report_presence(reporter), self.config.grace_s)
         )
         try:
             while True:

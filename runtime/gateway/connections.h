@@ -227,6 +227,7 @@ struct connection {
     uint8_t has_challenged;              /* its first HELLO held a challenge */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
+    uint64_t queued_ns;                  /* when it was last known to wait in a queue that advances */
     struct queued_input *first_input, *last_input;  /* read ahead; they follow the leftover */
     uint8_t *output;
     uint32_t output_start, output_end, output_capacity;

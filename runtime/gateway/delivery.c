@@ -54,8 +54,14 @@ static void route_answer(struct gateway *gateway, const uint8_t *slot)
 static void route_queued(struct gateway *gateway, const uint8_t *slot)
 {
     const struct route *route = routes_find(&gateway->routes, slot + WIRE_SESSION_OFFSET);
-    if (route && gateway->connections[route->connection].reads_queued)
-        connection_send(gateway, &gateway->connections[route->connection], slot, WIRE_QUEUED_BYTES);
+    if (!route)
+        return;
+    struct connection *connection = &gateway->connections[route->connection];
+    int is_paused = wire_u16(slot + WIRE_TAG_AT);
+    if (!is_paused)
+        connection->queued_ns = gateway->now_ns;
+    if (connection->reads_queued)
+        connection_send(gateway, connection, slot, WIRE_QUEUED_BYTES);
 }
 
 struct fan { struct gateway *gateway; const uint8_t *slot; };

@@ -19,7 +19,8 @@ from ..protocol.timer_slots import pack_timer_pace
 
 TURN_MIN_NS = 20_000_000
 """An entry's timers may always take this long. With much less, logic would mostly wait for commits."""
-TURN_MAX_NS = 250_000_000
+TURN_MAX_NS = 100_000_000
+"""An overloaded leader keeps less than this of clients' work ahead of each entry."""
 GROWTH_MAX = 4
 SMALL_COUNT = 64
 """Above this count, an entry fires at most GROWTH_MAX times as many timers as the one before. An entry

@@ -1,6 +1,7 @@
 """Exporter and importer: separate processes, each between a cluster and one stream.
 
 exporter.py      writes the cluster's events, or its posts to one other cluster, to a sink
+read_ahead.py    the events that it has read, and has yet to write
 importer.py      applies the messages of a source as commands
 dead_letters.py  stores the messages that fail, and retries them; dead_letter_file.py is their file
 address.py       a server's URL, and what may be shown of it

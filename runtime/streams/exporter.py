@@ -13,7 +13,6 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from itertools import islice
 from math import ceil
 from shlex import quote
 from typing import TypeVar
@@ -33,9 +32,9 @@ from ...actors.system_messages.system_requests import (
 from ..client.service_client import NotUnderstood, Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position
+from .read_ahead import ReadAhead
 from .records import EventRecords, RawEvent, Record, events_of, position_text
 from .stream import (
-    BATCH_MAX,
     EndUnknown,
     HasLocks,
     Rotates,
@@ -81,6 +80,7 @@ class Exporter:
     """The sink is complete up to here."""
     _end: SinkEnd | None = field(default=None, init=False)
     _hold_position: Position = field(default=BEFORE_ALL, init=False)
+    _ahead: ReadAhead = field(factory=ReadAhead, init=False)
     _unreleased_bytes: int = field(default=0, init=False)
     _is_synced: bool = field(default=False, init=False)
     """Whether `position` belongs to `_end`."""
@@ -140,12 +140,12 @@ class Exporter:
 
     async def _write_batch(self, wait_s: float) -> bool:
         """Whether there were events. The cluster may wait this long for the first."""
-        events = await self._read(self.position, wait_s)
-        if events.floor > self.position:
-            raise SinkMoved if not _is_same(await self.sink.end(), self._end) else await self._gap()
+        if not self._ahead.has_events_after(self.position):
+            await self._read_ahead(wait_s)
+        batch = self._ahead.take_batch()
         records: list[Record] = []
         position = self.position
-        for event in islice(events_of(events.run), BATCH_MAX):
+        for event in batch:
             try:
                 record = self.record_of(event)
             except OperatorError:
@@ -158,8 +158,14 @@ class Exporter:
         if records:
             await self._append(records)
         self.position = position
+        return bool(batch)
+
+    async def _read_ahead(self, wait_s: float) -> None:
+        events = await self._read(self.position, wait_s)
+        if events.floor > self.position:
+            raise SinkMoved if not _is_same(await self.sink.end(), self._end) else await self._gap()
+        self._ahead.fill(events.run)
         self._unreleased_bytes += len(events.run)
-        return bool(events.run)
 
     async def _watched(self, request: Awaitable[T]) -> T:
         """Await a request to the sink, and say so if that takes long."""
@@ -187,7 +193,7 @@ class Exporter:
     async def _read(self, after: Position, wait_s: float = 0.0) -> Events:
         """The ids are read after the events, so that they include those of a build that is new."""
         events = await self.cluster.query(
-            ReadEvents(after, private=True, wait_ms=ceil(wait_s * 1e3))
+            ReadEvents(after, private=True, wait_ms=ceil(wait_s * 1e3), read_ahead=True)
         )
         if events.run and isinstance(self.record_of, EventRecords):
             await self.record_of.ids.refresh(self.cluster)

@@ -43,6 +43,7 @@ from .web_requests import WebRequests
 DECODERS: dict[int, Callable[[bytes], Any]] = {
     number: msgspec.msgpack.Decoder(cls).decode for number, cls in requests.REQUESTS.items()
 }
+READ_AHEAD_BYTES = 512 << 10
 WRAPPERS = (
     requests.ImportMessage,
     requests.RetryDeadLetter,
@@ -122,7 +123,8 @@ def inner_command(
 
 
 def _read_events(state: State, request: requests.ReadEvents) -> requests.Events:
-    run = state.events.read(request.after, OUTSIDE_BYTES_MAX, private=request.private)
+    bytes_max = READ_AHEAD_BYTES if request.read_ahead else OUTSIDE_BYTES_MAX
+    run = state.events.read(request.after, bytes_max, private=request.private)
     return requests.Events(run, state.events.floor)
 
 

@@ -122,8 +122,9 @@ static enum client_wait waits(const struct gateway *gateway, const struct connec
     const struct resp_client *client = connection->client;
     if (!client->in_flight)
         return NOT_WAITING;
-    int is_late = gateway->now_ns > client->sent_ns &&
-                  gateway->now_ns - client->sent_ns > client->server->limits.answer_ns;
+    /* An overload only slows the client down. */
+    uint64_t since_ns = connection->queued_ns > client->sent_ns ? connection->queued_ns : client->sent_ns;
+    int is_late = gateway->now_ns > since_ns && gateway->now_ns - since_ns > client->server->limits.answer_ns;
     return is_late ? WAITING_TOO_LONG : WAITING;
 }
 

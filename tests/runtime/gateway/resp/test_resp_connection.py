@@ -18,8 +18,11 @@ from processes.resp_client import encoded, replies_in
 from leftfold.actors import Actor, App, DefinitionError, command
 from leftfold.actors.cache import app as cache
 from leftfold.actors.ledger import Deposit, Ledger
+from leftfold.actors.protocol.slot_layout import SlotType
+from leftfold.runtime._native import lib
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway.resp.command_table import CommandTable
+from leftfold.runtime.protocol.client_frames import QUEUED
 
 OPEN, COMMAND, CLOSE, QUERY = 2, 3, 4, 5
 CLOSED = 3
@@ -334,6 +337,23 @@ def test_a_connection_is_closed_with_an_error_when_a_reply_times_out() -> None:
 
     assert clients.take(client).startswith(b"-ERR the replica did not answer in time")
     assert clients.state(client) == CLOSED
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_client_outwaits_an_overload_but_not_a_standstill(is_paused: bool) -> None:
+    clients = SocketlessRespClients(cache)
+    client = clients.connect()
+    clients.send(client, requests("INCR k"))
+    notice = QUEUED.pack(QUEUED.size, SlotType.QUEUED, is_paused, clients.slots[0][8:24], 0, 0, 0)
+    for _ in range(2):
+        clients.now_ns += 20 * 10**9
+        lib.gateway_deliver(clients.handle, notice, len(notice), clients.now_ns)
+        clients.expire()
+
+    if is_paused:
+        assert clients.take(client).startswith(b"-ERR the replica did not answer in time")
+    else:
+        assert clients.settle(client) == [b":1\r\n"]
 
 
 def test_an_idle_resp_client_stays_connected() -> None:

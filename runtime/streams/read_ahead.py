@@ -1,0 +1,44 @@
+"""The events that an exporter has read from the cluster, and has yet to write. No I/O.
+
+Each read waits behind the clients' work at a busy leader. With one batch for each read, an export would
+fall behind during a peak. So a read fetches many batches, which keep their usual size for the sink.
+"""
+
+from collections import deque
+
+from attrs import define, field
+
+from ...actors.limits import OUTSIDE_BYTES_MAX
+from ...actors.protocol.slot_layout import EVENT
+from ..protocol.client_frames import Position
+from .records import RawEvent, events_of
+from .stream import BATCH_MAX
+
+
+@define(eq=False)
+class ReadAhead:
+    """The rest of the last read."""
+
+    _after: Position | None = field(default=None, init=False)
+    _events: deque[RawEvent] = field(factory=deque[RawEvent], init=False)
+
+    def has_events_after(self, position: Position) -> bool:
+        """Whether the next batch follows this position. It does not if the last was cut short."""
+        return bool(self._events) and position == self._after
+
+    def fill(self, run: bytes) -> None:
+        """Replace the events with those of a new read."""
+        self._events = deque(events_of(run))
+
+    def take_batch(self) -> list[RawEvent]:
+        """The next events: as many as fit, but at least one if there are any."""
+        batch: list[RawEvent] = []
+        room = OUTSIDE_BYTES_MAX
+        while self._events and len(batch) < BATCH_MAX:
+            event = self._events[0]
+            room -= EVENT.size + len(event.key) + len(event.body)
+            if room < 0 and batch:
+                break
+            batch.append(self._events.popleft())
+        self._after = batch[-1].position if batch else None
+        return batch
