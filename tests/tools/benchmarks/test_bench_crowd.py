@@ -11,10 +11,10 @@ from leftfold.tools.benchmarks.crowds.arrivals import Crowd, Outcome
 pytestmark = pytest.mark.long
 
 
-def peak_of(call, costs_us, retries=0):
+def peak_of(call, costs_us):
     crowd = Crowd(call, costs_us, deadline_s=1)
     crowd.capacity_per_s = 1000
-    return asyncio.run(crowd.peak(2, retries, peak_s=2, calm_s=2.5))
+    return asyncio.run(crowd.peak(load=2, retries=0, peak_s=2, calm_s=2.5))
 
 
 def test_buyers_do_not_wait_for_each_other():

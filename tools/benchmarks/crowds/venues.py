@@ -3,6 +3,7 @@
 import asyncio
 import random
 import shutil
+import sys
 import tempfile
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from contextlib import AsyncExitStack, asynccontextmanager, chdir, contextmanager, suppress
@@ -17,11 +18,13 @@ from attrs import frozen
 
 from ....runtime.client.asyncio_client import Client
 from ....runtime.client.errors import ClientError
+from ....runtime.errors import OperatorError
+from ...replicas.child_process import tied_to_parent
 from ...replicas.local_cluster import Layout, Members
-from ...replicas.sidecar import Sidecar
 from ...replicas.web_sidecar import web_sidecar
 from ..mixes import sportsbook
 from ..rivals import postgresql_bank
+from ..rivals.bank_interface import server
 from . import sale_app
 from .arrivals import PATIENT_S, Buyer, Call, Outcome
 from .web_buyers import http_buyers, page_buyers
@@ -154,8 +157,8 @@ async def leftfold(
             await stack.enter_async_context(Client.connect(addresses)) for _ in range(1 + clients)
         ]
         if via in WEB_BUYERS:
-            server = stack.enter_context(web_sidecar(APP, addresses, 0))
-            _, port = server.wait_until_ready()["address"]
+            web = stack.enter_context(web_sidecar(APP, addresses, 0))
+            _, port = web.wait_until_ready()["address"]
             call = await stack.enter_async_context(WEB_BUYERS[via](port))
         else:
             call = partial(_call_through, others, CLIENT_CALLS[via])
@@ -163,10 +166,12 @@ async def leftfold(
             await _open_book(own)
             yield Venue(call)
         else:
-            stack.enter_context(Sidecar(["work", APP, "--connect", addresses], stop_s=1))
+            work = [sys.executable, "-m", "leftfold.tools", "work", APP, "--connect", addresses]
+            worker = stack.enter_context(server(tied_to_parent(work), Path.cwd() / "worker.log"))
             venue = Venue(call, own)
             await own.ask(0, SALE.Seat.hold(0))
-            await venue.payment_wait_s()  # That seat's payment shows that the worker has started.
+            if await venue.payment_wait_s() == PATIENT_S:
+                raise OperatorError(f"The worker has run no payment.\n{worker.log.read_text()}")
             yield venue
 
 
