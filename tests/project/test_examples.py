@@ -267,6 +267,11 @@ def test_a_team(reader: Reader):
 
 
 @pytest.mark.campaign
+@follows("peaks")
+def test_measuring_capacity_and_rehearsing_a_peak(reader: Reader):
+    reader.follow()
+
+
 @follows("ticket-sale")
 def test_the_ticket_sale(reader: Reader):
     reader.follow()

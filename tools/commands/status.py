@@ -37,7 +37,7 @@ from ..replicas.event_text import quarantine_lines, slow_lines
 from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import damaged_batch
 from ..replicas.fix_record import fix_lines, fix_status
-from ..replicas.health import DISK_STALLED, health_for_clients, lag_line, memory_line
+from ..replicas.health import DISK_STALLED, health_for_clients, lag_line, memory_line, overload_line
 from ..replicas.kept_record import kept_status
 from ..replicas.member_address import advertised
 from ..replicas.member_releases import add_releases, release_lines
@@ -340,9 +340,9 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append(f"its build, disk and clock are unknown: {report['unanswered']}")
     if leaderless := _leaderless_line(report, state):
         lines.append(leaderless)
-    if report["alive"] and (lag := lag_line(report["counters"].get("consensus", {}))):
-        lines.append(lag)
-    if report["alive"] and report["counters"].get("consensus", {}).get("disk_stalled"):
+    consensus: dict[str, int] = report["counters"].get("consensus", {}) if report["alive"] else {}
+    lines.extend(filter(None, [overload_line(consensus), lag_line(consensus)]))
+    if consensus.get("disk_stalled"):
         lines.append(f"{DISK_STALLED}: check the disk, and `dmesg`")
     lines.extend(server_lines(report.get("servers", {})))
     if report["refusing"]:

@@ -338,3 +338,10 @@ groups:
         annotations:
           summary: "The handlers of {{ $labels.instance }} take {{ $value | humanizePercentage }} of their one thread."
           runbook: docs/operations/monitoring.md#leftfoldhandlersbusy
+      # The gauge is itself a duration, so the rule needs no `for`.
+      - alert: LeftfoldOverloaded
+        expr: leftfold_consensus_overloaded_s >= 45 and leftfold_up == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has had more requests than it can serve for {{ $value | humanizeDuration }}."
+          runbook: docs/operations/monitoring.md#leftfoldoverloaded

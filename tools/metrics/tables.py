@@ -18,7 +18,7 @@ from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, 
 from ...shm import HistogramSnapshot
 from ..replicas.backlog_lines import effect_lines
 from ..replicas.event_text import quarantine_lines
-from ..replicas.health import lag_line, memory_line
+from ..replicas.health import lag_line, memory_line, overload_line
 from .diagnosis import UNSEEN, diagnosis, longest_request_ns
 from .durations import format_ns, highlighted, style_of
 from .handler_times import measure_logic
@@ -46,7 +46,7 @@ def headline(window: Window) -> Text:
     consensus = after.roles[CONSENSUS].counters if CONSENSUS in after.roles else dict[str, int]()
     if after.alive:
         lines[0] = "; ".join(filter(None, (lines[0], memory_line(consensus))))
-        lines.extend(filter(None, [lag_line(consensus)]))
+        lines.extend(filter(None, [overload_line(consensus), lag_line(consensus)]))
     else:
         lines[0] += "; these are its metrics since its last start"
     if status.get("error"):

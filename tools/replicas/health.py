@@ -106,6 +106,17 @@ def memory_line(consensus: Mapping[str, int]) -> str:
     return f"memory: {usage_text(consensus['memory_in_use_bytes'], limit)}{full}"
 
 
+def overload_line(consensus: Mapping[str, int]) -> str:
+    """How long the leader has been overloaded, by the counters of consensus; empty if it is not."""
+    if not (seconds := consensus.get("overloaded_s")):
+        return ""
+    queued = counted(consensus["requests_queued"], "request")
+    return (
+        f"overloaded for {seconds:,} s: the handlers are at capacity, with {queued} waiting here "
+        "and perhaps more in the clients"
+    )
+
+
 def lag_line(consensus: Mapping[str, int]) -> str:
     """How far logic is behind, by the counters of consensus; empty if clients would not notice."""
     lag_ms = consensus.get("logic_lag_ms", 0)

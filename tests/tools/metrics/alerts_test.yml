@@ -231,3 +231,17 @@ tests:
         eval_time: 2m
         exp_samples:
           - {labels: '{alertname="LeftfoldNoLeader", job="lost"}', value: 1}
+  - name: a lasting overload is reported within two minutes, unlike short bursts or a dead leader's last value
+    interval: 30s
+    input_series:
+      - {series: 'leftfold_up{job="peak", instance="1"}', values: "1x4"}
+      - {series: 'leftfold_consensus_overloaded_s{job="peak", instance="1"}', values: "0+30x4"}
+      - {series: 'leftfold_up{job="bursts", instance="1"}', values: "1x4"}
+      - {series: 'leftfold_consensus_overloaded_s{job="bursts", instance="1"}', values: "5x4"}
+      - {series: 'leftfold_up{job="dead", instance="1"}', values: "0x4"}
+      - {series: 'leftfold_consensus_overloaded_s{job="dead", instance="1"}', values: "90x4"}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertname="LeftfoldOverloaded", alertstate="firing"})
+        eval_time: 90s
+        exp_samples:
+          - {labels: '{alertname="LeftfoldOverloaded", job="peak"}', value: 1}

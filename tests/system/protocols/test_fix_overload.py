@@ -1,0 +1,53 @@
+"""Members who send more than the cluster can run are slowed down, and stay connected."""
+
+import asyncio
+from contextlib import ExitStack
+from types import SimpleNamespace
+
+import pytest
+from fix_engines.acceptors import acceptor
+from fix_engines.peers import SocketPeer
+from processes.command import leftfold
+from processes.replica import replica, wait_until
+
+from leftfold import Overloaded
+from leftfold.runtime.fix.connection import Connection, next_batch_max
+
+APP = "fix_slow:app"
+
+
+@pytest.mark.campaign
+def test_a_backlog_that_outlasts_the_grace_period_hangs_up_on_nobody(tmp_path):
+    orders = [str(number) for number in range(20)]
+    with (
+        replica(tmp_path / "data", APP) as running,
+        acceptor(tmp_path, f"127.0.0.1:{running.port}", "--grace-s", 3, app=APP) as server,
+        ExitStack() as stack,
+    ):
+        members = [stack.enter_context(SocketPeer(server.port, name=f"M{n}")) for n in range(70)]
+        for member in members:
+            assert member.log_on()[35] == "A"
+        for member in members:
+            member.write(b"".join(member.message("D", f"11={id}|") for id in orders))
+        wait_until(
+            lambda: "overloaded for" in leftfold("status", tmp_path / "data").stdout,
+            "status shows the overload",
+        )
+        for member in members:
+            assert [member.next(35, 11) for _ in orders] == [("D", id) for id in orders]
+        assert server.events("logout") == []
+
+
+@pytest.mark.parametrize(
+    ("count", "took_s", "expected"), [(1, 0, 16), (64, 0.01, 256), (64, 2, 16), (1, 30, 1)]
+)
+def test_batches_follow_the_speed_of_the_cluster(count, took_s, expected):
+    assert next_batch_max(count, took_s) == expected
+
+
+def test_only_the_messages_that_an_overload_has_refused_are_sent_again():
+    async def run_only_the_first(client, batch):
+        return [batch[0].upper(), *(Overloaded("busy") for _ in batch[1:])]
+
+    connection = SimpleNamespace(_ask_once=run_only_the_first)
+    assert asyncio.run(Connection._ask(connection, None, ["a", "b", "c"])) == ["A", "B", "C"]
