@@ -18,7 +18,7 @@ static void route_answer(struct gateway *gateway, const uint8_t *slot)
     uint16_t type = wire_type(slot);
     struct route *route = routes_find(&gateway->routes, slot + WIRE_SESSION_OFFSET);
     if (type == WIRE_SUBSCRIBED) {
-        gateway->retained_bytes = wire_padded(wire_u32(slot + 40));
+        gateway->retained_bytes = wire_padded(wire_u32(slot + WIRE_SUBSCRIBED_RUN_BYTES_AT));
         gateway->retained_number = UINT32_MAX;
     } else if (type != WIRE_EVENTS_LOST) {
         gateway_time_answer(gateway, slot);
@@ -92,7 +92,8 @@ static int deliver_event(struct gateway *gateway, const uint8_t *slot, uint64_t 
     }
     /* The key and the audience must fit. */
     if (wire_length(slot) < WIRE_EVENT_BYTES ||
-        (uint32_t)wire_u16(slot + 26) + wire_u16(slot + 30) > wire_length(slot) - WIRE_EVENT_BYTES)
+        (uint32_t)wire_u16(slot + WIRE_EVENT_KEY_LENGTH_AT) + wire_u16(slot + WIRE_EVENT_AUDIENCE_LENGTH_AT) >
+            wire_length(slot) - WIRE_EVENT_BYTES)
         return -1;
     struct fan fan = {gateway, slot};
     gateway->event_serial++;
