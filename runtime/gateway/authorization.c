@@ -116,6 +116,8 @@ static void answer(struct gateway *gateway, struct connection *connection, const
     uint32_t length = WIRE_REPLY_BYTES + token->reason_length;
     wire_header(reply, length, wire_type(frame) == WIRE_OPEN ? WIRE_REPLY : WIRE_ANSWER, 0);
     memcpy(reply + WIRE_SESSION_OFFSET, frame + WIRE_SESSION_OFFSET, WIRE_UNANSWERED_AT - WIRE_SESSION_OFFSET);
+    if (wire_type(frame) == WIRE_OPEN) /* Its reply is number 0, even if it names a log index. */
+        memset(reply + WIRE_REQUEST_OFFSET, 0, sizeof(uint64_t));
     reply[WIRE_STATUS_AT] = WIRE_STATUS_FORBIDDEN;
     memcpy(reply + WIRE_REPLY_BYTES, token->reason, token->reason_length);
     connection_send(gateway, connection, reply, length);

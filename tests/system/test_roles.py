@@ -11,7 +11,7 @@ from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, ClientError, Forbidden
 from leftfold.actors.ledger import Balance, Held, PayIn
-from leftfold.actors.protocol.slot_layout import COMMAND, SUBSCRIBE, SlotType, Status
+from leftfold.actors.protocol.slot_layout import COMMAND, SUBSCRIBE, SessionKind, SlotType, Status
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.runtime._native import lib
 from leftfold.runtime.client.transport.credentials import Credentials
@@ -127,6 +127,14 @@ def test_a_role_is_refused_exactly_what_it_must_not_do(port, role):
     assert refused == {
         name for name, (_, roles) in (cases | subscriptions).items() if role not in roles
     }
+
+
+def test_the_reply_to_a_pages_forbidden_open_has_number_zero(port):
+    connection = Connection(port, "client!")
+    with connection.socket:
+        reply = connection.ask(frames.open_session(SESSION, b"ann", SessionKind.EVICTABLE, 7))
+
+    assert (reply.status, reply.request) == (Status.FORBIDDEN, 0)
 
 
 def test_clients_raise_forbidden_and_stay_usable(port):
