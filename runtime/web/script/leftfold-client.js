@@ -32,6 +32,7 @@ const TOKEN_MS = 10_000;                // how long a token function may take
 const SILENCE_MS = { asking: 2_000, idle: 15_000 };
 const SLOW_BYTES_PER_MS = 2;            // a ping waits behind what was sent before it, on a link this slow
 const SLOWNESS_MAX = 16;
+const OVERDUE_CHECKS = 30;              // about a second apart; a reply that takes longer for no known reason is lost
 const CALLER_BYTES_MAX = 256;           // the web server adds the caller's name to a request
 const UPGRADE_REQUIRED = 426;           // the web server's answer to plain HTTP at the WebSocket's path
 const UPGRADE_DROPPED = "the web server answers HTTP, but no WebSocket reaches it: " +
@@ -53,12 +54,13 @@ export class Client {
   reason = "";
   watchers = new Set();
   decoded = null;               // { id, bytes }: the session's id as frames have it
-  numbers = 0;                  // the last number given to a query or a subscription
+  numbers = 0;                  // the last number given to a subscription
   socket = null;
   ready = false;                // whether the cluster accepts requests
   tries = 0;
   behind = false;
   heard_ms = 0;
+  oldest = null;                // { request, checks }: how long the oldest unanswered request has been waiting
   pace = 1 - Math.random() / 4; // shortens its timers, so that pages which heard the same event do not ping together
   slowness = 1;                 // multiplies the timeout; doubles after each connection that falls silent
   caller = undefined;           // as the web server names it; undefined until it has, and with an older one
@@ -268,10 +270,19 @@ export class Client {
         this.slowness = Math.min(2 * this.slowness, SLOWNESS_MAX);
         this.reconnect("the web server is silent");
       }
+    } else if (this.countWait(unanswered[0]) > OVERDUE_CHECKS) {
+      this.reconnect("a reply is overdue");
     } else if (now - this.heard_ms > silence_ms) {
       this.pinged_ms = now;
       this.send(PING);
     }
+  }
+
+  /** How many checks in a row have found this request unanswered while all seemed well. Replies go to the web server
+   *  that has last sent a frame of the session, which may be one that the page has left. */
+  countWait(request) {
+    if (!request || request !== this.oldest?.request || this.state !== "live") this.oldest = { request, checks: 0 };
+    return ++this.oldest.checks;
   }
 
   setState(state, reason = "") {
@@ -330,7 +341,9 @@ export class Client {
     this.identified = true;
     this.session.cluster = message.cluster;
     this.window = message.window;
-    this.greeted = this.requests.index = message.index ?? 0;
+    this.greeted = message.index ?? 0;
+    this.requests.index = this.greeted || this.requests.index;  // Just after a failover, a web server knows none.
+    this.oldest = null;
     this.bytes_max = message.frame_bytes_max - REQUEST_HEAD_BYTES - CALLER_BYTES_MAX;
     this.schema = message.schema;
     this.routes = new Map(Object.entries(this.schema.messages)

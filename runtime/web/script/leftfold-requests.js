@@ -19,6 +19,8 @@ const JOINED_BYTES = 256 * 1024;        // a WebSocket message ends with the com
 
 export class Requests {
   queries = new Map();          // the unanswered ones, by number
+  // An answer to the page before a reload may still arrive in this session, and must match no query.
+  lastQuery = Math.floor(Math.random() * 2 ** 52);
   written = 0;                  // the log index of the newest reply to a command
   index = 0;                    // a recent log index, from a welcome or a reply
   flushing = false;             // whether a flush is scheduled
@@ -89,7 +91,7 @@ export class Requests {
       const call = this.client.identified
         ? this.encode("query", actor, key, name, fields)
         : { given: copyOf([actor, key, name, fields]) };
-      const query = { ...call, number: this.client.nextNumber(), resolve, reject };
+      const query = { ...call, number: ++this.lastQuery, resolve, reject };
       this.queries.set(query.number, query);
       this.sendQuery(query);
     });
@@ -242,6 +244,8 @@ export class Requests {
     const status = error?.name;
     const [lastIndex, lastOrdinal] = session.at;
     const isNewer = index > lastIndex || (index === lastIndex && ordinal > lastOrdinal);
+    const isTrial = outbox.mayBeOutdated && !command.isResumed;  // Its reply shows whether its number was free.
+    const isEarlier = this.hasRunEarlier(index, error);
     if (status === "SessionExpired") {
       // An earlier command that still waits has lost its reply.
       this.expire("the cluster has forgotten this session", ({ number, sent }) => number < command.number && sent > 0);
@@ -249,11 +253,11 @@ export class Requests {
       this.expire("the cluster has lost earlier commands of this session", () => true);
     } else if (status === "OutOfOrder" || status === "WindowExceeded") {
       this.resendLater();       // An earlier command has to come first.
-    } else if (this.isNumberTaken(command, index, error)) {
-      outbox.waiting.delete(command.number);
-      outbox.number(Object.assign(command, { sent: 0 }));
+    } else if (isTrial && isEarlier && command.sent === 1) {
+      outbox.skipNumber(command);
       this.flushSoon();
     } else {
+      if (isTrial && !isEarlier) outbox.mayBeOutdated = false;
       if (isNewer) session.at = [index, ordinal];
       session.used_ms = command.sent_ms ?? session.used_ms;
       this.written = Math.max(this.written, index);
@@ -265,10 +269,10 @@ export class Requests {
     if (this.client.reason === COMMANDS_WAIT) this.client.setConnected();
   }
 
-  /** Whether the reply is to an older command: this tab is a duplicate, and the original has used the number since. */
-  isNumberTaken({ sent, isResumed }, index, error) {
+  /** Whether a reply is to a command that ran before the last welcome. */
+  hasRunEarlier(index, error) {
     const isConfirmed = error?.name === "AnswerForgotten" && error.message === CONFIRMED;
-    return sent === 1 && !isResumed && (isConfirmed || (index > 0 && index <= this.client.greeted));
+    return isConfirmed || (index > 0 && index <= this.client.greeted);
   }
 
   takeRefusal({ number, type, reason }) {
@@ -279,7 +283,7 @@ export class Requests {
     }
     if (!this.isSessionConfirmed) return;
     if (reason === DISK_FULL && this.client.ready) this.client.setState("behind", COMMANDS_WAIT);
-    const command = this.client.outbox.waiting.get(number);
+    const command = type === TYPE.OPEN ? null : this.client.outbox.waiting.get(number);
     if (command?.sent === 1 && !command.isResumed) command.sent = 0; // It is in no log.
     this.resendLater();
   }

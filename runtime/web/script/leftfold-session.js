@@ -92,6 +92,7 @@ export class Outbox {
   unnumbered = [];              // oldest first, with packed keys and fields
   inherited = null;             // the item of the page before, until it is known which parts belong to this page
   isLeaving = false;            // whether the page is about to unload
+  mayBeOutdated = false;        // whether a duplicate of this tab may have used the session's next numbers
   nextToSend = 1;               // the lowest number that has not been sent on this connection
 
   /** @param {import("./leftfold-client.js").Client} client */
@@ -106,6 +107,7 @@ export class Outbox {
 
   beginSession(caller) {
     this.session = { ...emptySession(), caller };
+    this.mayBeOutdated = false;
     this.store.hold(this.session.id);
   }
 
@@ -151,6 +153,7 @@ export class Outbox {
   /** An older script has not noted which commands are unsent, so each of its commands counts as sent. */
   continueSession({ id, visitor, caller, opened, since, used_ms, last, at, cluster, waiting = [], lost = [] }) {
     this.session = { id, visitor, caller, state: opened ? "OPEN" : "UNOPENED", since, used_ms, last, at, cluster };
+    this.mayBeOutdated = true;
     if (last > 0) this.session.since ??= null;  // An older script may have sent an ordinary OPEN.
     for (const { key, body, isUnsent, ...stored } of waiting) {
       const command = this.resumed({ ...stored, key: unhex(key), body: unhex(body), sent: isUnsent ? 0 : 1 });
@@ -336,6 +339,15 @@ export class Outbox {
     this.waiting.set(command.number, command);
   }
 
+  /** A duplicate of this tab has used this command's number. It and the unsent ones behind it move up by one. */
+  skipNumber(command) {
+    const moving = [...this.waiting.values()].filter(({ number }) => number >= command.number);
+    for (const { number } of moving) this.waiting.delete(number);
+    this.session.last = command.number;
+    command.sent = 0;
+    for (const each of moving) this.number(each);
+  }
+
   /** All commands up to this one are answered. */
   get answered() {
     const [oldest = this.session.last + 1] = this.waiting.keys();
@@ -352,7 +364,9 @@ export class Outbox {
 
   /** The commands to send now, which count as sent. Save the outbox before sending them. */
   takeSendable(window) {
-    const last = Math.min(this.answered + window, this.session.last);
+    // If the number of this page's first command turns out to be taken, the second must not have run before it.
+    const first = this.mayBeOutdated ? [...this.waiting.values()].find(({ isResumed }) => !isResumed) : null;
+    const last = Math.min(this.answered + window, first?.number ?? this.session.last);
     const commands = [];
     this.nextToSend = Math.max(this.nextToSend, this.answered + 1);
     for (; this.nextToSend <= last; this.nextToSend++) {

@@ -24,7 +24,9 @@ const load = new Function(...GLOBALS, `${source}; return connect;`);
 // Each call has a command of its own, since `resumed` tells another user only its name.
 const schema = { actors: { Room: { id: 1, key: "str" } }, messages: Object.fromEntries(Array.from({ length: CALLS_MAX }, (_, at) =>
   [at + 1, { name: `call${at}`, kind: "command", actor: "Room", version: 0, fields: [["text", "str", false]] }])) };
-const OUT_OF_ORDER = 4, SESSION_EXPIRED = 5, ANSWER_FORGOTTEN = 11;
+const QUERY_ID = CALLS_MAX + 1;
+schema.messages[QUERY_ID] = { name: "echo", kind: "query", actor: "Room", version: 0, fields: [["text", "str", false]] };
+const REJECTED = 1, OUT_OF_ORDER = 4, SESSION_EXPIRED = 5, ANSWER_FORGOTTEN = 11;
 
 class World {
   now_ms = 0;
@@ -40,6 +42,7 @@ class World {
   index = 0;
   evictedIndex = 0;
   opens = [];                   // each repeats an evictable OPEN
+  queue = null;                 // while the leader is overloaded: the requests that wait
   cluster = "c1";
   isServerUp = true;
   isClusterUp = true;
@@ -92,6 +95,7 @@ class World {
       const frame = message.subarray(at, at + view.getUint32(at, true));
       const [type, id] = [view.getUint16(at + 4, true), view.getUint16(at + 6, true)];
       if (type === 8) socket.deliver(new Uint8Array([8, 0, 0, 0, 23, 0, 0, 0]).buffer);
+      else if (this.queue) this.queue.push([type, id, view.getUint32(at + 24, true), frame]);
       else if (this.isClusterUp) this.execute(socket, type, id, view.getUint32(at + 24, true), frame);
     }
   }
@@ -123,16 +127,16 @@ class World {
     const reply = (status, text = "") => {
       const view = new DataView(new Uint8Array([...new Uint8Array(48), ...Buffer.from(text)]).buffer);
       view.setUint32(0, view.byteLength, true);
-      view.setUint16(4, 17, true);
-      view.setUint32(24, number, true);
+      view.setUint16(4, type === 5 ? 18 : 17, true);
+      view.setBigUint64(24, type === 2 ? 0n : Buffer.from(frame).readBigUInt64LE(24), true);
       view.setUint32(32, ++this.index, true);
       view.setUint16(44, status, true);
       return view.buffer;
     };
+    if (type === 5) return socket.deliver(reply(REJECTED, Buffer.from(frame).toString()));
     if (type === 2) {
       const { address } = socket, since = id === 1 && this.features.includes("eviction") ? number : null;
       if (since !== null) this.opens.push(() => this.open(address, since));
-      number = 0;
       return socket.deliver(reply(this.open(address, since) ? 0 : SESSION_EXPIRED));
     }
     if (!replies) return socket.deliver(reply(SESSION_EXPIRED));
@@ -289,13 +293,54 @@ class World {
     const copy = { ...tab.items };
     tab.page.listeners.pageshow();
     await call(1);
-    await call(2);
+    await call(this.pick([0, 1, 2, 6]));
     tab.items = copy;
     tab.reload(tab.user, true);
-    await call(2);
+    await call(this.pick([2, 3, 6]));
     this.canReadReplies = false;
     await call(1);
-    assert(this.calls.every(({ runs }) => runs.length === 1), "a call has not run exactly once");
+    assert.deepEqual(this.order, [...this.calls.keys()]);
+  }
+
+  /** The only tab has an open session, and from now on its requests wait at the leader. */
+  async overload() {
+    const [tab] = this.tabs;
+    this.setServer(true);
+    this.setCluster(true);
+    tab.renew("ann");
+    tab.call();
+    await this.run(5000);
+    this.queue = [];
+    return tab;
+  }
+
+  /** A query outlasts its page, and its answer reaches the next page of that session. */
+  async playReloadUnderOverload() {
+    const tab = await this.overload();
+    let answer = "";
+    tab.app.Room("hall").query("echo", { text: "before" });
+    await this.run(100);
+    tab.reload();
+    tab.app.Room("hall").query("echo", { text: "after" }).catch(error => { answer = error.message; });
+    await this.run(1000);
+    assert.equal(this.queue.length, 2);
+    for (const request of this.queue) this.execute([...this.sockets].at(-1), ...request);
+    await this.run(100);
+    assert.match(answer, /after$/);
+  }
+
+  /** A web server that the page has left passes on a frame that it held back, and so gets the page's next reply. */
+  async playMisroutedReply() {
+    const tab = await this.overload(), socket = [...this.sockets].at(-1);
+    tab.call();
+    socket.tell({ type: "behind", behind: true });
+    await this.run(60_000);
+    assert.equal(this.queue.length, 1, "a page that is told to wait has added to the overload");
+    this.execute({ ...socket, deliver() {} }, ...this.queue[0]);
+    this.queue = null;
+    socket.tell({ type: "behind", behind: false });
+    await this.run(60_000);
+    assert.deepEqual(this.calls[1].told, ["ran"]);
   }
 
   /** A tab is duplicated with an unsent command. The original runs it and is evicted, and then the copy takes over. */
@@ -562,13 +607,15 @@ class Tab {
   duplicate() { return new Tab(this.world, { ...this.items }, this.user, this.named); }
 }
 
+const STORIES = ["playEndedLogin", "playCallAfterLogout", "playRestore", "playIdleHours", "playLostCommand", "playEvictedCopy"];
+const SIMPLE_STORIES = ["playOutdatedCopy", "playReloadUnderOverload", "playMisroutedReply"];  // They need fewer seeds.
 const totals = {};
 for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); seed++) {
   let world = new World(seed);
   try {
-    await (seed % 25 ? world.play() : world.playOutdatedCopy());
+    await world.play();
     world.check(totals);
-    for (const story of ["playEndedLogin", "playCallAfterLogout", "playRestore", "playIdleHours", "playLostCommand", "playEvictedCopy"]) {
+    for (const story of seed % 7 ? STORIES : [...STORIES, ...SIMPLE_STORIES]) {
       world = new World(seed);
       await world[story]();
       world.check(totals);
