@@ -1,5 +1,5 @@
 """Visitors pass through a tiny table of sessions, amid failovers, lost replies and late duplicates.
-No command runs twice or out of order (I9).
+In every other seed, they also wait in the leader's queue. No command runs twice or out of order (I9).
 
 The visitors send the frames that pages and released web servers send. The page's own script meets
 eviction in tests/runtime/web/script/outbox_model.mjs.
@@ -21,6 +21,7 @@ from leftfold.runtime.protocol import client_frames as frames
 
 SOURCE = """
 from leftfold import Actor, App, command
+from simulated_cluster.costs import spend
 
 class Clicks(Actor[str]):
     numbers: list[int] = []
@@ -29,6 +30,10 @@ class Clicks(Actor[str]):
     def click(self, number: int) -> list[int]:
         self.numbers.append(number)
         return self.numbers
+
+    @command
+    def work(self) -> None:
+        spend(2_000_000)
 
 app = App(actors=[Clicks], name="clicks")
 """
@@ -48,7 +53,8 @@ class Replies(asyncio.Protocol):
 class Crowd:
     def __init__(self, cluster, seen):
         self.cluster, self.rng, self.seen = cluster, cluster.rng, seen
-        (self.click_id,) = cluster.leader().machine.app.commands
+        routes = cluster.leader().machine.app.commands
+        (self.click_id,) = (id for id in routes if routes[id].method.name.endswith("click"))
 
     def click(self, id, request, key, number):
         body = encode_body({"number": number})
@@ -59,12 +65,13 @@ class Crowd:
         await asyncio.sleep(after_s)
         if leader := self.cluster.current_leader():
             with suppress(OSError):
-                async with asyncio.timeout(0.05):
+                async with asyncio.timeout(self.rng.choice((0.05, 0.3))):
                     transport, replies = await self.cluster._connect(Replies(), leader.address)
                     try:
                         transport.write(frames.hello() + data)
                         while (reply := await replies.queue.get()).request != request:
                             pass
+                        self.seen["amid a queue"] += leader.counter("requests_queued") > 0
                         return reply
                     finally:
                         transport.close()
@@ -108,9 +115,14 @@ class Crowd:
 
 
 def run(seed, seen):
-    build = build_of(SOURCE)
-    with Cluster(build, seed=seed, replicated={"sessions_max": HTTP_CALLS + 2}) as cluster:
+    build, is_overloaded = build_of(SOURCE), seed % 2 == 1
+    limits = {"sessions_max": HTTP_CALLS + 2 + is_overloaded}
+    with Cluster(build, seed=seed, replicated=limits) as cluster:
         crowd, rng = Crowd(cluster, seen), cluster.rng
+        if is_overloaded:
+            bulk = cluster.spawn(
+                cluster.open_client().ask_many([("bulk", build.Clicks.work())] * 1000)
+            )
         visits = {str(key): cluster.spawn(crowd.page(str(key))) for key in range(PAGES)}
         visits["http"] = cluster.spawn(crowd.http("http"))
         for _ in range(2):
@@ -122,6 +134,8 @@ def run(seed, seen):
             leader.start()
             cluster.wait_until_ready()
         answered = {key: cluster.complete(visit) for key, visit in visits.items()}
+        if is_overloaded:
+            cluster.complete(bulk)
         cluster.run(0.5)  # The last duplicates arrive.
         for key, numbers in answered.items():
             ran = cluster.ask(key, build.Clicks.click(CLICKS))
@@ -136,4 +150,5 @@ def test_no_command_runs_twice_or_out_of_order(fresh):
     for seed in fresh_seeds(fresh) if fresh else range(4):
         run(seed, seen)
     print(seen)
+    assert seen["amid a queue"]
     assert seen["click: OK"] and seen["click: SESSION_EXPIRED"] and seen["OPEN: SESSION_EXPIRED"]
