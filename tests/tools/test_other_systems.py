@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from leftfold.runtime._native import lib
-from leftfold.runtime.client import session
+from leftfold.runtime.client import refusals
 from leftfold.tools import cli
 
 WITHOUT_LINUX = """
@@ -50,5 +50,5 @@ def test_any_other_command_says_how_to_run_it(
 
 
 def test_the_clients_reasons_for_a_refusal_are_those_of_the_replicas() -> None:
-    for name in ("NOT_LEADER", "NOT_READY", "DISK_FULL", "DRAINING"):
-        assert getattr(session, name) == getattr(lib, f"REFUSED_{name}")
+    for name in ("NOT_LEADER", "NOT_READY", "DISK_FULL", "DRAINING", "MEMORY_FULL", "OVERLOADED"):
+        assert getattr(refusals, name) == getattr(lib, f"REFUSED_{name}")
