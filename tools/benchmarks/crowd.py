@@ -181,6 +181,10 @@ def show(results: dict[str, Any]) -> None:
             cells = ((row[key], form) for key, (_, form) in COLUMNS.items())
             table.add_row(*("-" if value is None else form.format(value) for value, form in cells))
         Console().print(table)
+        if any(row["recovery_s"] is None for row in rows):
+            print(
+                f"Where no recovery is shown, none was seen within {results['peaks']['calm_s']:g} s."
+            )
     for name, remedy in results["absent"].items():
         print(f"Not installed, so not measured: {name} ({remedy}).")
 

@@ -14,6 +14,7 @@ from leftfold.actors.machine_state.timers import Timer, Timers
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import UNKNOWN_FIELDS_REFUSED
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.timer_pace import UNLISTED_COUNT, encode_pace
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.snapshot import writer
 from leftfold.actors.snapshot.format import Kind, decode_timers
@@ -222,6 +223,25 @@ def test_commands_never_fire_a_timer() -> None:
     fold.apply(EntryKind.TERM_START, b"")
 
     assert fold.actor(Account, "a").cents == 7
+
+
+@pytest.mark.parametrize(
+    ("rules", "count", "expected"),
+    [(12, 1, 1), (12, 32, 32), (12, 1024, 40), (12, None, UNLISTED_COUNT), (11, 1, 40)],
+)
+def test_an_entry_fires_as_many_timers_as_its_pace_says(rules, count, expected) -> None:
+    fold = Folded(app, limits=Limits(timers_per_entry=40), rules=rules)
+    fold.ask("a", Deposit(100))
+    for _ in range(50):
+        fold.ask("a", Hold(1, seconds=1))
+    handler = next(iter(fold.machine.state.timers.by_id.values())).message_id
+    fold.time_ns += 60 * SECOND_NS
+    fold.apply(EntryKind.TIME, encode_pace({handler: count} if count else {}))
+    assert len(fold.events) == expected
+
+    fold.advance(seconds=1)
+    assert len(fold.events) == 50
+    fold.check_replay()
 
 
 def test_due_timers_beyond_the_per_entry_limit_request_another_entry_at_once() -> None:
