@@ -368,10 +368,24 @@ class App:
             raise ValueError(f"{problem}: {RESULT_REMEDY}")
         return Outcome(id, self.versions.get(id, 0), body)
 
-    def decode_effect(self, actor_type: int, effect: PendingEffect) -> tuple[Any, Any]:
+    def result_route(self, actor_type: int, message_id: int, rules: Rules | None) -> Route | None:
+        """What takes the outcome of an effect or a post for an actor of this type."""
+        is_shared = (actor_type, message_id) in self.shared_results
+        if is_shared and rules is not None and not rules.function_effects_shared:
+            return None
+        return self.results.get((actor_type, message_id))
+
+    def results_lost_in(self, new: "App") -> set[tuple[int, int]]:
+        """The keys of `results` that `new` gives up. A shared one does not replace an actor's own."""
+        kept = new.results.keys() - (new.shared_results - self.shared_results)
+        return self.results.keys() - kept
+
+    def decode_effect(
+        self, actor_type: int, effect: PendingEffect, rules: Rules | None = None
+    ) -> tuple[Any, Any]:
         """The message of an effect or a returned post, and its result if it has one. Raises if this
-        App cannot give them to an actor of this type."""
-        route, outcome = self.results.get((actor_type, effect.message_id)), effect.outcome
+        App cannot give them to an actor of this type. `rules` matter if another build started it."""
+        route, outcome = self.result_route(actor_type, effect.message_id, rules), effect.outcome
         if route is None or (route.method.kind == "on_returned" and outcome is None):
             raise self._unawaited(actor_type, effect.message_id)
         message = self.decode(effect.message_id, effect.body, effect.version)

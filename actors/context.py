@@ -664,10 +664,7 @@ class Context:
         """The method that receives an outgoing message's outcome, and the message's bytes."""
         actor, name = self._actor, type(message).__qualname__
         assert actor is not None
-        ids = actor.id, self._app.id_of(type(message)) or 0
-        route = self._app.results.get(ids)
-        if ids in self._app.shared_results and not self._rules.function_effects_shared:
-            route = None
+        route = self._app.result_route(actor.id, self._app.id_of(type(message)) or 0, self._rules)
         if route is None or route.method.kind != kind or route.message is not type(message):
             is_effect = isinstance(message, Effect)
             if kind == "on_result" and issubclass(actor.cls, _native.ActorBase) and not is_effect:

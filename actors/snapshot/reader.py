@@ -327,7 +327,9 @@ class Reader:
                 put(timer)
             elif id == EFFECT:
                 effect = decode_effect(timer.body)
-                self.app.decode_effect(timer.actor_type, effect)
+                # Whatever was pending when the snapshot was written has to load.
+                rules = self._rules if self.is_upgrade else None
+                self.app.decode_effect(timer.actor_type, effect, rules)
                 self._effects.add(effect.message_id)
                 timers.restore(timer, effect)
             else:

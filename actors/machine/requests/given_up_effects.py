@@ -64,7 +64,7 @@ class GivenUpEffects:
         if len(timers.by_id) >= self.executor.timers_max:
             raise Rejected("the limit of timers and pending effects is reached")
         try:
-            message, _ = self.app.decode_effect(timer.actor_type, effect)
+            message, _ = self.app.decode_effect(timer.actor_type, effect, self.executor.rules)
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 (a validator may raise anything)

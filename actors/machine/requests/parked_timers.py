@@ -114,7 +114,7 @@ class ParkedTimers:
             raise Rejected("another effect with its key is pending")
         try:
             if effect is not None:
-                app.decode_effect(timer.actor_type, effect)
+                app.decode_effect(timer.actor_type, effect, self.executor.rules)
                 return timer
             if app.timers[timer.message_id].actor.id != timer.actor_type:
                 raise LookupError

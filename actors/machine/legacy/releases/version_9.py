@@ -322,7 +322,7 @@ class Handover:
         return f"{actor.name} has version {self.new.actor_types[id].version} in it, and {cause}"
 
     def _unawaited_effects(self) -> Iterator[str]:
-        gone = self.old.results.keys() - self.new.results.keys()
+        gone = self.old.results_lost_in(self.new)
         timers = timers_with(self.state, {EFFECT} if gone else ())
         counts = Counter(
             (timer.actor_type, decode_effect(timer.body).message_id) for timer in timers

@@ -90,9 +90,8 @@ def reads_all_effects(old: App, new: App) -> bool:
     def replies(app: App, message: type) -> set[int | None]:
         return set(map(app.id_of, reply_types(message)))
 
-    return all(
-        (heir := new.results.get(name)) is not None
-        and heir.method.kind == route.method.kind
+    return not old.results_lost_in(new) and all(
+        (heir := new.results[name]).method.kind == route.method.kind
         and replies(old, route.message) <= replies(new, heir.message)
         and all(map(is_kept, (route.message, *reply_types(route.message))))
         for name, route in old.results.items()

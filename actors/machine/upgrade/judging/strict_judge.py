@@ -306,7 +306,7 @@ class StrictJudge:
         )
 
     def _unawaited_effects(self) -> Iterator[str]:
-        gone = self.old.results.keys() - self.new.results.keys()
+        gone = self.old.results_lost_in(self.new)
         timers = timers_with(self.state, {EFFECT} if gone else ())
         counts = Counter(
             (timer.actor_type, decode_effect(timer.body).message_id) for timer in timers

@@ -1,12 +1,14 @@
 """What a machine makes of merged and reverted code, from cluster version 12 on and before it."""
 
+from contextlib import suppress
+
 import pytest
 from samples.accounts import account, errors, migration, refusal, started
 from samples.releases import release, strict  # noqa: F401 (fixtures)
 
-from leftfold import App, DefinitionError, Folded
+from leftfold import App, DefinitionError, Folded, Rejected
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.testing import CommandFailed, UpgradeRefused
+from leftfold.testing import AppWarning, CommandFailed, UpgradeRefused
 
 # ruff: noqa: F811 (tests take those fixtures)
 RUN = '(after_rollback="run")'
@@ -125,6 +127,49 @@ def test_a_function_starts_an_effect_of_an_actor_that_does_not_name_it(strict):
     assert not fold.effects
     with pytest.raises(CommandFailed, match="has no @on_result"):
         Folded(old.app, rules=11).ask(old.welcome("a"))
+
+
+MAILING = """
+    @command
+    def mail(self) -> None:
+        self.context.start(Mail("a"))
+
+    @on_result
+    def mailed(self, mail: "Mail", result: None | GaveUp) -> None:
+        raise Rejected("not now")
+"""
+SILENT = "    @command\n    def mail(self) -> None: ..."
+
+
+@pytest.mark.parametrize("options", ["", "strict_releases=True"])
+@pytest.mark.parametrize("rules", [6, 8, 9, 10, 11, 12])
+def test_a_function_does_not_stand_in_for_a_method_that_awaits_a_result(release, rules, options):
+    old, new = (
+        release(WELCOME + account(body=body), options=options) for body in (MAILING, SILENT)
+    )
+    fold = started(old, rules=rules)
+    fold.at(old.Account, "a").mail()
+    with pytest.raises(UpgradeRefused, match="method"):
+        offer(fold, new, rules)
+
+
+@pytest.mark.filterwarnings("ignore::leftfold.testing.AppWarning")
+def test_nor_does_it_take_a_dropped_result_in_an_older_log(strict):
+    old, new = (strict(WELCOME + account(body=body)) for body in (MAILING, SILENT))
+    fold = started(old, rules=11)
+    fold.at(old.Account, "a").mail()
+    fold.finish(old.Mail("a"), None)
+    offer(fold, new, 11)
+    with suppress(Rejected):
+        fold.retry_dropped()
+    assert len(fold.dropped) == 1
+
+
+def test_a_reverted_rename_is_not_met_with_another_rename(release):
+    source = account(body="    @command\n    def pay(self, %s = 0) -> None: ...")
+    fold = started(release(source % "price: Annotated[int, Was('cents')]"))
+    with pytest.warns(AppWarning, match=r'W206.*Keep price with Was\("cents"\)'):
+        fold.upgrade(release(source % "cents: int").app)
 
 
 def test_namesakes_are_told_apart_by_their_modules(strict):
