@@ -88,6 +88,7 @@ ELSEWHERE = {
 NOT_RUN = {
     r"ARCHITECTURE: ": "a diagram and a list, not code",
     r"inspection: The median of": "sample output, which is made of timings",
+    r"latency: ": "the same",
     r"debugging: A replica does not stop": "sample output of a replica with a breakpoint",
     r"README: make test": "it is this suite",
     r"CONTRIBUTING: make (sanitize|fuzz)": "each compiles all of the C; .ci/run runs the first",
