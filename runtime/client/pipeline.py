@@ -131,8 +131,9 @@ class Pipeline(SessionCore):
 
     @property
     def is_settled(self) -> bool:
-        """Whether the session is open, and every command has an outcome."""
-        return self.opened and self.dead is None and not self._commands
+        """Whether the session is open, and every command of a caller has an outcome."""
+        commands = list(self._commands.values())  # A copy, since any thread may ask.
+        return self.opened and self.dead is None and all(each.filler for each in commands)
 
     @property
     def held(self) -> bool:

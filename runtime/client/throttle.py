@@ -35,6 +35,7 @@ class Throttle:
     limit: int = field(default=UNLIMITED, init=False)
     """How many requests may be in flight."""
     _service_s: float = field(default=0.0, init=False)
+    _others_s: float = field(default=0.0, init=False)
     _waited_s: float = field(default=0.0, init=False)
     _noticed_s: float = field(default=-inf, init=False)
     _period_began_s: float = field(default=0.0, init=False)
@@ -43,6 +44,7 @@ class Throttle:
     def take(self, notice: Queued, now_s: float, replies: int) -> None:
         """Take a notice. `replies` counts all that the client has ever received."""
         self._service_s = notice.service_ms / 1000
+        self._others_s = notice.others_ms / 1000
         self._waited_s = min(max(notice.waited_ms / 1000, QUEUE_S), notice.overloaded_ms / 1000)
         self._noticed_s = now_s
         if notice.is_paused or not self.is_active:
@@ -57,7 +59,9 @@ class Throttle:
         period_s, elapsed_s = self._service_s + QUEUE_S, now_s - self._period_began_s
         if elapsed_s < period_s:
             return
-        answered = round((replies - self._replies_before) * period_s / elapsed_s)
+        # After another session's dear request, this one has a turn of the same length to fill.
+        ahead_s = period_s + self._others_s
+        answered = round((replies - self._replies_before) * ahead_s / elapsed_s)
         if now_s - self._noticed_s < QUEUE_S:
             self.limit = max(answered, 1)
         elif answered:
@@ -67,7 +71,7 @@ class Throttle:
     @property
     def recall_s(self) -> float:
         """A request that is not admitted this long before its deadline may be answered too late."""
-        return SAFETY_FACTOR * self._service_s + SLACK_S
+        return SAFETY_FACTOR * (self._service_s - self._others_s) + SLACK_S
 
     @property
     def send_s(self) -> float:

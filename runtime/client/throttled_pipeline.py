@@ -99,21 +99,29 @@ class ThrottledPipeline(Pipeline):
     def _fail_late_commands(self, now_s: float) -> None:
         cutoff_s = self._cutoff_s(now_s, self._commands, self._backlog)
         cutoff_s = max(cutoff_s, self.missed_deadline_s)
-        late = [
-            request
-            for request in self._commands.values()
-            if request.deadline_s <= cutoff_s and self._is_held_back(request)
-        ]
+        late = self._late_numbered(cutoff_s)
         for request in late + self._late_in(self._backlog, 0 if late else self.room, cutoff_s):
             self.missed_deadline_s = max(self.missed_deadline_s, request.deadline_s)
             if request.number:  # First, so that no interrupt lets a failed command be sent.
                 self._commands[request.number] = filler(request.number)
             request.settle(None, overloaded(is_query=False))
 
+    def _late_numbered(self, cutoff_s: float) -> list[Request]:
+        """The late commands that are held back, in order. Those of one `ask_many` share a deadline,
+        and none of them may fail while a later one may still run."""
+        late: list[Request] = []
+        unsure_deadlines_s = set[float]()
+        for command in reversed(self._commands.values()):
+            if command.deadline_s > cutoff_s or command.deadline_s in unsure_deadlines_s:
+                continue
+            if command.in_flight or not _may_fail(command):
+                unsure_deadlines_s.add(command.deadline_s)
+            elif self._is_held_back(command):
+                late.append(command)
+        return late[::-1]
+
     def _is_held_back(self, command: Request) -> bool:
-        """Whether it is in no log, and is not simply about to be sent for the first time."""
-        if command.in_flight or not _may_fail(command):
-            return False
+        """Whether it is not simply about to be sent for the first time."""
         is_missed = command.deadline_s <= self.missed_deadline_s
         return is_missed or self.room <= 0 or bool(command.reason or self._returned)
 
@@ -160,8 +168,8 @@ class ThrottledPipeline(Pipeline):
     def _take_reply(self, reply: frames.Reply) -> None:
         if (command := self._commands.get(reply.request)) is not None:
             self._filler_replies += command.filler
-            if command.deadline_s <= self.missed_deadline_s:
-                self._next_pace_s = 0.0  # It may have come back as out of order.
+            if self._returned or command.deadline_s <= self.missed_deadline_s:
+                self._next_pace_s = 0.0  # Late commands must fail before they are sent again.
         super()._take_reply(reply)
 
 

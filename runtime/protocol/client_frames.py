@@ -73,7 +73,7 @@ UNSUBSCRIBE = Struct("<IHH16sQ")
 ROSTER = Struct("<IHHQQQ")
 SECRET = Struct("<IHH8s32s")
 PROGRESS = Struct("<IHHQII")
-QUEUED = Struct("<IHH16sIII4x")
+QUEUED = Struct("<IHH16sIIII")
 RECALL = Struct("<IHH16sQQ")
 
 Position: TypeAlias = tuple[int, int, int]
@@ -242,6 +242,8 @@ class Queued:
     """How long the leader has had more requests than it can serve; 0 during a pause."""
     is_paused: bool
     """Whether nothing is being served, as during a migration."""
+    others_ms: int = 0
+    """The part of `service_ms` that only the dearer requests of other sessions need."""
 
 
 @define
@@ -391,8 +393,8 @@ def decode(frame: bytes) -> Frame:
         case SlotType.PROGRESS:
             return Progress(PROGRESS.unpack_from(frame)[3:])
         case SlotType.QUEUED:
-            _, _, _, session, waited_ms, service_ms, overloaded_ms = QUEUED.unpack_from(frame)
-            return Queued(session, waited_ms, service_ms, overloaded_ms, bool(tag & 1))
+            session, waited_ms, service_ms, overloaded_ms, others_ms = QUEUED.unpack_from(frame)[3:]
+            return Queued(session, waited_ms, service_ms, overloaded_ms, bool(tag & 1), others_ms)
         case SlotType.REFUSED:
             _, _, _, session, request = REFUSED.unpack_from(frame)
             hint = frame[REFUSED.size :].decode(errors="replace")

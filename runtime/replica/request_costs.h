@@ -17,6 +17,9 @@
 #define REQUEST_KINDS 2048
 #define OWN_REQUEST_KINDS 256
 
+/* A request that costs more than this is dear: admission keeps its time apart from that of others. */
+#define DEAR_REQUEST_NS 50000000
+
 /* The system requests that do a client's work (actors/system_messages/). A test compares them. */
 enum wrapper_request {
     WRAPPER_IMPORT_MESSAGE = 11,

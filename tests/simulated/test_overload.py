@@ -11,7 +11,15 @@ from campaign_length import fresh_seeds, in_campaign, rounds
 from simulated_cluster import CLIENTS, MS, Cluster, build_of
 from simulated_cluster.crowd import OVERLOADED, SALE, SERVED, SOURCE, UNKNOWN, Crowd, Desk
 
-from leftfold import Disconnected, Overloaded, QueryOverloaded, TimedOut, Unknown
+from leftfold import (
+    Disconnected,
+    DiskFull,
+    MemoryFull,
+    Overloaded,
+    QueryOverloaded,
+    TimedOut,
+    Unknown,
+)
 from leftfold.runtime.client import session_renewal
 from leftfold.runtime.consensus.admission import headroom
 from leftfold.runtime.protocol import client_frames as frames
@@ -135,6 +143,19 @@ def test_clients_share_time_rather_than_calls(alone):
     assert time_s(alone, cheap.ask_many([(0, Desk.greet(MS))] * 2000)) == pytest.approx(4, rel=0.25)
 
 
+def test_a_client_with_dear_calls_does_not_shut_out_cheap_ones(alone):
+    crowd, other = Crowd(alone, MS), alone.open_client()
+
+    async def keep_busy():
+        while True:
+            await other.ask(0, Desk.greet(900 * MS))
+
+    alone.spawn(keep_busy())
+    alone.complete(crowd.arrive(0.02, 12))
+    outcomes = crowd.outcomes(alone.now_s - 6)
+    assert outcomes[SERVED] > 0.9 * outcomes.total()
+
+
 def test_calls_outlast_a_single_pause(alone, any_clients):
     crowd = Crowd(alone, 5 * MS, deadline_s=5)
     arriving = alone.spawn(crowd.arrive(0.5, 8))
@@ -173,6 +194,19 @@ def test_cancelled_queries_do_not_run(alone):
     for query in queries:
         query.cancel()
     assert time_s(alone, client.ask(0, Desk.greet())) < 0.5
+
+
+@pytest.mark.parametrize("error", [DiskFull, MemoryFull])
+def test_commands_do_not_wait_in_line_for_a_refusal(alone, error):
+    client = alone.open_client()
+    alone.complete(client.ask_many(sales(5, 40 * MS)))
+    if error is DiskFull:
+        alone[1].disk.is_nearly_full = True
+    else:
+        alone[1].consensus.memory.refusal = "Memory is full."
+    alone.run(5)
+    outcomes = alone.complete(client.ask_many(sales(1000, 40 * MS), deadline_s=2))
+    assert set(map(type, outcomes)) == {error}
 
 
 def test_a_stop_does_not_wait_for_the_queue(alone, any_clients):

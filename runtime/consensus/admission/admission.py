@@ -12,6 +12,7 @@ milliseconds, which is soon enough because logic has work for longer than that.
 
 import secrets
 from collections import deque
+from statistics import median_low
 from typing import TYPE_CHECKING
 
 from attrs import define, field
@@ -38,7 +39,7 @@ DRAIN_NS = NS_PER_S
 """A replica that is stopping serves its queue for this long, and then refuses the rest."""
 QUEUE_RINGS = 4
 """The queue holds this many times as much as `apply`. Beyond that, connections are not read."""
-COMMIT_SAMPLES = 4
+COMMIT_SAMPLES = 5
 SERVICE_SAMPLES = 40
 UNLIMITED_NS = 1 << 62
 MILLISECONDS_MAX = (1 << 32) - 1
@@ -72,6 +73,7 @@ class Admission:
     """(index, time of the proposal) of the entry whose commit is being timed."""
     _commits_ns: deque[int] = field(factory=lambda: deque([0], COMMIT_SAMPLES), init=False)
     _services_ns: deque[int] = field(factory=lambda: deque([0], SERVICE_SAMPLES), init=False)
+    _dear_costs_ns: deque[int] = field(factory=lambda: deque([0], SERVICE_SAMPLES), init=False)
 
     def __attrs_post_init__(self) -> None:
         table = ffi.NULL if self.costs is None else self.costs.table
@@ -112,7 +114,8 @@ class Admission:
             self._overloaded_ns = max(0, self._overloaded_ns - (now_ns - self._served_ns))
             self._began_ns = self._served_ns = now_ns
             self.wake_ns = now_ns + POLL_NS_MIN
-            self.ahead.slowest_ns = 0  # Until now, nobody was watching for the ends of batches.
+            # Until now, nobody was watching for the ends of batches.
+            self.ahead.slowest_ns = self.ahead.dearest_ns = 0
         self._serve_queue(split, now_ns, refuses_all=refuses_all)
 
     def _serve_queue(self, split: "CData", now_ns: int, *, refuses_all: bool) -> None:
@@ -136,6 +139,11 @@ class Admission:
         if not self.is_queueing:
             self.wake_ns, self._timed_entry = 0, None
 
+    def refused(self, now_ns: int) -> None:
+        """Commands were refused after all. They take none of logic's time, so more may follow now."""
+        if self.is_queueing:
+            self.wake_ns = now_ns
+
     def admitted(self, body: bytes, queries: bytes, now_ns: int) -> None:
         """These commands become the next entry, and these queries go to logic."""
         if self.costs is None:
@@ -157,8 +165,8 @@ class Admission:
 
     @property
     def _commit_ns(self) -> int:
-        """The least of the samples, since one slow sync must not let a flood into the log."""
-        return max(self._round_trip_ns, min(self._commits_ns))
+        """A median, since one slow sync must not let a flood into the log."""
+        return max(self._round_trip_ns, median_low(self._commits_ns))
 
     def _time_commit(self, now_ns: int) -> None:
         if self._timed_entry is not None and self._timed_entry[0] <= self.feed.feedable:
@@ -175,10 +183,12 @@ class Admission:
         if now_ns >= self._next_notices_ns:
             self._next_notices_ns = now_ns + NOTICES_NS
             self._services_ns.append(self.ahead.slowest_ns)
-            self.ahead.slowest_ns = 0
+            self._dear_costs_ns.append(self.ahead.dearest_ns)
+            self.ahead.slowest_ns = self.ahead.dearest_ns = 0
+            dear_ms = max(self._dear_costs_ns) // NS_PER_MS
             service_ms = max(self.ahead.budget_ns, *self._services_ns) // NS_PER_MS
             overloaded_ms = min(self._overloaded_ns // NS_PER_MS, MILLISECONDS_MAX)
-            fields = service_ms, 0 if is_paused else overloaded_ms, is_paused
+            fields = service_ms, 0 if is_paused else overloaded_ms, is_paused, dear_ms
             notice, rest = ffi.new("struct queue_notice *", fields), self._output + size
             size += lib.fair_queue_notices(self._queue, notice, rest, room - size, now_ns)
         if size:
@@ -192,6 +202,7 @@ class Admission:
         if now_ns - self._served_ns >= CALM_NS:
             self._overloaded_ns = 0
             self._services_ns.clear()
+            self._dear_costs_ns.clear()
         is_overloaded = self._overloaded_ns >= SUSTAINED_NS
         self.headroom.poll(now_ns, self._commit_ns, is_overloaded=is_overloaded)
         counters = self.counters.counters

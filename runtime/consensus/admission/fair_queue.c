@@ -30,6 +30,7 @@ struct session_queue {
     struct session_queue *next_in_bucket, *next_in_turn;
     struct request_list requests;
     uint64_t queries;
+    uint32_t dearest_kind; /* of its requests since it began to wait */
     int64_t credit_ns, next_notice_ns;
 };
 
@@ -156,6 +157,17 @@ static void refuse_oldest_query(struct fair_queue *queue, struct session_queue *
     refuse(queue, session, previous, REFUSED_NOT_READY);
 }
 
+static int64_t mean_ns(const struct fair_queue *queue, uint32_t kind)
+{
+    return (int64_t)request_costs_read(&queue->costs->kinds[kind].mean_ns);
+}
+
+static void note_kind(const struct fair_queue *queue, struct session_queue *session, uint32_t kind)
+{
+    if (mean_ns(queue, kind) > mean_ns(queue, session->dearest_kind))
+        session->dearest_kind = kind;
+}
+
 /* Returns 0 if there is no room. */
 static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size, int64_t now_ns)
 {
@@ -177,9 +189,11 @@ static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size,
         *link = session;
         memcpy(session->id, slot + WIRE_SESSION_OFFSET, SESSION_BYTES);
         session->credit_ns = QUANTUM_NS;
+        session->dearest_kind = request->kind;
         queue->bytes += sizeof *session;
         line_up(queue, session);
     }
+    note_kind(queue, session, request->kind);
     if (wire_type(slot) == WIRE_QUERY && ++session->queries > SESSION_QUERIES_MAX)
         refuse_oldest_query(queue, session);
     return 1;
@@ -235,7 +249,7 @@ int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t 
 /* What a session must have earned before this request leaves. A guess is not held against it. */
 static int64_t charge_ns(const struct fair_queue *queue, uint32_t kind, int64_t cost_ns)
 {
-    if (!request_costs_read(&queue->costs->kinds[kind].mean_ns))
+    if (!mean_ns(queue, kind))
         return QUANTUM_NS;
     return cost_ns < CHARGE_NS_MAX ? cost_ns : CHARGE_NS_MAX;
 }
@@ -270,6 +284,9 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t 
             end_turn(queue, turns);
             continue;
         }
+        int goes_alone = cost_ns > DEAR_REQUEST_NS && cost_ns > room_ns && !joined;
+        if (goes_alone && (split->body_count || split->queries_count))
+            return 1;
         if (!wire_split_slot(split, request->slot, wire_padded(wire_length(request->slot))))
             return 1;
         room_ns -= cost_ns;
@@ -298,8 +315,8 @@ uint64_t fair_queue_refusals(struct fair_queue *queue, uint8_t *to, uint64_t roo
     return bytes;
 }
 
-static uint64_t tell_sessions(const struct session_list *turns, const struct queue_notice *notice, uint8_t *to,
-                              uint64_t room, int64_t now_ns)
+static uint64_t tell_sessions(const struct fair_queue *queue, const struct session_list *turns,
+                              const struct queue_notice *notice, uint8_t *to, uint64_t room, int64_t now_ns)
 {
     uint64_t bytes = 0;
     for (struct session_queue *session = turns->first; session && room - bytes >= WIRE_QUEUED_BYTES;
@@ -308,9 +325,14 @@ static uint64_t tell_sessions(const struct session_list *turns, const struct que
         if (waited_ns < NOTICE_AFTER_NS || now_ns < session->next_notice_ns)
             continue;
         session->next_notice_ns = now_ns + NOTICE_EVERY_NS;
+        note_kind(queue, session, session->requests.first->kind); /* It may have been measured meanwhile. */
+        int64_t cost_ns = request_cost_ns(queue->costs, session->dearest_kind, now_ns);
+        uint32_t own_ms = cost_ns > DEAR_REQUEST_NS ? (uint32_t)(cost_ns / NS_PER_MS) : 0;
+        uint32_t others_ms = notice->dear_ms > own_ms ? notice->dear_ms - own_ms : 0;
+        uint32_t service_ms = notice->service_ms + own_ms + others_ms;
         wire_header(to + bytes, WIRE_QUEUED_BYTES, WIRE_QUEUED, (uint16_t)notice->is_paused);
         memcpy(to + bytes + WIRE_SESSION_OFFSET, session->id, SESSION_BYTES);
-        uint32_t times_ms[4] = {(uint32_t)(waited_ns / NS_PER_MS), notice->service_ms, notice->overloaded_ms};
+        uint32_t times_ms[4] = {(uint32_t)(waited_ns / NS_PER_MS), service_ms, notice->overloaded_ms, others_ms};
         memcpy(to + bytes + WIRE_SESSION_OFFSET + SESSION_BYTES, times_ms, sizeof times_ms);
         bytes += WIRE_QUEUED_BYTES;
     }
@@ -320,6 +342,6 @@ static uint64_t tell_sessions(const struct session_list *turns, const struct que
 uint64_t fair_queue_notices(struct fair_queue *queue, const struct queue_notice *notice, uint8_t *to,
                             uint64_t room, int64_t now_ns)
 {
-    uint64_t bytes = tell_sessions(&queue->own, notice, to, room, now_ns);
-    return bytes + tell_sessions(&queue->clients, notice, to + bytes, room - bytes, now_ns);
+    uint64_t bytes = tell_sessions(queue, &queue->own, notice, to, room, now_ns);
+    return bytes + tell_sessions(queue, &queue->clients, notice, to + bytes, room - bytes, now_ns);
 }

@@ -33,8 +33,9 @@ struct fair_queue {
     struct request_list refused;
 };
 
-/* The fields that all QUEUED slots of one moment share (`Queued` in runtime/protocol/client_frames.py). */
-struct queue_notice { uint32_t service_ms, overloaded_ms, is_paused; };
+/* The fields that all QUEUED slots of one moment share (`Queued` in runtime/protocol/client_frames.py).
+ * Here, `service_ms` leaves out the cost of dear requests, which is `dear_ms`. */
+struct queue_notice { uint32_t service_ms, overloaded_ms, is_paused, dear_ms; };
 
 /* NULL if there is no memory. */
 struct fair_queue *fair_queue_new(const struct request_costs *costs, uint64_t bytes_max, uint64_t seed);
@@ -42,7 +43,8 @@ void fair_queue_free(struct fair_queue *queue);
 
 /* Like wire_split_ingress, but queue the clients' requests and act on each RECALL. It stops before a DRAIN. */
 int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t now_ns);
-/* Add requests to the split until they have used up `room_ns`. Returns 1 if the split is full first. */
+/* Add requests to the split until they have used up `room_ns`. Returns 1 if the next one needs another
+ * split: this one is full, or that request is dear, and would hold up the others' replies. */
 int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t room_ns, int64_t now_ns);
 
 /* These two write slots for the gateway, as far as there is room, and return their size. */

@@ -174,7 +174,8 @@ class Ingress:
             if not count_max:
                 self.send.has_room(2 * refusal.slot_bytes)
                 return None
-        fill = partial(admission.split, now_ns=now_ns, refuses_all=refuses_all or not queries.leads)
+        takes_no_command = refusal is not None and not is_selective
+        fill = partial(admission.split, now_ns=now_ns, refuses_all=takes_no_command)
         has_room, was_queueing = self.admin_replies.room, admission.is_queueing
         split = self.splitter.take(
             self.ring, entry_room, query_room, count_max, fill=fill, controls=has_room
@@ -183,6 +184,7 @@ class Ingress:
             self.ring.want(0)
         if split.count and refusal is not None:
             self._refuse_commands(split, refusal, is_selective=is_selective)
+            admission.refused(now_ns)
         if split.queries and refusal is not None and refuses_all:
             count = sum(1 for _ in slots.slots_of(memoryview(split.queries)))
             queries.refuse(refusal, split.queries, count)

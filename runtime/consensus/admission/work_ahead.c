@@ -14,6 +14,8 @@ void work_add(struct work *work, const struct request_costs *costs, const uint8_
             cost_ns = request_cost_ns(costs, kind, now_ns);
         last_kind = kind;
         work->count++;
+        if (cost_ns > DEAR_REQUEST_NS)
+            work->dear_ns += cost_ns;
         if (wire_type(run + at) == WIRE_QUERY) {
             work->queries_ns += cost_ns;
             work->query_bytes += size;
@@ -45,6 +47,7 @@ static void finish(struct work_ahead *ahead, struct admitted_batches *lane, uint
         int64_t taken_ns = now_ns - batch->since_ns, taken_ns_max = overdue_after_ns(ahead, batch);
         if (taken_ns > taken_ns_max)
             taken_ns = taken_ns_max;
+        taken_ns -= batch->dear_ns;
         if (taken_ns > ahead->slowest_ns)
             ahead->slowest_ns = taken_ns;
         ahead->cost_ns -= batch->cost_ns;
@@ -63,6 +66,8 @@ int64_t work_ahead_room_ns(struct work_ahead *ahead, int64_t now_ns)
     const struct admitted_batch *running = oldest(ahead);
     if (!running)
         return ahead->budget_ns;
+    if (running->dear_ns > ahead->dearest_ns)
+        ahead->dearest_ns = running->dear_ns;
     /* Counting the part that has run lets the next entry commit before a dear handler ends. */
     int64_t done_ns = now_ns - ahead->advanced_ns;
     return ahead->budget_ns - ahead->cost_ns + (done_ns < running->cost_ns ? done_ns : running->cost_ns);
@@ -77,13 +82,14 @@ int work_ahead_fits(struct work_ahead *ahead, const struct wire_split *split, st
     return !cost_ns || cost_ns <= room_ns || (work->count == 1 && room_ns > 0);
 }
 
-static void append(struct admitted_batches *lane, uint64_t end, int64_t cost_ns, int64_t now_ns)
+static void append(struct admitted_batches *lane, uint64_t end, int64_t cost_ns, int64_t dear_ns, int64_t now_ns)
 {
     if (lane->count < AHEAD_BATCHES)
         lane->batches[(lane->first + lane->count++) % AHEAD_BATCHES] = (struct admitted_batch){.since_ns = now_ns};
     struct admitted_batch *newest = &lane->batches[(lane->first + lane->count - 1) % AHEAD_BATCHES];
     newest->end = end;
     newest->cost_ns += cost_ns;
+    newest->dear_ns += dear_ns;
 }
 
 void work_ahead_add(struct work_ahead *ahead, const struct work *work, uint64_t index, int64_t now_ns)
@@ -93,9 +99,9 @@ void work_ahead_add(struct work_ahead *ahead, const struct work *work, uint64_t 
     ahead->cost_ns += work->commands_ns + work->queries_ns;
     ahead->query_bytes += work->query_bytes;
     if (work->commands_ns)
-        append(&ahead->commands, index, work->commands_ns, now_ns);
+        append(&ahead->commands, index, work->commands_ns, work->dear_ns, now_ns);
     if (work->queries_ns)
-        append(&ahead->queries, ahead->query_bytes, work->queries_ns, now_ns);
+        append(&ahead->queries, ahead->query_bytes, work->queries_ns, work->dear_ns, now_ns);
 }
 
 int work_ahead_is_paused(const struct work_ahead *ahead, int64_t now_ns)

@@ -103,6 +103,7 @@ class FollowerLoop:
         return (
             not consensus.lifecycle.draining
             and not consensus.rings.no_room
+            and not consensus.ingress.admission.is_queueing
             and consensus.skips.are_told
             and consensus.snapshots.wanted is None
             and not consensus.admin_replies.waiting

@@ -12,15 +12,15 @@ static uint64_t peers_slots;
 
 static uint32_t make_frame(uint8_t *at)
 {
-    static const uint16_t types[] = {2, 3, 3, 3, 4, 5, 6, 6, 7, 8, 50};
+    static const uint16_t types[] = {2, 3, 3, 3, 4, 5, 6, 6, 7, 8, WIRE_RECALL, 50};
     uint16_t type = draw(300) ? types[draw(sizeof types / sizeof *types)] : 1;
     uint32_t key = type == 6 && draw(2) ? 0 : (uint32_t)draw(40); /* no key: all events of the type */
     uint32_t length = type == 1 || type == 7 ? 32 : type == 8 ? 16 : type == 6 ? 56 + key
-                      : type == 2 || type == 4 ? 40 : 40 + key + (uint32_t)draw(100);
+                      : type == 2 || type == 4 || type == WIRE_RECALL ? 40 : 40 + key + (uint32_t)draw(100);
     memset(at, 0, length);
     for (uint32_t i = 8; i < length; i++)
         at[i] = (uint8_t)draw(256);
-    wire_header(at, length, type, 1);
+    wire_header(at, length, type, type == WIRE_PING && draw(2) ? WIRE_READS_QUEUED : 1);
     if (type == 1) {
         memset(at + 8, 0, 16);
         memcpy(at + 24, "leftfold", 8);
@@ -47,9 +47,9 @@ static uint32_t make_frame(uint8_t *at)
 
 static uint64_t make_answer(uint8_t *at)
 {
-    static const uint16_t types[] = {17, 17, 17, 18, 19, 19, 20, 21, 22, 41, 54};
+    static const uint16_t types[] = {17, 17, 17, 18, 19, 19, 20, 21, 22, WIRE_QUEUED, 41, 54};
     uint16_t type = types[draw(sizeof types / sizeof *types)];
-    uint32_t length = 48 + (uint32_t)draw(200);
+    uint32_t length = type == WIRE_QUEUED ? WIRE_QUEUED_BYTES : 48 + (uint32_t)draw(200);
     memset(at, 0, wire_padded(length));
     wire_header(at, length, type, (uint16_t)draw(2));
     if (type == 19) {

@@ -44,9 +44,10 @@ static void send_frames(int number)
         length = 32;
     }
     for (uint64_t frames = draw(6); frames > 0; frames--) {
-        uint32_t size = 40 + (uint32_t)draw(200);
+        uint16_t type = draw(5) ? WIRE_COMMAND : draw(4) ? WIRE_QUERY : WIRE_RECALL;
+        uint32_t size = type == WIRE_RECALL ? WIRE_RECALL_BYTES : 40 + (uint32_t)draw(200);
         uint8_t *at = bytes + length;
-        wire_header(at, size, draw(5) ? WIRE_COMMAND : WIRE_QUERY, 1);
+        wire_header(at, size, type, 1);
         at[8] = (uint8_t)(1 + draw(60));
         at[24] = (uint8_t)(1 + draw(8));
         if (draw(2000) == 0)
@@ -90,12 +91,12 @@ static void step_clients(struct gateway *gateway, uint64_t now_ns)
 static void answer(struct ring_end *to, int for_send)
 {
     static const uint16_t answers[] = {WIRE_REPLY, WIRE_REPLY, WIRE_ANSWER, WIRE_EVENT, WIRE_EVENTS_LOST};
-    static const uint16_t sent[] = {WIRE_REFUSED, WIRE_RAFT_MESSAGE, WIRE_REFUSED, WIRE_PEERS, WIRE_REFUSED};
+    static const uint16_t sent[] = {WIRE_REFUSED, WIRE_RAFT_MESSAGE, WIRE_REFUSED, WIRE_PEERS, WIRE_QUEUED};
     uint8_t run[8192] = {0};
     uint64_t bytes = 0;
     for (uint64_t slots = 1 + draw(12); slots > 0; slots--) {
-        uint32_t length = 48 + (uint32_t)draw(500);
         uint16_t type = (for_send ? sent : answers)[draw(5)];
+        uint32_t length = type == WIRE_QUEUED ? WIRE_QUEUED_BYTES : 48 + (uint32_t)draw(500);
         wire_header(run + bytes, length, type, 0);
         if (type != WIRE_EVENT) {
             run[bytes + 8] = (uint8_t)(1 + draw(60));

@@ -61,6 +61,8 @@ static void client(void)
     uint8_t slot[700] = {0};
     uint32_t length = WIRE_COMMAND_BYTES + (uint32_t)draw(draw(2) ? 600 : 30);
     wire_header(slot, length, draw(4) ? WIRE_COMMAND : draw(100) ? WIRE_QUERY : WIRE_CONTROL, 1);
+    if (draw(50) == 0)
+        wire_header(slot, length = WIRE_RECALL_BYTES, WIRE_RECALL, WIRE_COMMAND);
     ring_write(others[INGRESS], slot, wire_padded(length));
 }
 

@@ -15,6 +15,7 @@ from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol.answer_parts import split
 
 SESSION = b"s" * 16
+STEP_S = 0.2
 IDS = folded().machine.state.ids
 CODEC = Codec(ids=IDS)
 FILTER = EventFilter.of(Account, None)
@@ -25,20 +26,27 @@ class WaitingClient:
     """A session that has subscribed to events, and has submitted each of the sample's messages."""
 
     def __init__(self):
-        self.decoder = frames.Decoder()
+        self.decoder, self.now_s = frames.Decoder(), 0
         self.session = Session(SESSION)
         self.session.connected(frames.decode(WELCOME))
         self.requests = [
             CODEC.request(key, message, app.is_query(type(message))) for key, message in MESSAGES
         ]
         for request in self.requests:
+            request.deadline_s = 3 * STEP_S
             self.session.submit(request)
         self.subscription = self.session.subscribe(ACTOR_TYPE, b"", frames.BEFORE_ALL, lambda: None)
 
     def exchange(self, data):
         """Receive these bytes, and return those to send."""
         for frame in self.decoder.remaining(data, self.session.take):
-            self.session.receive(frame)
+            if isinstance(frame, frames.Queued):
+                self.session.take_queued(frame, self.now_s)
+            else:
+                self.session.receive(frame)
+        self.now_s += STEP_S
+        if self.session.throttle.is_active:
+            self.session.pace(self.now_s)
         return self.session.outgoing()
 
 
@@ -62,10 +70,12 @@ def seeds():
     opened = answers[0]
     yield opened + split(reply(SESSION, 1, bytes(152), lib.WIRE_ANSWER), 80)
     yield opened + frames.Roster(2, 1, 300, {1: "", 2: "127.0.0.1:1"}).encode(200)
+    queued = frames.QUEUED.pack(frames.QUEUED.size, lib.WIRE_QUEUED, 0, SESSION, 60, 50, 900, 0)
     for kind in (lib.WIRE_COMMAND, lib.WIRE_QUERY):
-        for reason in range(1, 8):
+        for reason in range(1, 9):
             header = (frames.REFUSED.size, lib.WIRE_REFUSED, kind << 8 | reason)
             yield opened + frames.REFUSED.pack(*header, SESSION, 1)
+            yield opened + queued + frames.REFUSED.pack(*header, SESSION, 1)
 
 
 def checker():

@@ -20,17 +20,18 @@ from leftfold.runtime.protocol.member_proof import KEY_BYTES, NONCE_BYTES, Membe
 
 TOKEN = "the-token-of-the-fuzzer"
 NO_FIELDS = b"\x80"
+FOR_CONSENSUS = (lib.WIRE_CONTROL, lib.WIRE_RECALL)
 
 
 class Logic(Fold):
-    """A machine that is not sent the control requests, which are for consensus."""
+    """A machine that is not sent the control requests and recalls, which are for consensus."""
 
     def answer(self, slots):
-        return super().answer([slot for slot in slots if slot[4] != lib.WIRE_CONTROL])
+        return super().answer([slot for slot in slots if slot[4] not in FOR_CONSENSUS])
 
 
 def seeds():
-    greeting = frames.greeting(token=TOKEN)
+    greeting = frames.greeting(token=TOKEN, reads_queued=True)
     yield greeting + b"".join(requests for requests, _ in conversation())
     opening = greeting + frames.open_session(SESSION, b"ann")
     yield opening + ping(1) + frames.close_session(SESSION)
@@ -43,6 +44,8 @@ def seeds():
     subscribe = frames.subscribe(SESSION, 1, None, 1, b"k", caller=b"ann")
     yield opening + subscribe + frames.unsubscribe(SESSION, 1)
     yield opening + frames.query(8, SESSION, 1, b"k", NO_FIELDS, caller=b"ann")
+    for kind in (lib.WIRE_COMMAND, lib.WIRE_QUERY):
+        yield opening + frames.recall(kind, SESSION, 1)
     for number in REQUESTS:
         command = frames.command(SYSTEM, SESSION, 1, 1, b"", NO_FIELDS, number)
         yield opening + command + frames.query(SYSTEM, SESSION, 1, b"", NO_FIELDS, number)

@@ -344,7 +344,9 @@ def test_a_client_outwaits_an_overload_but_not_a_standstill(is_paused: bool) -> 
     clients = SocketlessRespClients(cache)
     client = clients.connect()
     clients.send(client, requests("INCR k"))
-    notice = QUEUED.pack(QUEUED.size, SlotType.QUEUED, is_paused, clients.slots[0][8:24], 0, 0, 0)
+    notice = QUEUED.pack(
+        QUEUED.size, SlotType.QUEUED, is_paused, clients.slots[0][8:24], 0, 0, 0, 0
+    )
     for _ in range(2):
         clients.now_ns += 20 * 10**9
         lib.gateway_deliver(clients.handle, notice, len(notice), clients.now_ns)

@@ -1,0 +1,49 @@
+"""What a session may give up after a recall, and what that leaves behind. No sockets."""
+
+from leftfold import Overloaded
+from leftfold.actors.protocol.slot_layout import SlotType
+from leftfold.runtime.client.refusals import OVERLOADED
+from leftfold.runtime.client.request import Request
+from leftfold.runtime.client.session import Session
+from leftfold.runtime.protocol import client_frames as frames
+
+WELCOME = frames.Welcome(1, bytes(16), 65536, 16, 1)
+
+
+class Recalled:
+    """A session that has just recalled two commands with one deadline, as those of a list have."""
+
+    def __init__(self):
+        self.session, self.errors = Session(), []
+        self.session.connected(WELCOME)
+        self.session.receive(frames.Reply(0, self.session.id, 0, 1, 0, 0, bytes(8)))
+        for _ in range(2):
+            command = Request(7, b"k", b"", lambda _, error: self.errors.append(type(error)))
+            command.deadline_s = 1.1
+            self.session.submit(command)
+        self.session.outgoing()
+        self.session.take_queued(frames.Queued(self.session.id, 900, 50, 900, False), 1)
+        self.session.pace(1)
+        assert self.session.outgoing() == frames.recall(SlotType.COMMAND, self.session.id, 1)
+
+    def refuse(self, number):
+        session = self.session
+        session.receive(frames.Refused(OVERLOADED, SlotType.COMMAND, session.id, number, ""))
+        session.pace(1)
+
+
+def test_no_command_of_a_list_fails_while_a_later_one_may_still_run():
+    client = Recalled()
+    client.refuse(1)
+    client.session.disconnected()
+    client.session.pace(1.05)
+    assert client.errors == []
+
+
+def test_a_session_can_be_closed_as_soon_as_its_commands_are_given_up():
+    client = Recalled()
+    client.refuse(1)
+    assert not client.session.is_settled
+    client.refuse(2)
+    assert client.errors == [Overloaded, Overloaded]
+    assert client.session.is_settled
