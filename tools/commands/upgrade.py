@@ -141,8 +141,9 @@ def upgrade(
         result = _check(check, directory, last, sample, schema, json=json)
         passes = result.is_safe if allow_differences else result.passes
         return 0 if passes else 1
-    addresses = find_cluster(directory, address).addresses(changes=back or now)
-    failure = "" if wait is None else wait_for_build(addresses, build_named(wait), timeout)
+    cluster = find_cluster(directory, address)
+    failure = "" if wait is None else wait_for_build(cluster, build_named(wait), timeout)
+    addresses = cluster.addresses(changes=back or now)
     leader, members = find_leader(addresses)
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):

@@ -6,7 +6,8 @@ early if the cluster has refused the build or rolled it back.
 
 import sys
 import time
-from contextlib import redirect_stdout
+from contextlib import redirect_stderr, redirect_stdout
+from io import StringIO
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ from ...runtime.builds.build_loader import BuildLoader
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
-from ..replicas.admin_client import Address
+from ..replicas.find_cluster import Target
 from ..replicas.find_leader import find_leader
 from ..replicas.token_refusals import BadToken
 from ..terminal.progress_bar import waiting
@@ -31,17 +32,24 @@ def build_named(text: str) -> Build:
     return Build.read(loader.offered.names)
 
 
-def wait_for_build(addresses: list[Address], build: Build, timeout_s: float) -> str:
+def wait_for_build(cluster: Target, build: Build, timeout_s: float) -> str:
     """Return why the build is not active, or an empty string once it is. Raises OperatorError if
     there is still no leader at the end."""
     deadline = time.monotonic() + timeout_s
+    has_warned = False
     with waiting(f"waiting for build {build}"):
         while True:
             try:
+                # A replica that is still starting has not recorded its address yet.
+                with redirect_stderr(StringIO()):  # It would name that address each time.
+                    addresses = cluster.addresses()
                 _, members = find_leader(addresses)
             except OperatorError as error:
                 if isinstance(error, BadToken) or time.monotonic() >= deadline:
                     raise
+                if not has_warned:
+                    print(f"leftfold: Waiting for the cluster. {error}", file=sys.stderr)
+                    has_warned = True
             else:
                 obstacle, is_final = obstacle_to(build, members)
                 if is_final or time.monotonic() >= deadline:

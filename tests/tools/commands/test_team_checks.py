@@ -1,7 +1,10 @@
 """What `schema check`, `upgrade --check` and `upgrade --wait` tell a team."""
 
 import json
+import time
+from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from imported_modules import imports_undone
@@ -18,6 +21,7 @@ from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.testing import UpgradeRefused, import_release
 from leftfold.tools.cli import call
+from leftfold.tools.commands import upgrade_wait
 from leftfold.tools.commands.upgrade_wait import obstacle_to
 
 APP = "stays:app"
@@ -283,3 +287,18 @@ def test_a_pipeline_waits_for_its_own_build(tmp_path):
         code, refused = upgrade("--wait")
         assert (code, refused["is_active"]) == (1, False)
         assert upgrade("--wait", report["build"])[0] == 0
+
+
+@pytest.mark.campaign
+def test_a_wait_may_begin_before_the_replica(tmp_path, monkeypatch, capsys):
+    save(account(), "build='first'")
+    with ExitStack() as stack:
+
+        def start_at_the_first_pause(seconds):
+            monkeypatch.setattr(upgrade_wait, "time", time)
+            stack.enter_context(replica(tmp_path / "data", APP, app_directory=tmp_path))
+
+        clock = SimpleNamespace(monotonic=time.monotonic, sleep=start_at_the_first_pause)
+        monkeypatch.setattr(upgrade_wait, "time", clock)
+        assert call(["upgrade", "--wait", "first", "--dir", "data", "--timeout", "100"]) == 0
+    assert "Waiting for the cluster. No replica runs in data" in capsys.readouterr().err
