@@ -6,6 +6,9 @@
 The Containerfile runs both steps. The first reads only the declarations, so that a change of code does
 not repeat it. The second installs the project's own packages as editable, so that each module exists
 once. TOOLS is a folder for uv, which stays out of the image.
+
+A requirements.txt overrides the other files, and the project is then not built. It may have been
+exported with extras, or for a project that cannot be built without its git history.
 """
 
 import os
@@ -42,21 +45,22 @@ def install_libraries(tools: Path) -> None:
     if obstacle := obstacle_to_installing():
         raise SystemExit(obstacle)
     tools.mkdir(exist_ok=True)
-    if UV_LOCK.exists():
+    if REQUIREMENTS.exists():
+        _pip("--requirement", str(REQUIREMENTS))
+    elif UV_LOCK.exists():
         _pip("--target", str(tools), UV)
         _sync(tools, "--no-install-local")
-    elif REQUIREMENTS.exists():
-        _pip("--requirement", str(REQUIREMENTS))
     elif dependencies := _declared().get("project", {}).get("dependencies"):
         _pip(*dependencies)
 
 
 def install_code(tools: Path) -> None:
     """The second step."""
-    if UV_LOCK.exists():
-        _sync(tools)
-    elif "build-system" in _declared():
-        _pip("--editable", ".")
+    if not REQUIREMENTS.exists():
+        if UV_LOCK.exists():
+            _sync(tools)
+        elif "build-system" in _declared():
+            _pip("--editable", ".")
     if Path("src").is_dir():  # A project need not be a package to have this layout.
         Path(sysconfig.get_path("purelib"), "project-src.pth").write_text(f"{Path.cwd() / 'src'}\n")
 

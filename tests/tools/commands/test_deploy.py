@@ -307,6 +307,17 @@ def test_a_project_with_npm_keeps_its_wheels_where_no_build_removes_them(capsys)
     assert "LEFTFOLD=wheels\n" in generated(capsys, "compose bank:app")["files"]["Containerfile"]
 
 
+@pytest.mark.parametrize(("pinned", "python"), [("# Ours\n3.12.4\n", "3.12"), ("system", "3.13")])
+def test_each_stage_of_an_image_has_the_python_of_the_project(capsys, pinned, python):
+    Path(".python-version").write_text(pinned)
+    assert (
+        generated(capsys, "compose bank:app")["files"]["Containerfile"].count(
+            f"FROM python:{python}"
+        )
+        == 3
+    )
+
+
 LETTERS = """
 from leftfold import Actor, App, Effect, GaveUp, effect, on_result
 print("An app may print.")

@@ -34,10 +34,12 @@ def install(tmp_path, monkeypatch):
         ({"pyproject.toml": "[tool.ruff]"}, []),
         ({"pyproject.toml": PROJECT + "[build-system]"}, ["holidays", "--editable ."]),
         ({"pyproject.toml": PROJECT, "poetry.lock": "", "requirements.txt": ""}, ["--requirement"]),
+        ({"uv.lock": "", "requirements.txt": ""}, ["--requirement"]),
+        ({"pyproject.toml": "[build-system]", "requirements.txt": ""}, ["--requirement"]),
         ({"pyproject.toml": PROJECT, "uv.lock": ""}, ["uv>=", "--no-install-local", "--frozen"]),
     ],
 )
-def test_the_most_exact_declaration_counts(install, files, expected):
+def test_one_declaration_counts(install, files, expected):
     for words, command in zip(expected, install(files), strict=True):
         assert words in command
 
