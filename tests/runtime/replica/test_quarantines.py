@@ -88,3 +88,14 @@ def test_a_flood_is_reported_once_a_second_and_names_the_newest(bank: Bank) -> N
     assert len(lines) == NAMED_MAX + 1
     assert lines[-1] == f"{2 * NAMED_MAX} more actors are quarantined."
     assert list(quarantine_lines(None)) == []
+
+
+def test_a_new_difference_also_names_the_code_that_it_settles_on(bank: Bank) -> None:
+    bank.break_one("alice")
+    bank.poll()
+    (report,) = bank.reports
+    report["newest"][0]["code"] = "A108"
+    assert next(quarantine_lines(report, new=True)).endswith(
+        "(A107 once all have the leader's state, A108 until then)"
+    )
+    assert next(quarantine_lines(report)).endswith("(A108)")

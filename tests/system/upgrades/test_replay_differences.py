@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from imported_modules import imports_undone
 from processes.cluster import cluster
+from processes.command import NO_BYTECODE, leftfold
 from processes.replica import RunningReplica, refusal, replica, wait_until
 from samples.app_sources import write
 
@@ -107,6 +108,19 @@ def test_a_changed_library_stops_a_replica_until_it_is_reverted_or_accepted(tmp_
         wait_until(lambda: running.events("snapshot"), "the accepted state is kept")
     with replica(data, APP, app_directory=sources) as running:
         assert total(running, buy(0)) == 121
+
+
+@pytest.mark.campaign
+def test_a_pipeline_that_allows_differences_fails_for_such_a_library(tmp_path, buy) -> None:
+    data, sources = tmp_path / "replica", install(tmp_path / "app", 119)
+    with replica(data, APP, app_directory=sources) as running:
+        assert total(running, buy(10)) == total(running, buy(0)) == 11
+
+    check = "upgrade", "--check", APP, "--dir", data, "--allow-differences"
+    for percent, exit_code in (118, 0), (121, 1):  # The first rounds to the same total.
+        done = leftfold(*check, cwd=install(tmp_path / "app", percent), variables=NO_BYTECODE)
+        assert done.returncode == exit_code, done.stdout + done.stderr
+        assert f"tax_tables 119 is now {percent}" in " ".join(done.stdout.split())
 
 
 def ends_with_a_digest(directory: Path) -> bool:
