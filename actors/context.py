@@ -26,9 +26,9 @@ from . import _native
 from .access.private_events import AUDIENCE_BYTES_MAX, encode_audience
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
-from .codec.integers import encode_64_bits
+from .codec.integers import encode_64_bits, encode_only_fields
 from .codec.message_codec import codec_for
-from .codec.subclasses import has_open_records
+from .codec.records import may_hold_open_records
 from .determinism.secure_random import SecureRandom
 from .effect import Effect, named_key, patience_ns
 from .errors import (
@@ -678,7 +678,7 @@ class Context:
         except ValueError as error:
             raise Undecodable(f"{name} has a wrong value: {error}") from error
         if self._rules.outgoing_values_declared:
-            body = self._encode_body(decoded)
+            body = self._encode_decoded(decoded)
             self._check_size(message, body, OUTSIDE_BYTES_MAX)
         return route, body
 
@@ -750,11 +750,12 @@ class Context:
         after its handler, where nothing would refuse a default that is random."""
         if not self._checks_outgoing:
             return self._encode_body(message)
-        if (codec := codec_for(type(message))) and (body := codec.encode(message)):
+        converts = failure is Undecodable and self._rules.outgoing_values_declared
+        codec = codec_for(type(message))
+        if codec and (body := (codec.encode_declared if converts else codec.encode)(message)):
             return body  # C writes no wrong value.
         body, shape = self._encode_body(message), self._message_shapes.get(type(message))
-        converts = failure is Undecodable and self._rules.outgoing_values_declared
-        may_hold_more = converts and has_open_records(type(message))
+        may_hold_more = converts and may_hold_open_records(type(message))
         if shape is not None and not may_hold_more and shape.fits(message):
             return body
         try:
@@ -763,7 +764,13 @@ class Context:
             raise
         except Exception as error:
             raise failure(f"{type(message).__qualname__} has a wrong value: {error}") from error
-        return self._encode_body(decoded) if converts else body
+        return self._encode_decoded(decoded) if converts else body
+
+    def _encode_decoded(self, message: object) -> bytes:
+        """Decoding has run the hooks, which may have set attributes that are not fields."""
+        if may_hold_open_records(type(message)):
+            return encode_only_fields(message)
+        return self._encode_body(message)
 
     def _check_constraints(self, message: object) -> None:
         check = checker_under(self._rules, type(message))

@@ -49,6 +49,10 @@ class Guard:
         """What the function returns, as a collection."""
         return _as_collection(self.allow(actor) if self.takes_actor else self.allow())
 
+    def listed(self, actor: object) -> Container[object]:
+        """The same, for several lookups."""
+        return _as_container(self.names(actor))
+
     def lists(self, actor: object, caller: str) -> bool:
         """Whether the function names the caller."""
         return is_among(caller, self.names(actor))
@@ -64,10 +68,13 @@ def _as_collection(names: Any) -> Iterable[object]:
     return cast(Iterable[object], names)
 
 
+def _as_container(names: Iterable[object]) -> Container[object]:
+    return cast(Container[object], names) if isinstance(names, Container) else list(names)
+
+
 def is_among(caller: str, returned: object) -> bool:
     """Whether an `allow` function has named the caller. A dict, a set or a Table is not scanned."""
-    names = _as_collection(returned)
-    listed = cast(Container[object], names) if isinstance(names, Container) else list(names)
+    listed = _as_container(_as_collection(returned))
     for kind in NAMES:
         with suppress(ValueError, TypeError, OverflowError):  # A Table has one type of key.
             if str(name := kind(caller)) == caller and name in listed:

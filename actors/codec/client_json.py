@@ -7,12 +7,20 @@ import msgspec
 
 from .former_names import all_names, renamer_for
 from .json_values import encode_json, to_plain
+from .records import may_hold_open_records
+
+
+def encode_part(value: object, message: type | None) -> bytes:
+    """The JSON of a value that was made from a message of this class. Records show only fields."""
+    if message is not None and may_hold_open_records(message):
+        return msgspec.json.encode(to_plain(value))
+    return encode_json(value)
 
 
 def encode_for_clients(value: object, message: type | None) -> bytes:
     """The JSON of a message of this class, or of the value that this box carries."""
     if message is None or (renamer := renamer_for(message)) is None:
-        return encode_json(value)
+        return encode_part(value, message)
     if "__boxed__" in vars(message):
         plain = renamer.renamed({"value": to_plain(value)}, all_names)["value"]
     else:

@@ -70,7 +70,7 @@ encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_fr
 def encode(value: object) -> bytes:
     """Encode a value as msgpack."""
     if Renamer.is_needed:
-        value = _with_oldest_names(value)
+        value = _with_oldest_names(value, _encode)
     if RUNNING_ENTRY.sorts_sets:
         return _native.with_sorted_sets(_encode, value)
     if TaggedUnion.exists:
@@ -86,7 +86,18 @@ def encode_sorted(value: object) -> bytes:
     return _native.with_sorted_sets(encode, value)
 
 
-def _with_oldest_names(value: object) -> object:
+def encode_only_fields(value: object) -> bytes:
+    """As `encode_sorted`, without the other attributes of open records (records.py). It is slower."""
+    return _native.with_sorted_sets(_encode_by_field, _with_oldest_names(value, _encode_by_field))
+
+
+def _encode_by_field(value: object) -> bytes:
+    out = bytearray()
+    _write(tagged(value), out)
+    return bytes(out)
+
+
+def _with_oldest_names(value: object, write: Callable[[object], bytes]) -> object:
     """Replace a message that has renamed fields with its plain values (former_names.py)."""
     cls = type(value)
     if not vars(cls).get("__has_former_names__") or "__message_id__" not in vars(cls):
@@ -95,7 +106,7 @@ def _with_oldest_names(value: object) -> object:
     if renamer is None and RUNNING_ENTRY.rules.values_compared:
         return value  # Only the fields of a NamedTuple were renamed, and those have no name here.
     assert renamer is not None
-    body = _native.with_sorted_sets(_encode, value)
+    body = _native.with_sorted_sets(write, value)
     return renamer.renamed(decode_any(body), oldest_name)
 
 

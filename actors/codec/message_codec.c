@@ -142,14 +142,16 @@ size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size
 
 /* Writing */
 
-size_t codec_encode_within(const struct message_codec *codec, PyObject *message, uint8_t *text, size_t capacity)
+size_t codec_encode_within(const struct message_codec *codec, PyObject *message, uint8_t *text, size_t capacity,
+                           enum integers integers)
 {
     uint8_t *at = text;
     const uint8_t *end = text + capacity;
     *at++ = (uint8_t)(0x80 | codec->count);
     for (size_t field_at = 0; field_at < codec->count; field_at++) {
         const struct codec_field *field = &codec->fields[field_at];
-        if (!write_name(&at, end, field) || !write_field_value(&at, end, codec, field_at, *field_address(message, field)))
+        if (!write_name(&at, end, field) ||
+            !write_field_value(&at, end, codec, field_at, *field_address(message, field), integers))
             return 0;
     }
     return (size_t)(at - text);
@@ -303,7 +305,7 @@ static PyObject *decode_all(PyObject *self, PyObject *payload)
     return list || PyErr_Occurred() ? list : Py_NewRef(Py_None);
 }
 
-static PyObject *encode(PyObject *self, PyObject *message)
+static PyObject *body_of(PyObject *self, PyObject *message, enum integers integers)
 {
     struct message_codec *codec = (struct message_codec *)self;
     uint8_t text[CODEC_REPLY_BYTES];
@@ -313,8 +315,18 @@ static PyObject *encode(PyObject *self, PyObject *message)
     }
     if (!has_slots(self))
         return NULL;
-    size_t length = codec_encode_within(codec, message, text, sizeof text);
+    size_t length = codec_encode_within(codec, message, text, sizeof text, integers);
     return length ? bytes_from(text, length) : Py_NewRef(Py_None);
+}
+
+static PyObject *encode(PyObject *self, PyObject *message)
+{
+    return body_of(self, message, AS_GIVEN);
+}
+
+static PyObject *encode_declared(PyObject *self, PyObject *message)
+{
+    return body_of(self, message, AS_DECLARED);
 }
 
 static PyObject *check(PyObject *self, PyObject *actor)
@@ -377,6 +389,7 @@ static PyMethodDef methods[] = {
     {"decode", decode, METH_O, "The message with this body; None: it is left to msgspec."},
     {"decode_all", decode_all, METH_O, "The instances in this array; None: it is left to msgspec."},
     {"encode", encode, METH_O, "The body of a message; None: it is left to msgspec."},
+    {"encode_declared", encode_declared, METH_O, "As `encode`, but an integer becomes the declared float or Decimal."},
     {"check", check, METH_O, "Raise if a field of this actor holds what a snapshot cannot keep."},
     {NULL, NULL, 0, NULL},
 };

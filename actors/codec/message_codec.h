@@ -19,6 +19,9 @@ enum form {
     FORM_PLAIN, FORM_DECIMAL, FORM_ENUM, FORM_TEXT, FORM_MOMENT, FORM_RECORD, FORM_DICT, FORM_TUPLE, FORM_SEQUENCE, FORM_LIST,
 };
 
+/* How to write an integer in a field for a float or a Decimal: as msgspec does, or as the value that it is decoded to. */
+enum integers { AS_GIVEN, AS_DECLARED };
+
 struct typed_field {
     PyObject *name;
     PyObject *owned; /* everything below points into this */
@@ -81,12 +84,14 @@ PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, s
 size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
                     unsigned int key_kind, uint64_t hashes[CODEC_FIELDS_MAX]);
 /* Write the body of a message of this class. Returns its length, or 0 to leave it to msgspec. Sets no exception.
- * What it writes is the declared form of the message, so nothing need check or convert it. */
-size_t codec_encode_within(const struct message_codec *codec, PyObject *message, uint8_t *text, size_t capacity);
+ * What it writes has only declared fields and can be decoded again, so nothing need check it. */
+size_t codec_encode_within(const struct message_codec *codec, PyObject *message, uint8_t *text, size_t capacity,
+                           enum integers integers);
 
-static inline size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES])
+static inline size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES],
+                                  enum integers integers)
 {
-    return codec_encode_within(codec, message, text, CODEC_TEXT_BYTES);
+    return codec_encode_within(codec, message, text, CODEC_TEXT_BYTES, integers);
 }
 
 /* Check that the fields of an actor hold what a snapshot can keep. An integer in a field for floats becomes a float, as

@@ -22,7 +22,7 @@ from .. import _native
 from ..table import dict_hint
 from .field_types import BY_NAME
 from .former_names import former_names_of
-from .records import field_names, is_record
+from .records import field_names, is_record, slots_of
 
 KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
 TABLE_DEPTH_MAX = 3
@@ -216,19 +216,15 @@ def _is_passive_record(cls: Any) -> bool:
         all(getattr(cls, name) is getattr(object, name) for name in ("__new__", "__getattribute__"))
         and not any(hasattr(cls, name) for name in (*HOOKS, "__post_init__", "__del__"))
         and not any(name.startswith("_") for name in field_names(cls))
-        and {*_slots_of(cls)} <= {*field_names(cls), "__weakref__", "__dict__"}
+        and {*slots_of(cls)} <= {*field_names(cls), "__weakref__", "__dict__"}
     )
-
-
-def _slots_of(cls: type) -> list[str]:
-    return [name for base in cls.__mro__ for name in vars(base).get("__slots__", ())]
 
 
 def _is_dict_entry(cls: type, name: str) -> bool:
     """Whether the field is in an instance's `__dict__`, and behind no property."""
     attribute = cast(object, getattr_static(cls, name, None))
     is_direct = type(attribute) is _native.TrackedAttribute or not hasattr(attribute, "__set__")
-    return is_direct and name not in _slots_of(cls)
+    return is_direct and name not in slots_of(cls)
 
 
 @cache

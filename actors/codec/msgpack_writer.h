@@ -148,18 +148,20 @@ static inline int write_name(uint8_t **at, const uint8_t *end, const struct code
 }
 
 /* typed_values.c */
-int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct typed_field *field, PyObject *value);
+int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct typed_field *field, PyObject *value,
+                enum integers integers);
 int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *list,
-               unsigned int lists);
-int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *value);
+               unsigned int lists, enum integers integers);
+int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *value,
+                enum integers integers);
 
 /* A value of the codec's field with this number, nested in this many lists; NULL: it is not set. A value that may not fit
  * the field is unusual. */
 static inline int write_nested(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number,
-                               PyObject *value, unsigned int lists)
+                               PyObject *value, unsigned int lists, enum integers integers)
 {
     if (lists)
-        return write_list(at, end, codec, number, value, lists);
+        return write_list(at, end, codec, number, value, lists, integers);
     if (!value)
         return 0;
     const struct codec_field *field = &codec->fields[number];
@@ -167,12 +169,12 @@ static inline int write_nested(uint8_t **at, const uint8_t *end, const struct me
     if (kind & field->holds)
         return write_of_kind(at, end, value, kind);
     if (!kind && field->form && Py_TYPE(value) == codec->typed[number].type)
-        return write_typed(at, end, field->form, &codec->typed[number], value);
-    return write_other(at, end, codec, number, value);
+        return write_typed(at, end, field->form, &codec->typed[number], value, integers);
+    return write_other(at, end, codec, number, value, integers);
 }
 
 static inline int write_field_value(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number,
-                                    PyObject *value)
+                                    PyObject *value, enum integers integers)
 {
-    return write_nested(at, end, codec, number, value, codec->fields[number].lists);
+    return write_nested(at, end, codec, number, value, codec->fields[number].lists, integers);
 }

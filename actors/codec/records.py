@@ -22,6 +22,25 @@ def field_names(cls: type) -> list[str]:
     return [field.name for field in fields]
 
 
+def slots_of(cls: type) -> list[str]:
+    """Those of a class and of its bases."""
+    return [name for base in cls.__mro__ for name in vars(base).get("__slots__", ())]
+
+
+def is_open(cls: type) -> bool:
+    """Whether msgspec may write more than this class's fields. Of an attrs instance, it writes every
+    public attribute, such as one that a hook has set, or a cached property."""
+    if not attrs.has(cls):
+        return False
+    others = {*slots_of(cls)} - {*field_names(cls)}
+    return cls.__dictoffset__ != 0 or any(not name.startswith("_") for name in others)
+
+
+def may_hold_open_records(message: type) -> bool:
+    """Whether a message class may be, or hold, one that `is_open` (fields/annotations.py)."""
+    return "__may_be_open__" in vars(message)
+
+
 @attrs.frozen
 class _InstanceDefault:
     """Stands in for a default on the class, and stores it in an instance that lacks the field."""

@@ -2,14 +2,10 @@
 
 from collections import deque
 from collections.abc import Iterator
-from functools import lru_cache
 from typing import Any, cast
-
-import attrs
 
 from ..app_warnings import warn_in_client
 from .integers import encode
-from .message_codec import CLASSES_MAX
 from .records import field_names, is_record
 from .unions import UNTOUCHED
 
@@ -20,14 +16,6 @@ def may_hold_subclasses(cls: type) -> bool:
         if type.__subclasses__(record):
             return True
     return False
-
-
-@lru_cache(CLASSES_MAX)
-def has_open_records(cls: type) -> bool:
-    """Whether this message declares an attrs class without slots. msgspec writes all attributes of
-    such an object, and not only its fields."""
-    records: list[type] = [cls, *vars(cls).get("__record_types__", ())]
-    return any(record.__dictoffset__ and attrs.has(record) for record in records)
 
 
 def subclasses_in(message: object) -> Iterator[tuple[type, type]]:

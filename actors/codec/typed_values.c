@@ -7,6 +7,8 @@
 #include "msgpack_writer.h"
 #include "shape.h"
 
+#include <stdio.h>
+
 static PyObject *utc, *name_tzinfo, *name_fold, *name_value;
 
 /* The last datetime that was written, and its bytes. It is in UTC and has no fold. It is usually `context.now`, which all
@@ -214,20 +216,21 @@ PyObject *read_typed(struct reader *reader, enum form form, const struct typed_f
 
 /* Writing */
 
-static int write_record(uint8_t **at, const uint8_t *end, const struct message_codec *codec, PyObject *record)
+static int write_record(uint8_t **at, const uint8_t *end, const struct message_codec *codec, PyObject *record,
+                        enum integers integers)
 {
     int done = write_number(at, end, (uint8_t)(0x80 | codec->count), 0, 0);
     for (size_t number = 0; done && number < codec->count; number++) {
         const struct codec_field *field = &codec->fields[number];
         PyObject *value = field->offset ? *field_address(record, field)
                                         : get_dict_field(record, codec->typed[number].name, (Py_ssize_t)number + 1);
-        done = write_name(at, end, field) && write_field_value(at, end, codec, number, value);
+        done = write_name(at, end, field) && write_field_value(at, end, codec, number, value, integers);
     }
     return done;
 }
 
 int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *list,
-               unsigned int lists)
+               unsigned int lists, enum integers integers)
 {
     if (!list || !PyList_Check(list))
         return 0;
@@ -235,43 +238,63 @@ int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *cod
     int done = count <= end - *at && write_array_head(at, end, (size_t)count);
     Py_INCREF(list); /* an allocation may run finalizers, which may replace or shorten it */
     for (Py_ssize_t item = 0; done && item < count; item++)
-        done = item < Py_SIZE(list) && write_nested(at, end, codec, number, PyList_GetItem(list, item), lists - 1);
+        done = item < Py_SIZE(list) && write_nested(at, end, codec, number, PyList_GetItem(list, item), lists - 1, integers);
     Py_DECREF(list);
     return done;
 }
 
 /* A key must have exactly its declared class: a member and its value are different keys with the same bytes. */
-static int write_dict(uint8_t **at, const uint8_t *end, const struct message_codec *parts, PyObject *dict)
+static int write_dict(uint8_t **at, const uint8_t *end, const struct message_codec *parts, PyObject *dict,
+                      enum integers integers)
 {
     Py_ssize_t left = PyDict_Size(dict);
     int done = left <= end - *at && write_map_head(at, end, (size_t)left);
     PyObject *key, *value;
     for (Py_ssize_t position = 0; done && PyDict_Next(dict, &position, &key, &value); left--) {
         Py_INCREF(value); /* an allocation may run finalizers, which may change the dict */
-        done = (!parts->fields[0].form || Py_TYPE(key) == parts->typed[0].type) && write_field_value(at, end, parts, 0, key) &&
-               write_field_value(at, end, parts, 1, value);
+        done = (!parts->fields[0].form || Py_TYPE(key) == parts->typed[0].type) &&
+               write_field_value(at, end, parts, 0, key, integers) &&
+               write_field_value(at, end, parts, 1, value, integers);
         Py_DECREF(value);
     }
     return done && !left;
 }
 
-static int write_tuple(uint8_t **at, const uint8_t *end, enum form form, const struct message_codec *parts, PyObject *tuple)
+static int write_tuple(uint8_t **at, const uint8_t *end, enum form form, const struct message_codec *parts, PyObject *tuple,
+                       enum integers integers)
 {
     size_t count = (size_t)Py_SIZE(tuple);
     int done = (form == FORM_SEQUENCE || count == parts->count) && write_array_head(at, end, count);
     for (size_t item = 0; done && item < count; item++)
-        done = write_field_value(at, end, parts, form == FORM_TUPLE ? item : 0, PyTuple_GetItem(tuple, (Py_ssize_t)item));
+        done = write_field_value(at, end, parts, form == FORM_TUPLE ? item : 0, PyTuple_GetItem(tuple, (Py_ssize_t)item),
+                                 integers);
     return done;
 }
 
-/* A value that is not of a class that its field holds, and yet has the bytes of one that is: a literal, the value of an
- * enum's member, or a container that is in the state. */
-int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *value)
+/* An integer as the float or the Decimal that this field decodes it to. */
+static int write_converted(uint8_t **at, const uint8_t *end, const struct codec_field *field, PyObject *integer)
+{
+    int overflow;
+    long long number = PyLong_AsLongLongAndOverflow(integer, &overflow);
+    if (overflow)
+        return 0;
+    if (field->form != FORM_DECIMAL)
+        return write_float(at, end, (double)number);
+    char text[sizeof "-9223372036854775808"];
+    return write_str(at, end, text, (size_t)snprintf(text, sizeof text, "%lld", number));
+}
+
+/* A value that is not of a class that its field holds, and yet is surely read back: a literal, the value of an enum's
+ * member, an integer for a float or a Decimal, or a container that is in the state. */
+int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *value,
+                enum integers integers)
 {
     const struct codec_field *field = &codec->fields[number];
     unsigned int kind = kind_of(value);
     if (!kind && field->form && is_tracked(value) && shape_of(value)->type == codec->typed[number].type)
-        return write_typed(at, end, field->form, &codec->typed[number], value);
+        return write_typed(at, end, field->form, &codec->typed[number], value, integers);
+    if (kind == HOLDS_INT && (field->holds & HOLDS_FLOAT || field->form == FORM_DECIMAL))
+        return integers == AS_DECLARED ? write_converted(at, end, field, value) : write_of_kind(at, end, value, kind);
     int fits = field->form == FORM_ENUM && kind & (HOLDS_INT | HOLDS_STR) && PyDict_Contains(codec->typed[number].read, value) == 1;
     return fits && write_of_kind(at, end, value, kind);
 }
@@ -308,20 +331,21 @@ static PyObject *timestamp_of(PyObject *moment, PyObject *write)
     return new_timestamp;
 }
 
-int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct typed_field *field, PyObject *value)
+int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct typed_field *field, PyObject *value,
+                enum integers integers)
 {
     PyObject *new_part = NULL;
     int done;
     Py_INCREF(value); /* an allocation may run finalizers, which may change its place */
     const struct message_codec *parts = (const struct message_codec *)field->read;
     if (form == FORM_RECORD) {
-        done = write_record(at, end, parts, value);
+        done = write_record(at, end, parts, value, integers);
     } else if (form == FORM_DICT) {
-        done = write_dict(at, end, parts, value);
+        done = write_dict(at, end, parts, value, integers);
     } else if (form == FORM_TUPLE || form == FORM_SEQUENCE) {
-        done = write_tuple(at, end, form, parts, value);
+        done = write_tuple(at, end, form, parts, value, integers);
     } else if (form == FORM_LIST) {
-        done = write_list(at, end, parts, 0, value, parts->fields[0].lists + 1);
+        done = write_list(at, end, parts, 0, value, parts->fields[0].lists + 1, integers);
     } else if (form == FORM_DECIMAL) {
         done = write_decimal(at, end, value);
     } else if (form == FORM_ENUM) {

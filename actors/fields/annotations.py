@@ -45,6 +45,7 @@ from ..codec.former_names import Renamer, Was, former_names_of
 from ..codec.records import (
     encode_private_fields,
     field_names,
+    is_open,
     is_record,
     store_defaults_in_instances,
 )
@@ -74,6 +75,8 @@ class Contents:
     has_union: bool = False
     has_set: bool = False
     has_deque: bool = False
+    hides_classes: bool = False
+    """Whether a NewType or a generic class leads to classes that are not among `classes`."""
     is_state: bool = True
 
 
@@ -103,6 +106,8 @@ def prepare_annotations(root: type) -> None:
         cast(Any, root).__record_types__ = records
     if divert_hooks((root, *records)):
         cast(Any, root).__has_computed__ = True
+    if any(map(is_open, fields)) or any(field.hides_classes for field in all_fields):
+        cast(Any, root).__may_be_open__ = True
     if any(map(former_names_of, fields)):
         cast(Any, root).__has_former_names__ = True
     if any(field.has_deque for field in all_fields):
@@ -302,6 +307,7 @@ def _rewrite(
         # Other such wrappers stay, since stored builds rely on how msgspec reads what is in them.
         return _rewrite(_wrapped_by(hint), where, contents, aliases, sample, notes)
     if origin is None and _wrapped_by(hint) is not None:
+        contents.hides_classes |= _leads_to_class(hint)
         return WrappedConstraints(_rewrite_fields).noted(hint)
     if isinstance(hint, typing.ForwardRef):
         # get_type_hints resolves every quoted name, except an alias that it is already expanding.
@@ -333,6 +339,7 @@ def _rewrite(
         return collection_hint(origin or hint, parts, notes, sample(), contents.is_state)
     if _has_fields(origin or hint):
         contents.classes += [] if origin else [hint]
+        contents.hides_classes |= origin is not None
         return hint
     contents.has_set |= (origin or hint) in (set, frozenset)
     if origin is None or origin is Literal:
@@ -371,6 +378,18 @@ def _rewrite_annotated(
     if is_collection(rewritten):  # It has taken over the limits, which msgspec would refuse here.
         notes = [note for note in notes if not isinstance(note, msgspec.Meta)]
     return cast(Any, Annotated)[(rewritten, *notes)] if notes else rewritten
+
+
+def _leads_to_class(hint: Any, aliases: tuple[Any, ...] = ()) -> bool:
+    """Whether a type mentions a class with fields. `aliases` are those being expanded."""
+    parts = [*get_args(hint)]
+    if (alias := alias_in(hint)) is not None and alias not in aliases:
+        parts, aliases = [*parts, alias.__value__], (*aliases, alias)
+    elif hasattr(hint, "__supertype__"):
+        parts.append(hint.__supertype__)
+    if _has_fields(get_origin(hint) or hint):
+        return True
+    return any(_leads_to_class(part, aliases) for part in parts)
 
 
 def _has_fields(cls: Any) -> bool:

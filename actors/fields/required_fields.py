@@ -3,7 +3,7 @@
 Until it does, such a field holds `UNSET`. That value fits no type, so it never outlives the command.
 """
 
-from collections.abc import Generator
+from collections.abc import Callable, Container, Generator
 from contextlib import contextmanager
 from datetime import UTC, date, datetime
 from typing import Any, NoReturn, cast
@@ -49,17 +49,33 @@ def required_fields(cls: type) -> list[str]:
 
 
 @contextmanager
-def without_unset_fields(actor: object) -> Generator[None]:
-    """Make reading a new actor's fields without a default raise AttributeError. No placeholder could
-    refuse a comparison with `is`."""
-    names = required_fields(type(actor))
-    for name in names:
-        object.__delattr__(actor, name)
+def without_unset_fields(
+    actor: object, callers: Callable[[], Container[object]]
+) -> Generator[None]:
+    """Make reading a new actor's fields without a default raise AttributeError, since no placeholder
+    could refuse a comparison with `is`.
+
+    A field stays if the guard returns it among its `callers`, as in `[doc.owner, "admin"]`. It names
+    nobody there, and the others must still be able to create the actor."""
+    placeholders = {name: Unset() for name in required_fields(type(actor))}
     try:
+        for name, placeholder in placeholders.items():
+            object.__setattr__(actor, name, placeholder)
+        listed = callers() if placeholders else ()
+        for name, placeholder in placeholders.items():
+            if not _is_among(placeholder, listed):
+                object.__delattr__(actor, name)
         yield
     finally:
-        for name in names:
+        for name in placeholders:
             object.__setattr__(actor, name, UNSET)
+
+
+def _is_among(placeholder: Unset, callers: Container[object]) -> bool:
+    try:
+        return placeholder in callers
+    except (TypeError, AttributeError):  # A Table has one type of key.
+        return False
 
 
 def check_fields_get_values(cls: type, is_created_explicitly: bool) -> None:

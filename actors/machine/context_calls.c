@@ -113,7 +113,7 @@ int find_output_fields(struct output_class *class, const char *const *fields)
 static PyObject *copy_by_encoding(const struct transaction *self, const struct message_codec *codec, PyObject *message)
 {
     uint8_t body[CODEC_TEXT_BYTES];
-    size_t length = codec_encode(codec, message, body);
+    size_t length = codec_encode(codec, message, body, AS_GIVEN);
     PyObject *new_copy = length && (Py_ssize_t)length <= self->message_bytes_max ? codec_decode(codec, body, length) : NULL;
     if (!new_copy)
         PyErr_Clear();
@@ -249,14 +249,14 @@ static const struct buffered_output *encode_event(struct transaction *self, PyOb
     size_t key_length = (size_t)Py_SIZE(key), head_bytes = sizeof(struct buffered_output) + key_length;
     /* An allocation may run a finalizer that emits, and so moves the buffer. */
     uint8_t body[CODEC_TEXT_BYTES];
-    size_t length = codec->has_forms ? codec_encode(codec, message, body) : 0;
+    size_t length = codec->has_forms ? codec_encode(codec, message, body, self->output_integers) : 0;
     uint8_t *room = fifo_room(&self->buffered, slot_padded(head_bytes + CODEC_TEXT_BYTES));
     if (!room)
         return NULL;
     if (codec->has_forms)
         memcpy(room + head_bytes, body, length);
     else
-        length = codec_encode(codec, message, room + head_bytes);
+        length = codec_encode(codec, message, room + head_bytes, self->output_integers);
     if (!length || (Py_ssize_t)length > self->message_bytes_max)
         return NULL;
     struct buffered_output *event = (struct buffered_output *)room;
@@ -352,7 +352,7 @@ static PyObject *event_output(struct transaction *self, PyObject *id, const stru
                               PyObject *to)
 {
     uint8_t body[CODEC_TEXT_BYTES], audience[CODEC_TEXT_BYTES];
-    size_t length = codec_encode(codec, message, body), audience_length = 0;
+    size_t length = codec_encode(codec, message, body, self->output_integers), audience_length = 0;
     if (to != Py_None)
         audience_length = encode_audience(to, audience);
     else if (self->current->emits_to_owner)
@@ -380,7 +380,7 @@ static PyObject *event_output(struct transaction *self, PyObject *id, const stru
 static PyObject *emit_to_listed(struct transaction *self, PyObject *id, const struct message_codec *codec, PyObject *message)
 {
     uint8_t body[CODEC_TEXT_BYTES];
-    Py_ssize_t length = (Py_ssize_t)codec_encode(codec, message, body);
+    Py_ssize_t length = (Py_ssize_t)codec_encode(codec, message, body, self->output_integers);
     if (!length || length > self->message_bytes_max)
         return call_context_method(self->context, "_emit", &message, 1, NULL);
     PyObject *key = *context_slot(self, self->key_at);

@@ -80,7 +80,7 @@ static int64_t later_by(int64_t time_ns, int64_t span_ns)
 static int add_effect_output(struct transaction *self, PyObject *pending)
 {
     uint8_t body[PENDING_BYTES];
-    size_t length = codec_encode_within(self->effects.pending, pending, body, sizeof body);
+    size_t length = codec_encode_within(self->effects.pending, pending, body, sizeof body, AS_GIVEN);
     int64_t id = next_timer_id(self);
     if (!length || id < 0) {
         PyErr_SetString(PyExc_AssertionError, "an effect was admitted, and cannot be stored");
@@ -106,7 +106,7 @@ static PyObject *start_simple(struct transaction *self, const struct simple_effe
         count_timers(self->timers.by_id) >= self->timers.timers_max)
         return NULL;
     uint8_t body[BODY_BYTES];
-    size_t length = codec_encode_within(simple->route->codec, effect, body, sizeof body);
+    size_t length = codec_encode_within(simple->route->codec, effect, body, sizeof body, self->output_integers);
     if (!length || (Py_ssize_t)length + ENVELOPE_BYTES > self->message_bytes_max)
         return NULL;
     if (!has_succeeded(codec_decode(simple->route->codec, body, length))) /* it finds the values of a wrong type */
@@ -213,7 +213,7 @@ static int answer_step(const struct step *step, const struct message_codec *code
         return 0;
     *field_address(new_reply, &codec->fields[0]) = Py_NewRef(value);
     uint8_t text[PENDING_BYTES + ENVELOPE_BYTES];
-    size_t length = codec_encode_within(codec, new_reply, text, sizeof text);
+    size_t length = codec_encode_within(codec, new_reply, text, sizeof text, AS_GIVEN);
     release_message_of(codec, new_reply);
     if (!length)
         PyErr_SetString(PyExc_AssertionError, "a worker's request has run, and its reply cannot be encoded");
@@ -224,7 +224,7 @@ static int answer_step(const struct step *step, const struct message_codec *code
 static int is_up_to_date(const struct step *step)
 {
     uint8_t body[BODY_BYTES];
-    size_t length = codec_encode_within(step->simple->route->codec, step->new_message, body, sizeof body);
+    size_t length = codec_encode_within(step->simple->route->codec, step->new_message, body, sizeof body, AS_GIVEN);
     PyObject *stored = field_of(step->new_pending, BODY);
     return (Py_ssize_t)length == Py_SIZE(stored) && memcmp(body, PyBytes_AsString(stored), length) == 0;
 }
@@ -259,7 +259,7 @@ static int lease(const struct step *step)
     if (!is_running)
         return 0;
     uint8_t body[PENDING_BYTES];
-    size_t length = codec_encode_within(effects->pending, pending, body, sizeof body);
+    size_t length = codec_encode_within(effects->pending, pending, body, sizeof body, AS_GIVEN);
     if (!length)
         return LEFT_TO_PYTHON; /* only a copy has changed */
     return begin_step(step, 0) && keep_effect(step, deadline_ns, body, length) &&

@@ -322,7 +322,7 @@ static int encode(struct command_loop *self, struct target *target, PyObject *re
     if (!encoded->id)
         return 1;
     if (target->reply_codec &&
-        (encoded->length = codec_encode_within(target->reply_codec, result, encoded->buffer, sizeof encoded->buffer)))
+        (encoded->length = codec_encode_within(target->reply_codec, result, encoded->buffer, sizeof encoded->buffer, AS_GIVEN)))
         return 1;
     Py_ssize_t length;
     encoded->new_text = PyObject_CallFunctionObjArgs(self->encode, result, NULL);

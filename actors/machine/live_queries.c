@@ -106,7 +106,7 @@ static PyObject *answer_with_report(const struct command_loop *self, const struc
         return NULL;
     uint8_t buffer[CODEC_REPLY_BYTES];
     const uint8_t *text = buffer;
-    Py_ssize_t length = (Py_ssize_t)codec_encode_within(self->live.report_codec, new_tracked, buffer, sizeof buffer);
+    Py_ssize_t length = (Py_ssize_t)codec_encode_within(self->live.report_codec, new_tracked, buffer, sizeof buffer, AS_GIVEN);
     PyObject *new_text = length ? NULL : PyObject_Vectorcall(self->live.encode, &new_tracked, 1, NULL);
     if (!length)
         text = new_text ? bytes_of(new_text, &length) : NULL;

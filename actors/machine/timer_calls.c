@@ -135,7 +135,7 @@ static PyObject *encode_new_timer(struct transaction *self, PyObject *id_and_cod
         return new_id;
     }
     uint8_t body[CODEC_TEXT_BYTES];
-    size_t length = codec_encode(codec, message, body);
+    size_t length = codec_encode(codec, message, body, self->output_integers);
     if (!length || (Py_ssize_t)length > self->message_bytes_max)
         return NULL;
     if (!codec->has_forms) /* as in `emit` */

@@ -129,6 +129,7 @@ class TransactionExecutor(Executor):
             send_depth_max=limits.send_depth_max // 2,
             is_strict=self._strict,
             covers_all_writes=self._rules.all_writes_undone,
+            converts_outputs=self._rules.outgoing_values_declared,
             hook_runs=HookRuns() if self._rules.hooks_keep_writes else None,
             timers=self._describe_timers(),
             effects=describe_effects(app, state.timers.effects, self._numbers),
@@ -219,22 +220,24 @@ class TransactionExecutor(Executor):
         created in it, so the function sees the defaults."""
         context, actor, is_query = self.context, target.actor, self.context._asking is not None
 
-        def lists_caller() -> bool:
+        def ask(question: Callable[..., Any], *arguments: object) -> Any:
             if not guard.takes_actor:
-                return guard.lists(None, caller)
+                return question(None, *arguments)
             instance = target.instances[key]
             if not isinstance(instance, _native.ActorBase):
-                return guard.lists(instance, caller)
+                return question(instance, *arguments)
             _native.set_key(instance, key)
-            return _native.call_as(instance, guard.lists, instance, caller)
+            return _native.call_as(instance, question, instance, *arguments)
 
+        lists_caller = partial(ask, guard.lists, caller)
         try:
             try:
                 self._transaction.begin(is_query)
                 if guard.takes_actor and key not in target.instances:
                     _native.create_actor(actor.cls, key)
                     if actor.is_created_explicitly and self._rules.unset_fields_hidden:
-                        with without_unset_fields(target.instances[key]):
+                        callers = partial(self._transaction.read, partial(ask, guard.listed))
+                        with without_unset_fields(target.instances[key], callers):
                             return self._transaction.read(lists_caller)
                 return self._transaction.read(lists_caller)
             finally:

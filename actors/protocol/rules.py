@@ -356,7 +356,7 @@ class Rules:
     it, and in a class that follows its base in a union."""
     unset_fields_hidden = Rule(12)
     """For a missing actor, an `allow` function that reads a field without a default refuses the
-    caller. Before, it could compare that field's placeholder, or list it among the callers."""
+    caller, unless it returns that field among the callers. Before, it could compare a placeholder."""
     past_migrations_return = Rule(12)
     """A migration that the active build lists in `past_migrations`, and that a release brings back,
     obeys `after_rollback`, and needs it if that release also takes a name off `removed`

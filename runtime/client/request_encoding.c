@@ -34,7 +34,7 @@ static struct span body_span(PyObject *route, PyObject *message, uint8_t buffer[
     PyObject *codec = PyTuple_GetItem(route, CODEC);
     if (!Py_IS_TYPE(codec, message_codec_type) || !Py_IS_TYPE(message, ((struct message_codec *)codec)->type))
         return (struct span){0};
-    size_t length = codec_encode((struct message_codec *)codec, message, buffer);
+    size_t length = codec_encode((struct message_codec *)codec, message, buffer, AS_GIVEN);
     return (struct span){length ? buffer : NULL, (Py_ssize_t)length};
 }
 

@@ -22,7 +22,7 @@ from attrs import Factory, define, field, frozen
 
 from ...actors.access.private_events import decode_audience
 from ...actors.app import App
-from ...actors.codec.client_json import encode_for_clients
+from ...actors.codec.client_json import encode_for_clients, encode_part
 from ...actors.codec.former_names import all_names, renamer_for
 from ...actors.codec.integers import decode_untyped
 from ...actors.codec.json_input import NESTING
@@ -201,7 +201,7 @@ class EventRecords:
             )
             if formatted is None:
                 return None
-            payload = value = encode_json(formatted)
+            payload = value = encode_part(formatted, app.messages[id])
             if isinstance(formatted, bytes | str):
                 payload = formatted if isinstance(formatted, bytes) else formatted.encode()
         callers = decode_audience(audience)

@@ -15,8 +15,9 @@ from ...actors.access import ANYONE, OWNER, USERS, class_guard
 from ...actors.access.private_events import encode_audience
 from ...actors.app import App
 from ...actors.codec.client_json import encode_for_clients
-from ...actors.codec.integers import encode_sorted
+from ...actors.codec.integers import encode_only_fields, encode_sorted
 from ...actors.codec.message_codec import codec_for
+from ...actors.codec.records import may_hold_open_records
 from ...actors.message import is_boxed
 from ...actors.protocol.rejection import details_in, without_details
 from ...actors.protocol.slot_layout import EVENT, HEADER, SlotType, Status
@@ -171,11 +172,12 @@ class Exposure:
         if id in self.app.messages and version == self.app.versions.get(id, 0):
             codec = codec_for(self.app.messages[id])
             message = codec and codec.decode(body)
-            if codec and message is not None and (declared := codec.encode(message)):
+            if codec and message is not None and (declared := codec.encode_declared(message)):
                 return declared
         value, cls = self.decode(id, version, body), self.app.messages[id]
+        encode = encode_only_fields if may_hold_open_records(cls) else encode_sorted
         try:
-            return encode_sorted(cls(value) if is_boxed(cls) else value)
+            return encode(cls(value) if is_boxed(cls) else value)
         except Exception as error:  # A hook or a default may have left any value in a field.
             raise Unreadable(self.name_of(id)) from error
 
@@ -204,7 +206,7 @@ class Exposure:
         """What follows a page's reply if its error is a subclass of `Rejected`; else nothing."""
         if (rejection := self.rejection(status, body)) is None:
             return b""
-        details = b"".join(map(encode_sorted, rejection))
+        details = b"".join(map(encode_only_fields, rejection))
         return HEADER.pack(HEADER.size + len(details), REJECTION, 0) + details
 
     def event_frame(self, event: EventFrame) -> bytes:

@@ -4,7 +4,8 @@ import pytest
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Folded, Forbidden, Rejected
-from leftfold.actors.codec.integers import encode
+from leftfold.actors.codec.integers import decoder, encode
+from leftfold.actors.codec.message_codec import codec_for
 
 # ruff: noqa: F811 (tests take that fixture)
 
@@ -89,6 +90,27 @@ def test_a_guard_that_compares_an_unset_field_refuses(release, comparison, stric
     fold.check_replay()
 
 
+@pytest.mark.parametrize("strict", [True, False])
+@pytest.mark.parametrize("collection", ["list", "set", "iter", "dict.fromkeys"])
+def test_a_guard_that_lists_an_unset_field_admits_the_others(release, collection, strict):
+    source = GUARDED.format(condition="True")
+    module = release(source.replace('["eve"]', f'{collection}([account.status, "eve"])'))
+    for rules in 11, 12:
+        fold = Folded(module.app, rules=rules, strict=strict)
+        with pytest.raises(Forbidden):
+            fold.at(module.Account, "a", caller="bob").create()
+        fold.at(module.Account, "a", caller="eve").create()
+        assert fold.actor(module.Account, "a").status == "public"
+        fold.check_replay()
+
+
+def test_listing_one_unset_field_does_not_show_another(release):
+    source = GUARDED.format(condition="account.is_open is not False").replace(" = True", "")
+    module = release(source.replace('["eve"]', '[account.status, "eve"]'))
+    with pytest.raises(Forbidden):
+        Folded(module.app).at(module.Account, "a", caller="eve").create()
+
+
 def test_a_guard_still_sees_the_defaults(release):
     module = release(GUARDED.format(condition="account.is_open"))
     fold = Folded(module.app)
@@ -97,19 +119,24 @@ def test_a_guard_still_sees_the_defaults(release):
 
 
 OUTGOING = """
-import attrs
+import attrs, typing
 
 @attrs.define(slots=False)
 class Profile:
     name: str
 
+    def __attrs_post_init__(self):
+        self.token = "SECRET"
+
+Who = {hint}
+
 @event
 class Joined:
-    who: Profile
+    who: Who
 
 @effect
 class Mail(Effect[None]):
-    who: Profile
+    who: Who
 
 class Account(Actor[str]):
     @command
@@ -121,13 +148,14 @@ class Account(Actor[str]):
         self.context.set_timer(Account.greet(who), after=timedelta(days=1))
 
     @timer
-    def greet(self, who: Profile) -> None: ...
+    def greet(self, who: Who) -> None: ...
 """
 
 
 @pytest.mark.parametrize("rules", [11, 12])
-def test_only_declared_fields_are_stored(release, rules):
-    module = release(OUTGOING)
+@pytest.mark.parametrize("hint", ["Profile", "typing.NewType('Who', Profile)"])
+def test_only_declared_fields_are_stored(release, hint, rules):
+    module = release(OUTGOING.format(hint=hint))
     fold = Folded(module.app, rules=rules, strict=False)
     fold.at(module.Account, "a").join()
     timers = fold.machine.state.timers.by_id.values()
@@ -166,3 +194,14 @@ def test_an_integer_is_stored_as_the_declared_number(release, hint, declared, st
         timers = fold.machine.state.timers.by_id.values()
         stored = [fold.log[-1].egress, *(timer.body for timer in timers)]
         assert [encode({"total": total}) in each for each in stored] == [True] * 3
+
+
+@pytest.mark.parametrize("number", ["float", "Decimal"])
+def test_c_converts_an_integer_as_decoding_does(release, number):
+    paid = release(NUMBERS.format(hint=f"dict[str, tuple[list[{number}], {number} | None]]")).Paid
+    codec = codec_for(paid)
+    for integer in 0, -1, 256, 2**53 + 1, 2**53 + 3, 2**63 - 1, -(2**63):
+        event = paid({"a": ([integer], integer)})
+        assert codec.encode(event) == encode(event)
+        assert codec.encode_declared(event) == encode(decoder(paid)(encode(event)))
+    assert codec.encode_declared(paid({"a": ([], 2**63)})) is None

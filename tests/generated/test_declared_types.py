@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 import pytest
 from campaign_length import fresh_seeds, rounds
-from generated_apps.imperfect_values import MARKER, SENT, WITH_PAID, Case, app_source
+from generated_apps.imperfect_values import MARKER, OPEN_VALUES, SENT, WITH_PAID, Case, app_source
 from generated_apps.web_clients import fetch
 from processes.command import leftfold
 from processes.replica import DEADLINE_S, replica
@@ -180,7 +180,8 @@ def check_outward(world, case):
         "call": world.call(actor, "show"),
     }
     assert outcomes == dict.fromkeys(outcomes, declared), case.source()
-    expected = world.value(case.outward.around("Profile('ann')", "value"))
+    record = OPEN_VALUES.get(case.declared, "Profile('ann')")
+    expected = world.value(case.outward.around(record, "value"))
     for client in world.client, world.fold:
         assert client.at(world.value(actor), KEY).show() == expected
     return declared
@@ -210,7 +211,7 @@ def check_seeds(seeds, directory, monkeypatch):
 
 
 def test_every_way_has_the_same_outcome(tmp_path, monkeypatch):
-    check_seeds(range(20), tmp_path, monkeypatch)
+    check_seeds(range(24), tmp_path, monkeypatch)
 
 
 @pytest.mark.long

@@ -14,6 +14,7 @@ import typing
 from collections import deque
 from dataclasses import dataclass, field
 from decimal import Decimal
+from functools import cached_property
 from typing import Annotated, NewType
 
 import attrs
@@ -87,6 +88,31 @@ class Unrelated:
     name: str
     password: str = MARKER
 
+@attrs.define(slots=False)
+class Open:
+    name: str
+    spent: Decimal = Decimal(0)
+
+    def __attrs_post_init__(self):
+        self.password = MARKER
+
+@attrs.define(slots=False)
+class Inner(Open): ...
+
+Wrapped = NewType("Wrapped", Inner)
+
+@attrs.frozen
+class Cached:
+    name: str
+    spent: Decimal = Decimal(0)
+
+    @cached_property
+    def password(self):
+        return MARKER
+
+    def __attrs_post_init__(self):
+        assert self.password
+
 class User(Actor[str]):
     name: str = "ann"
     password: str = MARKER
@@ -113,6 +139,9 @@ STAND_INS = (
     "Profile('ann', sum([]))",
 )
 """Each is a `Profile("ann")` to whoever knows only the declared type."""
+OPEN_VALUES = {"Open": "Open('ann')", "Wrapped": "Inner('ann')", "Cached": "Cached('ann')"}
+"""By declared type. These have its class, and an attribute that is not a field."""
+SHOWN = (*(("Profile", stand_in) for stand_in in STAND_INS), *OPEN_VALUES.items())
 
 
 @frozen
@@ -195,6 +224,7 @@ class Case:
     number: int
     record: str
     inward: Nesting
+    declared: str
     stand_in: str
     outward: Nesting
 
@@ -205,17 +235,17 @@ class Case:
             Nesting(f"{name}{seed}", tuple(rng.choices(WRAPPERS, k=rng.randint(0, 3))))
             for name in ("In", "Out")
         )
-        record, stand_in = RECORDS[seed % len(RECORDS)], STAND_INS[seed % len(STAND_INS)]
-        return cls(seed, record, inward, stand_in, outward)
+        record, shown = RECORDS[seed % len(RECORDS)], SHOWN[seed % len(SHOWN)]
+        return cls(seed, record, inward, *shown, outward)
 
     def source(self):
         actor = ACTOR.format(
             number=self.number,
             taken=self.inward.around(self.record, "hint"),
-            shown=self.outward.around("Profile", "hint"),
+            shown=self.outward.around(self.declared, "hint"),
             value=self.outward.around(self.stand_in, "value"),
         )
-        classes = *self.inward.definitions(self.record), *self.outward.definitions("Profile")
+        classes = *self.inward.definitions(self.record), *self.outward.definitions(self.declared)
         return "\n".join([*classes, actor])
 
 
