@@ -270,6 +270,20 @@ def test_a_follower_that_never_catches_up_does_not_throttle_for_good(monkeypatch
         assert crowd.goodput(5) > 0.93
 
 
+@pytest.mark.campaign
+def test_a_leader_that_steps_down_with_a_full_queue_leaves_nobody_waiting(any_clients):
+    with Cluster(SALE) as cluster:
+        client, leader = cluster.open_client(), cluster.leader()
+        admission = leader.consensus.ingress.admission
+        admission._queue.bytes_max = 20_000
+        loading = cluster.spawn(client.ask_many(sales(2000, MS), deadline_s=4))
+        cluster.run_until(lambda: admission.is_full)
+        cluster.transfer(cluster.followers()[0])
+        cluster.run_until(lambda: not admission.is_queueing, within_s=0.1)
+        assert cluster.complete(loading) == [None] * 2000
+        assert cluster.query(0, Desk.buyers()) == list(range(2000))
+
+
 def peak_with_faults(seed):
     rng = random.Random(seed)
     with Cluster(SALE, seed=seed) as cluster:
