@@ -378,8 +378,7 @@ def decode(frame: bytes) -> Frame:
         case SlotType.REPLY | SlotType.ANSWER:
             _, _, _, session, request, index, ordinal, status, version = REPLY.unpack_from(frame)
             make = Reply if kind == SlotType.REPLY else Answer
-            body = frame[REPLY.size :]
-            return make(tag, session, request, index, ordinal, status, body, version)
+            return make(tag, session, request, index, ordinal, status, frame[REPLY.size :], version)
         case SlotType.EVENT:
             return _event(frame)
         case SlotType.WELCOME:
