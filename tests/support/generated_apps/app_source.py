@@ -342,6 +342,7 @@ class _Actor:
             put=command_type(actor, field, "put").name + arguments,
             later=later_type(actor, field, name).name + arguments,
             tick=actor.message_name("tick") + "()",
+            actor=actor.name,
         )
         message = command_type(actor, field, name)
         returns = reply_type(actor, field).annotation() if route.has_reply else "None"
@@ -354,6 +355,8 @@ class _Actor:
             self.module.functions.append(
                 _function(decorator, message.name, parameters, returns, body)
             )
+            if route.later:
+                self._effect(field, former, name)
             return
         method, was = method_name(field, name), method_name(former, name)
         self._method("command", method, body, accepted, returns, was, writes=field)

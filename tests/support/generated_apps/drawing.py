@@ -250,7 +250,7 @@ def _draw_call(rng, mode, actors, keys, rejected_by=""):
         call = Call(source, route, number, rng.choice(keys[number]), field_number, value, ending)
         # The command that signals a user's leaving needs the actor.
         is_gone = actors[number].needs_creating and (source, route) == ("onLeave", "delete")
-        needs_plain = route in ("roll_call", "give_up") and not actors[number].is_plain
+        needs_plain = route in ("roll_call", "give_up", "delegate") and not actors[number].is_plain
         if is_possible(call, field) and not is_gone and not needs_plain:
             return call
 

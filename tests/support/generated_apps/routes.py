@@ -6,6 +6,7 @@ A route's `body` is the source of the command's handler, with these placeholders
     {put}       the message that writes it at once    {reply}     the field's value, as a reply
     {later}     the message that carries it to a timer, a worker or another cluster
     {tick}      the message of the timer that counts a tick
+    {actor}     the actor's class
 """
 
 from zlib import crc32
@@ -103,6 +104,13 @@ ROUTES = {
         "context.start({later})",
         later="given up",
         endings=("succeed",),
+        worker='raise PermanentError("not today")',
+    ),
+    "delegate": Route(
+        "{actor}.at(actor_key).context.start({later})",
+        later="given up",
+        endings=("succeed",),
+        is_function=True,
         worker='raise PermanentError("not today")',
     ),
     "returned": Route("context.post(FAR, context.key, {later})", later="returned"),
