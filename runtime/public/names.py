@@ -60,7 +60,8 @@ INTERNAL_MEMBERS = {
         "claims written numbered shared_schema id_of shapes has_sets has_deques sorts_sets "
         "needs_entropy message_for encode decode decode_whole encode_result decode_effect lift "
         "route_for actor_type is_query encode_key decode_key stray_migrations has_upcasters "
-        "is_strict_under migrations_after rejections web_rejections namespace"
+        "is_strict_under migrations_after rejections web_rejections namespace result_route "
+        "results_lost_in"
     ),
     "Folded": "app apps app_of ask_system slot apply",
     "Retry": "pause_ns",
