@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from ..protocol import wordings
 from ..protocol.rules import Rules
-from .criteria import Search
+from .criteria import CONTAINS, Search
 from .indexes import KEY, DeclaredIndex
 
 
@@ -12,7 +12,9 @@ def advice_for(
     search: Search, declared: Iterable[DeclaredIndex], scan_max: int, rules: Rules
 ) -> str:
     """Names the index with which a page of this search costs only what it holds."""
-    tests = [test for test in search.conditions if test.field != KEY]
+    collections = [test.field for test in search.conditions if test.operator == CONTAINS]
+    left_out = KEY, *collections[1:]  # An index takes only one collection.
+    tests = [test for test in search.conditions if test.field not in left_out]
     equal = [test.field for test in tests if test.choices is not None]
     ranged = [test.field for test in tests if test.field not in equal][:1]
     sorted_by = search.order.fields or ranged

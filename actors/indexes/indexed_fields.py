@@ -90,6 +90,8 @@ class IndexedField:
         if type(value) is not self.kind:
             if encoded := self.constants.get(id(value)):
                 return encoded
+            if self.collection and isinstance(value, bytearray):
+                raise WrongValue(f"{self.where} has an index, so an item cannot be a bytearray")
             value = self.convert(value)
         try:
             return ENCODERS[self.kind](value.value if isinstance(value, Enum) else value)

@@ -22,7 +22,7 @@ from leftfold import (
     command,
     query,
 )
-from leftfold.actors.errors import ContextMisuse, DefinitionError
+from leftfold.actors.errors import ContextMisuse, DefinitionError, LimitExceeded
 from leftfold.actors.indexes import index_paths, lookups
 from leftfold.actors.indexes.indexes import index_one
 from leftfold.actors.machine.machine import Machine
@@ -386,3 +386,70 @@ def test_an_actor_leaves_and_joins_with_all_its_items_between_transactions():
     fold.at(cls, 2).put(tags=("a",))
 
     assert not index_one(*first, adds=True)
+
+
+def test_an_item_that_changes_in_place_leaves_no_entry_behind():
+    class File(Actor[int], indexes=[Index("hashes")]):
+        hashes: tuple[bytes, ...] = ()
+
+        @command
+        def put(self) -> None:
+            buffer = bytearray(b"a")
+            self.hashes = (buffer,)
+            File.count(hashes__contains=b"a")
+            buffer[:] = b"b"
+
+    fold = Folded(App(actors=[File]), strict=False)
+    with pytest.raises(ActorFailed, match="an item cannot be a bytearray"):
+        fold.at(File, 1).put()
+
+    assert keys(fold, File, hashes__contains=b"a") == []
+
+
+def test_the_advice_for_two_collections_is_an_index_that_can_be_declared():
+    cls = posts([])
+    fold = Folded(App(actors=[cls]))
+    for key in range(3):
+        fold.at(cls, key).visit()
+
+    with pytest.raises(LimitExceeded, match=r'declare Index\("tags", "rank"\)'):
+        keys(fold, cls, 2, tags__contains="a", colors__contains=Color.RED, order_by="rank")
+
+
+@pytest.mark.parametrize("rules", [7, 11, 12])
+def test_a_field_that_is_named_like_a_condition_stays_a_field(rules):
+    class Filter(Actor[int]):
+        tags: tuple[str, ...] = ("a",)
+        tags__contains: str = "b"
+
+        @command
+        def counts(self) -> list[int]:
+            return [Filter.count(tags__contains=tag) for tag in "ab"]
+
+    assert Folded(App(actors=[Filter]), rules=rules).at(Filter, 1).counts() == [0, 1]
+
+
+def test_a_guard_that_looks_up_an_item_reaches_open_pages():
+    class User(Actor[str], indexes=[Index("rooms")]):
+        rooms: frozenset[int] = frozenset()
+
+        @command
+        def enter(self, rooms: list[int]) -> None:
+            self.rooms = frozenset(Room.at(key).key for key in rooms)
+
+    def members(room):
+        return [user.key for user in User.find(rooms__contains=room.key)]
+
+    class Room(Actor[int], allow=members):
+        @query
+        def topic(self) -> str:
+            return "private"
+
+    fold = Folded(App(actors=[User, Room]))
+    fold.at(User, "bob").enter([1])
+    pages = LivePages(fold)
+    pages.watch(0, 1, Room.topic(), "ann")
+    for rooms in [2], [1, 2], [2, 3], [1], []:
+        fold.at(User, "ann").enter(rooms)
+        pages.settle()
+        assert ("private" in repr(pages.shown)) == (1 in rooms)
