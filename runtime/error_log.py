@@ -17,6 +17,7 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import PurePath
 from types import FunctionType, TracebackType
 
@@ -33,6 +34,7 @@ PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 2.0
 PAUSE_FACTOR = 20
 """The pause after a record is this many times its CPU time."""
 WARNING_INTERVAL_S = 60
+CLASSES_MAX = 1_000
 
 Stack = tuple[tuple[str, int, str], ...]
 """File, line and function, outermost first."""
@@ -118,7 +120,7 @@ def _log(report: ErrorReport) -> None:
     logger.addHandler(_NOT_PRINTED)
     if not logger.isEnabledFor(logging.ERROR):
         return
-    cls = type(report.error, (Exception,), {"__module__": report.module})
+    cls = _stand_in_class(report.module, report.error)
     error = cls(redact(report.message)).with_traceback(_traceback_of(report.stack))
     exc_info = cls, error, error.__traceback__
     file, line, function = report.stack[-1] if report.stack else ("", 0, report.handler)
@@ -131,6 +133,12 @@ def _log(report: ErrorReport) -> None:
     # From version 3 on, Sentry ignores `logging` by default. If it has listened, it drops this repeat.
     if sentry := sys.modules.get("sentry_sdk"):
         sentry.capture_exception(error, extras=extra)
+
+
+@lru_cache(CLASSES_MAX)
+def _stand_in_class(module: str, name: str) -> type[Exception]:
+    """A class is a reference cycle, and logic never frees one that has survived its collections."""
+    return type(name, (Exception,), {"__module__": module})
 
 
 def _traceback_of(stack: Stack) -> TracebackType | None:

@@ -1,14 +1,17 @@
 """A tracker gets each kind of failure without its variables, and cannot hold up whoever reports it."""
 
+import gc
 import logging
 import subprocess
 import sys
 import threading
 import traceback
+import uuid
 
 import pytest
 from processes.replica import wait_until
 
+from leftfold import Actor, App, Folded, Rejected, command
 from leftfold.runtime import error_log
 from leftfold.runtime.error_log import ALIKE_MAX, LOGGER, ErrorLog, ErrorReport
 
@@ -79,6 +82,42 @@ def test_a_tracker_that_raises_still_gets_the_next_report(tracker):
         tracker.wait_for(count)
 
     assert len(warnings) == 1 and "logging raised SystemExit" in warnings[0]
+
+
+def test_a_frequent_bug_leaves_no_classes_for_a_full_collection(tracker):
+    """Logic never runs one."""
+    log, tracker.then = ErrorLog(), lambda: gc.collect(1)
+    for _ in range(5):
+        log.add(report("add"))
+    tracker.wait_for(5)
+
+    assert [cls.__name__ for cls in Exception.__subclasses__()].count("NoPrice") == 1
+
+
+def test_a_tracker_takes_no_part_in_the_command_that_it_interrupts(tracker):
+    began, ended, event_ids = threading.Event(), threading.Event(), []
+
+    class Cart(Actor[int]):
+        @command
+        def add(self) -> None:
+            began.set()
+            ended.wait()
+            raise Rejected("as usual")
+
+    def track():
+        began.wait()
+        try:
+            event_ids.append(uuid.uuid4())
+        finally:
+            ended.set()
+
+    fold, tracker.then = Folded(App(actors=[Cart]), strict=False), track
+    ErrorLog().add(report("add"))
+    tracker.wait_for(1)
+    with pytest.raises(Rejected, match="as usual"):
+        fold.at(Cart, 1).add()
+
+    assert len(event_ids) == 1
 
 
 WITH_SENTRYS_LOGGING = """
