@@ -1,5 +1,7 @@
 """The ticket sale keeps its promises. test_examples.py buys a ticket in a browser."""
 
+from datetime import timedelta
+
 import pytest
 
 from leftfold import Forbidden, GaveUp, Rejected
@@ -57,7 +59,7 @@ def test_only_the_buyer_sees_or_cancels_an_order(sale):
 @pytest.mark.parametrize(("is_paid", "outcome"), [(True, ("paid", 2)), (False, ("declined", 8))])
 def test_a_payment_keeps_the_seats_until_its_outcome_is_known(sale, is_given_up, is_paid, outcome):
     sale.ask("a", Order.pay("card"), caller="ann")
-    sale.advance(1000 * HOLD_TIME)
+    sale.advance(100 * HOLD_TIME)
     for command in Order.pay("card"), Order.cancel():
         with pytest.raises(Rejected, match="paying"):
             sale.ask("a", command, caller="ann")
@@ -67,3 +69,9 @@ def test_a_payment_keeps_the_seats_until_its_outcome_is_known(sale, is_given_up,
         assert status_and_free_seats(sale) == ("in doubt", 2)
         sale.ask("a", Order.settle(is_paid))
     assert status_and_free_seats(sale) == outcome and not sale.effects
+
+
+def test_no_charge_is_retried_after_a_day_when_its_key_may_be_forgotten(sale):
+    sale.ask("a", Order.pay("card"), caller="ann")
+    sale.advance(timedelta(days=1))
+    assert status_and_free_seats(sale) == ("in doubt", 2) and not sale.effects

@@ -33,6 +33,8 @@ from leftfold import (
 )
 
 HOLD_TIME = timedelta(minutes=5)
+PAYMENT_TIME = timedelta(hours=12)
+"""Retries must end before the provider forgets the payment's key, or they could charge again."""
 SEATS_PER_BUYER_MAX = 6
 ORDERS_SHOWN_MAX = 20
 
@@ -40,7 +42,7 @@ Status = Literal["held", "paying", "paid", "in doubt", "declined", "expired", "c
 WITH_SEATS = "held", "paying", "paid", "in doubt"
 
 
-@effect(retry=Retry(give_up_after_s=None))
+@effect(retry=Retry(give_up_after_s=PAYMENT_TIME.total_seconds()))
 class Charge(Effect[bool]):
     """Its result says whether the card was accepted."""
 
