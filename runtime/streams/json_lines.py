@@ -7,14 +7,20 @@ message's position is its line number; empty lines are skipped.
 An empty file continues where the rotated files next to it end (rotated_files.py). So logrotate may
 move the file, or copy and truncate it, whether or not the exporter is running. Once all of those are
 empty, the exporter says where the file ends. If they are missing or cannot be read, the export stops.
+
+In a new or emptied directory, the file is refilled. The marker .FILE.exported tells that apart from
+what `olddir` leaves. It is hidden, so that neither logrotate nor a reader of FILE* touches it.
 """
 
 import codecs
 import fcntl
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, ClassVar
+
+import msgspec
 
 from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
@@ -26,6 +32,15 @@ from .stream import BATCH_MAX, EndUnknown, Message, Rotated, SinkMoved, Unaccept
 NOT_UTF_8 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, b"\x1f\x8b")
 COPY_NS_MAX = 600_000_000_000
 """An event that came this long after the last rotated file was written was not lost by that rotation."""
+FIRST_LINE = "user.leftfold.first_line"
+
+
+class FirstLine(msgspec.Struct):
+    """The last write to an empty file. It is kept in an extended attribute, which survives truncation."""
+
+    after: SinkEnd | None
+    written_ns: int
+    """By the file system's clock."""
 
 
 class JsonLines:
@@ -38,16 +53,16 @@ class JsonLines:
     def __init__(self, address: str, _: str) -> None:
         self._path = Path(address.removeprefix("file://")).absolute()
         self.name, self.location = f"file {self._path.name}", str(self._path)
+        self._marker = self._path.parent / f".{self._path.name}.exported"
         self._is_open = self._is_within_line = False
         self._end: SinkEnd | None = None
         self._moved_end: SinkEnd | None = None
         """The end of a file that was moved while it was open, perhaps to another directory."""
-        self._end_when_empty: SinkEnd | None = None
-        """What the first line of this file follows."""
+        self._first_line: FirstLine | None = None
         self._rotation: Rotation | None = None
         """The rotated files, if this one was empty and nothing else says where it ends."""
         self._was_moved_in_write = False
-        self._size = self._lines = self._written_ns = 0
+        self._size = self._lines = 0
 
     async def open(self, *, writing: bool) -> None:
         if self._path.exists() and not self._path.is_file():
@@ -96,6 +111,8 @@ class JsonLines:
         self._rotation = None
         if self._end is None:
             self._recover_empty(has_torn_line=bool(torn))
+        if self._end is not None:
+            self._mark_exported()
         self._size = self._file.truncate(size - len(torn))
         os.fsync(self._file.fileno())
         sync_directory(self._path.parent)
@@ -109,22 +126,42 @@ class JsonLines:
         ends = filter(None, (rotation.end, self._moved_end))
         self._end = max(ends, key=lambda end: end.position, default=None)
         is_first_line_torn = has_torn_line and rotation.modified_ns is None
-        if self._end is None and self._has_lost_lines(rotation):
-            self._end = self._end_when_empty
+        if self._end is None and (lost := self._lost_first_line(rotation)):
+            self._end = lost.after
         elif self._moved_end is None and not is_first_line_torn:
             self._rotation = rotation
-        self._end_when_empty = self._end
 
-    def _has_lost_lines(self, rotation: Rotation) -> bool:
-        """Whether the last write came too late for the last rotation, as it does between the two
-        steps of `copytruncate`."""
-        if rotation.unreadable or rotation.modified_ns is None:
-            return False
-        return rotation.modified_ns <= self._written_ns
+    def _lost_first_line(self, rotation: Rotation) -> FirstLine | None:
+        """The first line, if it came between the two steps of `copytruncate`. No rotated file has
+        it, and logrotate cannot have deleted one that did while it keeps an older one."""
+        first = self._first_line
+        with suppress(OSError, ValueError):
+            first = msgspec.json.decode(
+                os.getxattr(self._file.fileno(), FIRST_LINE), type=FirstLine
+            )
+        if first is None or rotation.unreadable or rotation.oldest_ns is None:
+            return None
+        return first if rotation.oldest_ns <= first.written_ns else None
+
+    def _note_first_line(self) -> None:
+        file = self._file.fileno()
+        self._first_line = FirstLine(self._end, os.fstat(file).st_mtime_ns)
+        with suppress(OSError):  # Not all file systems have extended attributes.
+            os.setxattr(file, FIRST_LINE, msgspec.json.encode(self._first_line))
+        self._mark_exported()
+
+    def _mark_exported(self) -> None:
+        with suppress(FileExistsError, PermissionError):
+            self._marker.touch(exist_ok=False)
+            sync_directory(self._path.parent)
+
+    def _is_new_here(self) -> bool:
+        """A missing marker proves nothing in a directory that this user cannot write to."""
+        return not self._marker.exists() and os.access(self._path.parent, os.W_OK)
 
     def end_after_rotation(self, known: SinkEnd) -> SinkEnd | None:
         rotation = self._rotation
-        if rotation is None:
+        if rotation is None or (rotation.modified_ns is None and self._is_new_here()):
             return self._end
         if rotation.unreadable:
             raise EndUnknown(
@@ -141,7 +178,7 @@ class JsonLines:
                 "or `rotate 0`"
             )
         if rotation.end is None:
-            self._end = self._end_when_empty = known
+            self._end = known
         return self._end
 
     async def end(self) -> SinkEnd | None:
@@ -161,7 +198,8 @@ class JsonLines:
         self._size += length
         while rest:
             rest = rest[self._file.write(rest) :]
-        self._written_ns = os.fstat(self._file.fileno()).st_mtime_ns
+        if self._size == length:
+            self._note_first_line()
         self._rotation = self._moved_end = None
         if self._file.tell() == length < self._size:
             # It was truncated just before this write, and its copy may lack earlier lines.

@@ -51,6 +51,8 @@ class Rotation:
     end: SinkEnd | None = None
     modified_ns: int | None = None
     """When the newest was last written; None if there are none."""
+    oldest_ns: int | None = None
+    """The same for the oldest."""
     unreadable: str = ""
     """Which file may hold a later event than `end`, and why that is unknown."""
     is_compressing: bool = False
@@ -96,7 +98,9 @@ def _read(files: dict[Path, int]) -> Rotation:
             ends.append(end)
             has_compressed |= file.suffix in COMPRESSED
     last = max(ends, key=lambda end: end.position, default=None)
-    return Rotation(last, max(times_ns.values(), default=None), unreadable, bool(unfinished))
+    newest_ns = max(times_ns.values(), default=None)
+    oldest_ns = min(times_ns.values(), default=None)
+    return Rotation(last, newest_ns, oldest_ns, unreadable, bool(unfinished))
 
 
 def _last_event(path: Path) -> SinkEnd | None:

@@ -9,6 +9,7 @@ import json
 import os
 import shutil
 import subprocess
+import time
 from datetime import timedelta
 from importlib import import_module
 from pathlib import Path
@@ -128,7 +129,7 @@ def test_two_exporters_write_each_event_once_and_in_order(link):
 
 
 @pytest.mark.campaign
-@on(*BROKERS, "postgresql")
+@on(*SERVERS)
 def test_a_sink_that_loses_its_events_is_refilled_while_idle(link):
     async def main():
         task = asyncio.create_task(exporter.run())
@@ -657,11 +658,12 @@ def test_logrotate_neither_repeats_nor_loses_an_event(link, directives, tmp_path
     assert link.cluster.logged == []
 
 
-def rotate_away(path, suffix=""):
+def rotate_away(path, suffix="", later_s=1):
     """Leave what a quiet week of logrotate leaves: empty files only."""
     path.unlink()
     for name in (path.name, f"{path.name}.1{suffix}"):
         path.with_name(name).touch()
+        os.utime(path.with_name(name), (time.time() + later_s,) * 2)
 
 
 @on("file")
@@ -709,7 +711,7 @@ def test_an_event_between_the_two_steps_of_copytruncate_is_written_again(link):
 
     link.emit(3)
     run(link.exporter())
-    rotate_away(link.path)
+    rotate_away(link.path, later_s=-1)
     link.emit(1)
     exporter = link.exporter(once=False)
     asyncio.run(main())
@@ -753,6 +755,37 @@ def test_an_export_stops_unless_it_knows_what_was_saved(link, spoil, cause, refi
     run(link.exporter(accept_gap=True) if refills else link.exporter(after=first.position))
 
     assert link.exported() == ([1, 2, 3] if refills else [3])
+
+
+@on("file")
+@pytest.mark.parametrize("was_copied", [False, True])
+def test_a_restarted_export_knows_whether_copytruncate_lost_its_only_lines(link, was_copied):
+    link.emit(3)
+    run(link.exporter())
+    rotate_away(link.path, later_s=-1)
+    link.emit(1)
+    run(link.exporter())
+    os.truncate(link.path, 0)
+    if was_copied:  # And that copy has been rotated away since.
+        os.utime(f"{link.path}.1", (time.time() + 1,) * 2)
+    link.emit(1)
+    run(link.exporter())
+
+    assert link.exported() == ([5] if was_copied else [4, 5]) and link.cluster.logged == []
+
+
+@on("file")
+def test_a_file_is_refilled_in_an_emptied_directory(link):
+    link.emit(2)
+    run(link.exporter())
+    link.path.rename(f"{link.path}.1")
+    link.emit(1)
+    run(link.exporter())
+    for path in link.path.parent.iterdir():
+        path.unlink()
+    run(link.exporter())
+
+    assert link.exported() == [1, 2, 3] and "It is refilled" in link.cluster.logged[0]
 
 
 @on("file")

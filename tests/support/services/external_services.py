@@ -365,6 +365,7 @@ class Files(contextlib.AbstractContextManager):
             file.writelines(message + b"\n" for message in messages)
 
     def delete(self, stream):
+        (self.directory / f".{stream}.jsonl.exported").unlink(missing_ok=True)
         os.remove(self.address(stream))
 
 
