@@ -152,6 +152,7 @@ class Assembly:
             snapshot,
             replay_ns=int(self.config.snapshot_replay_s * NS_PER_S),
             costs=logic_counters.words["recovery_costs"],
+            has_room=lambda: bool(self.journal_counters.words["room_for_interim"][0]),
         )
         self.feed = LogicFeed(
             self.apply, self.journal, self.raft, self.snapshots, self.recovered.last, applied

@@ -614,7 +614,9 @@ class JournalProcess:
             )  # The space that is left is reserved for snapshots.
         if self.repeats_votes:
             self.journal.repeat_vote()  # In case the disk was too full for it.
+        has_room = self.snapshot_writer.reserve_room(self.disk_space)
         if self.counters is not None:
+            self.counters.words["room_for_interim"][0] = has_room
             self.counters.counters["disk_bytes"].set(self._use().used_bytes)
             self.counters.counters["snapshot_written_bytes"].set(self.snapshot_writer.written_bytes)
         self._publish_oldest_files()

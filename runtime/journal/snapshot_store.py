@@ -13,11 +13,12 @@ got there.
 
 An *interim* snapshot only shortens the next start. It does not count among those two, so it releases
 no log, and it is not kept in the history. The next interim snapshot replaces it. Nothing on disk
-marks it: after a start it counts as a regular one, like the snapshot of a clean stop.
+marks it: after a start it counts as a regular one, like the snapshot of a clean stop. It also
+becomes one if the disk has no room for a further snapshot.
 
-`admit` may run in another thread, one call at a time: it replaces the tuple `kept` and never
-mutates it. The format is in runtime/protocol/snapshot_file.py, and the data is received by
-snapshot_writer.py and snapshot_receiver.py.
+`admit` and `promote_interim` may run in another thread, one call at a time: they replace the tuple
+`kept` and never mutate it. The format is in runtime/protocol/snapshot_file.py, and the data is
+received by snapshot_writer.py and snapshot_receiver.py.
 """
 
 import contextlib
@@ -205,6 +206,11 @@ class SnapshotStore:
         self._remove_old()
         return kept
 
+    def promote_interim(self) -> None:
+        """Count the interim snapshot as a regular one, so that only two remain."""
+        self.kept = tuple(evolve(snapshot, is_interim=False) for snapshot in self.kept)
+        self._remove_old()
+
     def discard(self, index: int) -> None:
         """Remove the temporary file of a snapshot that has failed."""
         with contextlib.suppress(OSError):
@@ -263,7 +269,7 @@ class SnapshotStore:
         return StoredSnapshot(header, name, path.stat().st_size, trailer.content_bytes)
 
     def _remove_old(self) -> None:
-        """Remove all snapshots but the two newest regular ones, and a later interim one."""
+        """Remove all snapshots but the two newest regular ones, and at most one interim one."""
         regular = self.regular[-SNAPSHOTS_KEPT:]
         # Not only the newest of all: consensus may turn down a snapshot that was just received.
         interim = [snapshot for snapshot in self.kept[-SNAPSHOTS_KEPT:] if snapshot.is_interim][-1:]

@@ -45,6 +45,7 @@ from ..protocol import slots
 from ..protocol.snapshot_file import HEADER_BLOCK_BYTES, MAGIC
 from ..replica.clock import Clock
 from ..replica.config import NS_PER_S
+from .disk_space import DiskSpace
 from .segments import Disk
 from .snapshot_store import SnapshotStore, StoredSnapshot, as_snapshot_failure
 
@@ -227,6 +228,18 @@ class SnapshotWriter:
     def run(self, chore: Callable[[], None]) -> None:
         """Call a function in the thread, after all earlier requests."""
         self._request(_Run(chore))
+
+    def reserve_room(self, space: DiskSpace) -> bool:
+        """Keep interim snapshots from taking the space that the next regular one needs: without that
+        one, the log could never be shortened. Returns whether there is room for them."""
+        kept = self.store.kept
+        size_bytes = max((snapshot.file_bytes for snapshot in kept), default=0)
+        has_interim = any(snapshot.is_interim for snapshot in kept)
+        needed_bytes = (1 if has_interim else 2) * size_bytes - self.written_bytes
+        has_room = not space.missing_bytes(max(0, needed_bytes), 0)
+        if has_interim and not has_room:
+            self.run(self.store.promote_interim)
+        return has_room
 
     def outcome(self) -> Outcome | None:
         """Return the next outcome, if there is one. If an exception ended the thread, raise it."""

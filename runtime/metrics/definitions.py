@@ -85,7 +85,7 @@ _SCHEMAS = {
             *("kept_bytes", "kept_begin_ms", "history_bytes", "history_begin_ms"),
         ),
         histograms=("write_ns", "fsync_ns", "batch_bytes"),
-        words={"kept": KEPT_INDEXES_MAX, "keeping_obstacle": 1},
+        words={"kept": KEPT_INDEXES_MAX, "keeping_obstacle": 1, "room_for_interim": 1},
     ),
     LOGIC: Schema(
         counters=(

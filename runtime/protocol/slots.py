@@ -94,7 +94,7 @@ LAST_CHUNK = 1
 BY_SCHEDULE, BY_COMMAND, AT_STOP, INTERIM = range(4)
 """The tags of TAKE_SNAPSHOT and SNAPSHOT_BEGUN: why the snapshot is taken."""
 
-AFTER_INTERIM = "An interim snapshot is being written: try again in a moment."
+AFTER_INTERIM = "An interim snapshot is already being written: try again in a moment."
 """The refusal of an operator's request for a snapshot. `leftfold snapshot` repeats the request."""
 
 VERIFIED, NOT_TAKEN = range(2)

@@ -1,12 +1,17 @@
 """Snapshots are also due by the time that a replay would take, and those change nothing else."""
 
+import json
+from types import SimpleNamespace
+
 import pytest
 from simulated_cluster import MS, SECOND, Cluster, Refused, build_of
 
 from leftfold.runtime.consensus.admission import memory_room
+from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal.snapshot_store import list_snapshots
 from leftfold.runtime.logic import invariant_check
 from leftfold.runtime.protocol import slots
+from leftfold.tools.replicas import snapshot_request
 
 APP = build_of("""
 from leftfold import Actor, App, command, invariant
@@ -14,6 +19,11 @@ from simulated_cluster.costs import spend
 
 class Clerk(Actor[int]):
     mood: str = ""
+    papers: list[bytes] = []
+
+    @command
+    def keep(self, paper: bytes) -> None:
+        self.papers.append(paper)
 
     @command
     def file(self, duration_ns: int) -> None:
@@ -22,6 +32,10 @@ class Clerk(Actor[int]):
     @command
     def become(self, mood: str) -> None:
         self.mood = mood
+
+    @command
+    def confide(self) -> str:
+        return self.mood
 
     @invariant
     def is_content(self) -> bool:
@@ -41,6 +55,19 @@ def work(cluster, seconds):
 
 def snapshots_of(replica):
     return [index for index, _ in list_snapshots(replica.directory / "snapshots")]
+
+
+def grow(cluster, papers):
+    for _ in range(papers):
+        cluster.ask(0, Clerk.keep(cluster.rng.randbytes(12_000)))
+
+
+def work_until(cluster, condition):
+    for _ in range(1_000):
+        if condition():
+            return
+        cluster.ask(0, Clerk.file(50 * MS))
+    pytest.fail("The condition never held.")
 
 
 def verdicts(replica):
@@ -147,3 +174,116 @@ def test_replicas_take_turns_and_an_absent_one_catches_up_from_the_log():
         absent.start()
         cluster.converge(*cluster)
         assert not absent.said("leader's snapshot")
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_the_snapshot_command_waits_for_a_regular_snapshot(alone, monkeypatch, has_ended):
+    def control(operation):
+        name = "snapshot" if operation == slots.CONTROL_SNAPSHOT else "status"
+        try:
+            return SimpleNamespace(body=json.dumps(alone.control(alone[1], name)))
+        except Refused as refusal:
+            raise OperatorError(str(refusal)) from None
+
+    clock = SimpleNamespace(sleep=alone.run, monotonic=lambda: alone.now_s)
+    monkeypatch.setattr(snapshot_request, "time", clock)
+    snapshots, alone[1].child_step_ns = alone[1].consensus.snapshots, SECOND
+    snapshots.hold_interim(alone[1].monotonic_ns())
+    work(alone, 9)
+    alone.run_until(lambda: snapshots.is_interim if has_ended else snapshots.running)
+
+    taken = snapshot_request.take_snapshot(SimpleNamespace(control=control), None)
+
+    assert not snapshots.running and not snapshots.is_interim
+    assert snapshots_of(alone[1]) == [taken["index"]]
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("has_interim", [False, True])
+def test_they_leave_room_on_disk_for_the_next_regular_one(has_interim):
+    def sizes():
+        return [path.stat().st_size for path in (replica.directory / "snapshots").iterdir()]
+
+    with Cluster(APP, size=1, peer_address="", disk_reserve_bytes=0) as cluster:
+        replica = cluster[1]
+        grow(cluster, 100)
+        for _ in range(2):
+            check(cluster, "calm")
+        work(cluster, 10 * has_interim)
+        disk_bytes = int(3.7 * max(sizes()))
+        replica.disk.snapshot_room = lambda: disk_bytes - sum(sizes())
+        work(cluster, 20)
+        check(cluster, "calm")
+        assert not replica.said("There is no snapshot") and len(snapshots_of(replica)) == 2
+
+        replica.disk.snapshot_room = None
+        work(cluster, 10)
+        assert len(snapshots_of(replica)) == 3
+
+
+def test_a_damaged_one_costs_only_a_longer_replay(alone):
+    check(alone, "calm")
+    alone.ask(0, Clerk.become("glad"))
+    work(alone, 20)
+    alone[1].damage_snapshot()
+    alone[1].start()
+    alone.wait_until_ready()
+    assert alone[1].said("A snapshot is damaged") and alone.ask(0, Clerk.confide()) == "glad"
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("calls", range(9))
+def test_power_may_fail_while_one_replaces_another(alone, calls):
+    replica = alone[1]
+    work(alone, 10)
+    alone.ask(0, Clerk.become("glad"))
+    replica.consensus.snapshots.hold_interim(replica.monotonic_ns())
+    work(alone, 9)
+    alone.run_until(lambda: replica.consensus.snapshots.running)
+    replica.crash_in_disk_call(calls)
+    alone.run(1)
+    if replica.is_up:
+        replica.disk.calls_left = None
+        replica.cut_power()
+    replica.start()
+    alone.wait_until_ready()
+    assert replica.counter("snapshot_index") and alone.ask(0, Clerk.confide()) == "glad"
+
+
+@pytest.mark.campaign
+def test_none_outlives_the_period_of_forgetting():
+    settings = {"forget_after_s": 20, "snapshot_replay_s": 0.02}
+    with Cluster(APP, size=1, peer_address="", **settings) as cluster:
+        replica = cluster[1]
+        replica.child_step_ns = 200 * MS
+        work(cluster, 5)
+        early = {path.name for path in replica.directory.rglob("*.lfs")}
+        for _ in range(20):
+            work(cluster, 1)
+            assert not cluster.control(replica, "status")["forgetting"]["overdue"]
+        assert early and early.isdisjoint(path.name for path in replica.directory.rglob("*.lfs"))
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("is_repair", [False, True])
+def test_a_transfer_ends_although_it_takes_longer_than_their_interval(is_repair):
+    with Cluster(APP, snapshot_replay_s=0.3) as cluster:
+        slow = cluster.followers()[0]
+        if not is_repair:
+            slow.kill()
+        grow(cluster, 50)
+        for _ in range(2):
+            work(cluster, 1)
+            for replica in cluster.running:
+                cluster.snapshot(replica)
+        work(cluster, 1)
+        for replica in cluster:
+            cluster.network.bytes_per_s[replica.id, slow.id] = 150_000
+        if is_repair:
+            slow.consensus.repair.begin(cluster.loop.now_ns)
+        else:
+            slow.start()
+        began_s = cluster.now_s
+        work_until(cluster, lambda: slow.said("Restarting from" if is_repair else "been received"))
+        assert 3 < cluster.now_s - began_s < 15
+        cluster.converge(*cluster)

@@ -53,7 +53,8 @@ def _request(client: AdminClient) -> dict[str, Any] | None:
 def _wait_for(client: AdminClient, index: int, show_progress: Callable[[], None]) -> dict[str, Any]:
     """Return the status once the snapshot of this entry is written."""
     status = _status(client)
-    while status["index"] < index:
+    # An interim snapshot may have the same index.
+    while status["index"] < index or status["running"] == index:
         if status["running"] != index:
             reason = status["failure"] or "the replica was restarted meanwhile"
             raise OperatorError(f"The snapshot of entry {index} failed: {reason}.")

@@ -193,7 +193,7 @@ class LogCompaction:
         snapshots, fed = self.snapshots, self.feed.fed
         if self.refusal is None or snapshots.busy or now_ns < self.make_room_ns:
             return 0
-        if fed > snapshots.taken:
+        if fed > snapshots.taken or snapshots.is_interim:
             self.make_room_ns = now_ns + MAKE_ROOM_RETRY_NS
             snapshots.want(slots.BY_SCHEDULE)
         elif self.raft.log.first < snapshots.taken and propose_time is not None:

@@ -17,6 +17,8 @@ failure. After a failure, the next attempt waits for the same amount of log agai
 time: a failure tends to repeat, and each attempt costs a fork.
 """
 
+from collections.abc import Callable
+
 from attrs import define, field
 
 from ...protocol import slots
@@ -49,6 +51,8 @@ class SnapshotSchedule:
     replay_ns: int = field(default=0, kw_only=True)
     """The time of a replay at which an interim snapshot is due; 0: never."""
     costs: memoryview = field(factory=no_costs, kw_only=True)
+    has_room: Callable[[], bool] = field(default=lambda: True, kw_only=True)
+    """Whether the disk has room for an interim snapshot."""
     is_interim: bool = field(default=False, init=False)
     """Whether the newest verified snapshot is an interim one."""
     running: slots.TakeSnapshot | None = field(default=None, init=False)
@@ -94,7 +98,7 @@ class SnapshotSchedule:
 
     def is_interim_due(self, now_ns: int, *, share: float = 1.0) -> bool:
         """Whether a replay would take so long that a snapshot is worth its cost."""
-        if not self.replay_ns or self.busy or now_ns < self._held_until_ns:
+        if not self.replay_ns or self.busy or now_ns < self._held_until_ns or not self.has_room():
             return False
         costs = self.costs
         limit_ns = max(self.replay_ns, COST_FACTOR * (costs[SNAPSHOT_CPU_NS] or costs[LOAD_NS]))

@@ -31,6 +31,8 @@ class SimulatedDisk:
         self.is_nearly_full = False
         self.is_full = False
         """Whether no file can grow."""
+        self.snapshot_room = None
+        """If set, a function for the bytes that are left. Only snapshots are held to it."""
         self.calls_left = None
         """If set, Interrupted is raised in place of the system call after this many."""
         self.on_sync = lambda file: None
@@ -84,6 +86,9 @@ class SimulatedDisk:
         self._begin_call()
         data, stat = b"".join(parts), os.fstat(file)
         self._require_room(stat, offset + len(data))
+        is_beyond_room = self.snapshot_room and len(data) > self.snapshot_room()
+        if is_beyond_room and ".lfs" in os.readlink(f"/proc/self/fd/{file}"):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         if stat.st_ino not in self._files:
             self._files[stat.st_ino] = os.open(f"/proc/self/fd/{file}", os.O_RDWR), []
         own, writes = self._files[stat.st_ino]
@@ -126,4 +131,6 @@ class SimulatedDisk:
 
     def _statvfs(self, path):
         free = 0 if self.is_full else 16 if self.is_nearly_full else BLOCKS
+        if self.snapshot_room:
+            free = max(0, self.snapshot_room()) // BLOCK_BYTES
         return os.statvfs_result((BLOCK_BYTES, BLOCK_BYTES, BLOCKS, free, free, 0, 0, 0, 0, 255))

@@ -181,3 +181,19 @@ def test_a_folder_that_refuses_another_owner_still_takes_the_backup(tmp_path, mo
     store.put(Path(__file__), "backup.tar")
 
     assert store.sizes().keys() == {"backup.tar"}
+
+
+@pytest.mark.parametrize(("name", "has_md5"), [("locked", True), ("fast--use1-az4--x-s3", False)])
+def test_only_a_directory_bucket_gets_no_md5(bucket, monkeypatch, tmp_path, name, has_md5):
+    def put(handler):
+        handler.parts()[1] = handler.body()
+        seen.append("Content-MD5" in handler.headers)
+        handler.answer(200)
+
+    seen = []
+    monkeypatch.setattr(LockedBucket, "do_PUT", put)
+    monkeypatch.setenv("AWS_S3_DISABLE_EXPRESS_SESSION_AUTH", "true")
+    (tmp_path / "backup").write_text("content")
+    stores.open_store(f"s3://{name}").put(tmp_path / "backup", "backup")
+
+    assert seen == [has_md5]
