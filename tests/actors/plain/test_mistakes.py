@@ -61,7 +61,7 @@ class Order(Actor[str]):
     [
         (Order.finish(True), "delete the actor in its @on_result"),
         (Order.finish(False), "delete the actor in its @on_result"),
-        (Order.search(), "an actor for that tag"),
+        (Order.search(), "write tags__contains"),
         (Order.page(), "key alone"),
         (Order.remind(), "call the method on the class"),
         (Order.start_class(), "an instance of an @effect class"),
