@@ -72,7 +72,12 @@ _SCHEMAS = {
             *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
             *("election_timeout_ms", "snapshot_received_bytes", "snapshot_incoming_bytes"),
         ),
-        histograms=("sequenced_to_durable_ns", "sequenced_to_applied_ns", "entry_bytes"),
+        histograms=(
+            "sequenced_to_durable_ns",
+            "sequenced_to_applied_ns",
+            "entry_bytes",
+            "admission_wait_ns",
+        ),
         words={"members": ROW_WORDS * ROWS_MAX},
     ),
     JOURNAL: Schema(

@@ -105,6 +105,7 @@ HELP = {
         "snapshot_incoming_bytes": "Size of that snapshot; 0 if none is arriving.",
         "sequenced_to_durable_ns": "Time from sequencing an entry until it is on disk.",
         "sequenced_to_applied_ns": "Time from sequencing an entry until it is applied.",
+        "admission_wait_ns": "How long the requests that had to queue waited for admission.",
         "entry_bytes": "Size of each entry.",
     },
     JOURNAL: {

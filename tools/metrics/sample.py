@@ -48,6 +48,7 @@ HOPS = (
 END_TO_END = (
     ("in to out", GATEWAY, "latency_ns"),
     ("query in to out", GATEWAY, "query_latency_ns"),
+    ("admission queue", CONSENSUS, "admission_wait_ns"),
     ("sequenced to durable", CONSENSUS, "sequenced_to_durable_ns"),
     ("sequenced to applied", CONSENSUS, "sequenced_to_applied_ns"),
 )

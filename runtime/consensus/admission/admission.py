@@ -17,10 +17,11 @@ from typing import TYPE_CHECKING
 
 from attrs import define, field
 
-from ....shm import Counters, Producer
+from ....shm import Counters, Histogram, Producer
 from ..._native import ffi, lib
 from ...replica.config import NS_PER_MS, NS_PER_S
 from ...replica.request_costs import RequestCosts
+from ...replica.shm_functions import SHM_TABLE
 from ..logic_feed import LogicFeed
 from .headroom import Headroom
 
@@ -61,6 +62,8 @@ class Admission:
     wake_ns: int = field(default=0, init=False)
     """When the queue is served next; 0 while it is empty."""
     _queue: "CData" = field(init=False, repr=False)
+    _waits: Histogram = field(init=False, repr=False)
+    """Keeps the histogram mapped while C writes to it."""
     _output: "CData" = field(init=False, repr=False)
     _began_ns: int = field(default=0, init=False)
     _served_ns: int = field(default=0, init=False)
@@ -83,6 +86,8 @@ class Admission:
         )
         if queue == ffi.NULL:
             raise MemoryError
+        self._waits = self.counters.histograms["admission_wait_ns"]
+        queue.wait_ns, queue.calls = ffi.cast("uint64_t *", self._waits.words), SHM_TABLE
         self._queue = ffi.gc(queue, lib.fair_queue_free)
         self._output = ffi.new("uint8_t[]", self.send.slot_bytes_max)
 

@@ -289,6 +289,8 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t 
             return 1;
         if (!wire_split_slot(split, request->slot, wire_padded(wire_length(request->slot))))
             return 1;
+        if (queue->wait_ns)
+            queue->calls->record(queue->wait_ns, (uint64_t)(now_ns - request->since_ns));
         room_ns -= cost_ns;
         session->credit_ns -= due_ns;
         session->queries -= wire_type(request->slot) == WIRE_QUERY;

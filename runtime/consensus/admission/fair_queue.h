@@ -12,6 +12,7 @@
 #ifndef CFFI_CDEF
 #pragma once
 #include "request_costs.h"
+#include "shm_functions.h"
 #endif
 
 struct queued_request;
@@ -31,6 +32,8 @@ struct fair_queue {
     struct session_list clients, own; /* by each session's next request, in the order of their turns */
     int64_t own_lead_ns;              /* how much more time `own` has had than `clients` */
     struct request_list refused;
+    uint64_t *wait_ns;                /* a histogram of the requests that were given out, or NULL */
+    const struct shm_calls *calls;
 };
 
 /* The fields that all QUEUED slots of one moment share (`Queued` in runtime/protocol/client_frames.py).

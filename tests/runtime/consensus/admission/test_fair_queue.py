@@ -10,6 +10,8 @@ from leftfold.runtime._native import ffi, lib
 from leftfold.runtime.client.refusals import NOT_READY, OVERLOADED
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
+from leftfold.runtime.replica.shm_functions import SHM_TABLE
+from leftfold.shm.counters import HISTOGRAM_WORDS
 
 MS = 1_000_000
 ROOM_BYTES = 1 << 20
@@ -44,12 +46,12 @@ class Queue:
         assert lib.fair_queue_take(self.native, split, 0) == 0
         return len(run) - split.consumed_bytes
 
-    def give(self, room_ns, count_max=ROOM_BYTES):
+    def give(self, room_ns, count_max=ROOM_BYTES, now_ns=0):
         """Returns (type, session, number) of each request."""
         split = ffi.new("struct wire_split *", {"body_count_max": count_max})
         split.body, split.queries = self.buffers
         split.body_bytes_max = split.queries_bytes_max = ROOM_BYTES
-        lib.fair_queue_give(self.native, split, room_ns, 0)
+        lib.fair_queue_give(self.native, split, room_ns, now_ns)
         run = ffi.buffer(split.body, split.body_bytes)[:]
         run += ffi.buffer(split.queries, split.queries_bytes)[:]
         heads = [COMMAND.unpack_from(slot) for _, _, slot in slots.slots_of(memoryview(run))]
@@ -64,6 +66,16 @@ class Queue:
 
     def _frames(self, size):
         return frames.Decoder().receive(ffi.buffer(self.buffers[0], size)[:])
+
+
+def test_the_wait_of_each_request_is_recorded():
+    queue, histogram = Queue(), ffi.new("uint64_t[]", HISTOGRAM_WORDS)
+    queue.native.wait_ns, queue.native.calls = histogram, SHM_TABLE
+    queue.take(command(1, 1), query(2, 1))
+    queue.give(1 << 60, now_ns=300 * MS)
+
+    max_ns, sum_ns = histogram[0:2]
+    assert (max_ns, sum_ns) == (300 * MS, 600 * MS)
 
 
 @pytest.mark.parametrize("seed", range(5))
