@@ -10,6 +10,7 @@ for numeric addresses and localhost, which nobody can redirect.
 """
 
 from collections.abc import Collection
+from functools import lru_cache
 from urllib.parse import urlsplit
 
 from ..errors import OperatorError
@@ -52,6 +53,7 @@ def proxy_advice(origin: str | None, host: str | None) -> str:
     return f" Behind a proxy, pass on the page's Host header instead: it arrived as {host!r}."
 
 
+@lru_cache(maxsize=64)  # Parsing an address is slow, and nearly every request has the same.
 def _is_fixed(authority: str) -> bool:
     host = host_of(authority)
     return host == "localhost" or is_numeric(host)

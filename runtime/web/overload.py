@@ -4,12 +4,17 @@ Pages and HTTP clients have a waiting room each, so that neither can starve the 
 long as it takes, and is told that it is behind. An HTTP request that would wait long is turned away,
 but only if the overload is *sustained*: the leader keeps working, and requests still arrive at least as fast
 as they end. So a single burst, and the backlog of a single pause, are served in full.
+
+Turning a crowd away can saturate the web server itself. Its event loop then lags, so it keeps more requests
+in flight, or the leader would run out of work, and lets fewer wait, or they would be served too late.
 """
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncGenerator, Hashable, Mapping
 from contextlib import asynccontextmanager
 from math import inf
+from statistics import fmean
 from typing import TYPE_CHECKING
 
 from attrs import define, field
@@ -34,6 +39,13 @@ PERIOD_S, SUSTAINED_PERIODS = 0.35, 2
 """An overload is sustained after so many periods in a row in which the backlog has not shrunk."""
 SHRINKING_SHARE = 0.95
 """It shrinks if the arrivals are below this share of the requests that end."""
+LAGS_PER_TRIP = 3
+"""A request in flight waits for the event loop to send it, to read its answer, and to pass that on."""
+LAG_TICKS, LAG_S_MAX = 5, 0.25
+"""The loop's lag is the mean delay of this many ticks, up to this limit."""
+SATURATED_LAG_S = 0.05
+LOST_AFTER_S = 2.0
+"""A page's requests stop counting as in flight once none has been answered for this long."""
 
 
 @define
@@ -69,6 +81,8 @@ class Overload:
     """When an HTTP request last found no room."""
     _period: Period = field(factory=Period, init=False)
     _overloaded_periods: int = field(default=0, init=False)
+    _lags_s: deque[float] = field(factory=lambda: deque(maxlen=LAG_TICKS), init=False)
+    _lag_s: float = field(default=0.0, init=False)
     _late_s: dict["BrowserConnection", float] = field(factory=dict, init=False)
     """The pages that are behind, with the time of the last sign of that."""
     _outdated: dict["BrowserConnection", tuple[int, float]] = field(factory=dict, init=False)
@@ -77,15 +91,14 @@ class Overload:
     def take(self, notice: frames.Frame) -> None:
         """The leader says that a session's requests are waiting."""
         assert isinstance(notice, frames.Queued)
-        loop = asyncio.get_running_loop()
-        now_s = self._noticed_s = loop.time()
+        now_s = self._noticed_s = asyncio.get_running_loop().time()
         if not self.http.is_limited:
             self._period, self._overloaded_periods = Period(now_s), 0
-            loop.call_later(TICK_S, self._tick)
+            self._tick_later()
         self.calls.may_recall = self._period.was_queueing = True
         self._period.was_paused |= notice.is_paused
         for room in (self.pages, self.http):
-            room.limit(now_s - notice.service_ms / 1e3 - QUEUED_S)
+            room.limit(now_s - notice.service_ms / 1e3 - QUEUED_S - LAGS_PER_TRIP * self._lag_s)
         if notice.waited_ms >= 1e3 * WAIT_S_MAX and (page := self.browsers.get(notice.session)):
             self._note_late(page, now_s)
 
@@ -103,7 +116,8 @@ class Overload:
 
     def turns_away(self, user: Hashable) -> bool:
         """Whether to refuse an HTTP request at once, since it would only wait in vain."""
-        return self._is_sustained and self.http.is_crowded_for(user)
+        is_saturated = self._lag_s > SATURATED_LAG_S
+        return self._is_sustained and self.http.is_crowded_for(user, is_hurried=is_saturated)
 
     @asynccontextmanager
     async def turn_of(self, user: Hashable) -> AsyncGenerator[None]:
@@ -135,9 +149,14 @@ class Overload:
     def _is_sustained(self) -> bool:
         return self._overloaded_periods >= SUSTAINED_PERIODS
 
-    def _tick(self) -> None:
+    def _tick_later(self) -> None:
         loop = asyncio.get_running_loop()
-        now_s = loop.time()
+        loop.call_later(TICK_S, self._tick, loop.time() + TICK_S)
+
+    def _tick(self, due_s: float) -> None:
+        now_s = asyncio.get_running_loop().time()
+        self._lags_s.append(now_s - due_s)
+        self._lag_s = min(fmean(self._lags_s), LAG_S_MAX)
         if now_s >= self._period.began_s + PERIOD_S:
             self._end_period(now_s)
             self._find_outdated_pages(now_s)
@@ -148,7 +167,7 @@ class Overload:
                 self.calls.recall_older(RECALL_AFTER_S)
         is_waiting = self.pages.waiting or self.http.waiting or self._late_s
         if is_waiting or now_s < max(self._noticed_s, self._waited_s) + CALM_S:
-            loop.call_later(TICK_S, self._tick)
+            self._tick_later()
             return
         self.pages.lift_limit()
         self.http.lift_limit()
@@ -176,6 +195,7 @@ class Overload:
 
     def _update_late_pages(self, now_s: float) -> None:
         for page in self.browsers.values() if self.pages.waiting else ():
+            page.requests.write_off(now_s - LOST_AFTER_S)
             if page.requests.are_late(now_s - WAIT_S_MAX):
                 self._note_late(page, now_s)
         for page, late_s in [*self._late_s.items()]:

@@ -27,6 +27,7 @@ class PageRequests:
     """None until it is needed, since most pages never wait."""
     _held_bytes: int = field(default=0, init=False)
     _in_flight: int = field(default=0, init=False)
+    _unanswered_since_s: float = field(default=0.0, init=False)
     _shrunk: asyncio.Event | None = field(default=None, init=False)
 
     def are_late(self, before_s: float) -> bool:
@@ -57,7 +58,14 @@ class PageRequests:
         """The cluster has answered or refused one of the page's requests."""
         if self._in_flight:
             self._in_flight -= 1
-            self.room.finish(asyncio.get_running_loop().time())
+            now_s = self._unanswered_since_s = asyncio.get_running_loop().time()
+            self.room.finish(now_s)
+
+    def write_off(self, before_s: float) -> None:
+        """Free the page's places if it has had no answer since before this time. Some requests never
+        get one, such as those right behind a CLOSE, and they must not block the other pages."""
+        if self._unanswered_since_s < before_s:
+            self._free_places()
 
     def withdraw(self) -> bytes:
         """Take the frames that are held back out of the room, and return them."""
@@ -72,11 +80,16 @@ class PageRequests:
         overload: a user may click, and then close the tab."""
         if rest := self.withdraw():
             self.send(rest)
-        while self._in_flight:
-            self._in_flight -= 1
+        self._free_places()
+
+    def _free_places(self) -> None:
+        places, self._in_flight = self._in_flight, 0
+        for _ in range(places):
             self.room.finish(None)
 
     def _send_oldest(self) -> None:
+        if not self._in_flight:
+            self._unanswered_since_s = asyncio.get_running_loop().time()
         self._in_flight += 1
         self.send(self._take_oldest())
 

@@ -94,7 +94,7 @@ class Routes:
             return self._preflight(request)
         # A file of the application may have a path such as /events/2026/index.html.
         is_api = first in API_METHODS and bool(names)
-        is_api_port = request.get_extra_info("sockname", (0, 0))[1] == self.api_port
+        is_api_port = self.api_port is not None and _port_of(request) == self.api_port
         is_known = is_api and names[0] in self._server.exposure.actors
         if is_api and (is_known or is_api_port or request.method == "POST"):
             return await self._call_api(request, first, names)
@@ -199,6 +199,10 @@ class Routes:
         ):
             return await asyncio.to_thread(files.read, "/")
         return page
+
+
+def _port_of(request: web.Request) -> int:
+    return request.get_extra_info("sockname", (0, 0))[1]
 
 
 def _check_method(request: web.Request, allowed: tuple[str, ...]) -> None:

@@ -16,6 +16,8 @@ from attrs import define, field
 IN_FLIGHT_MIN = 4
 CROWDED_FACTOR = 2
 """A request is in for a long wait if this many times the number in flight are ahead of it."""
+HURRIED_FACTOR = 0.25
+"""The same, for a request that loses much time elsewhere."""
 
 
 @define(eq=False)
@@ -49,10 +51,11 @@ class WaitingRoom:
         """It applies only while the room `is_limited`."""
         return IN_FLIGHT_MIN + len(self._answers_s)
 
-    def is_crowded_for(self, user: Hashable) -> bool:
+    def is_crowded_for(self, user: Hashable, *, is_hurried: bool = False) -> bool:
         """Whether this user's next request would probably wait long."""
         turns = 1 + len(self._lines.get(user, ()))
-        return min(self.waiting, turns * len(self._lines)) > CROWDED_FACTOR * self.in_flight_max
+        factor = HURRIED_FACTOR if is_hurried else CROWDED_FACTOR
+        return min(self.waiting, turns * len(self._lines)) > factor * self.in_flight_max
 
     def limit(self, since_s: float) -> None:
         """Keep about as many requests in flight as have been answered since this time."""

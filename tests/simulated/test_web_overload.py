@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from functools import partial
 from typing import NamedTuple
 
 import pytest
@@ -127,6 +128,22 @@ def test_a_burst_that_reached_the_leader_is_recalled_if_the_overload_lasts(web):
     assert sorted(web.cluster.query(0, Show.held())) == sorted(served(visits))
 
 
+def test_a_web_server_whose_event_loop_lags_keeps_the_leader_busy(web, monkeypatch):
+    loop, lag_s = web.cluster.loop, 0.2
+    call_at = loop.call_at
+
+    def call_late(when_s, *arguments, **options):
+        return call_at((when_s // lag_s + 1) * lag_s + 1e-6, *arguments, **options)
+
+    visits = crowd(web, 3 * CAPACITY, 24 * CAPACITY)
+    web.cluster.run(1)
+    monkeypatch.setattr(loop, "call_at", call_late)
+    monkeypatch.setattr(loop, "call_soon", partial(loop.call_later, 0))
+    in_time = [visit for visit in web.cluster.complete(visits) if visit.took_s < 2]
+
+    assert len(served(in_time)) > 0.9 * 8 * CAPACITY
+
+
 def test_a_single_burst_is_served_in_full(web):
     assert len(served(web.cluster.complete(crowd(web, 1000, 300)))) == 300
 
@@ -190,6 +207,16 @@ def test_the_commands_of_a_page_that_is_closed_while_they_wait_still_run(web):
         page.leave()
     assert_calms_down(web)
     assert len(web.cluster.query(0, Show.held())) == 100
+
+
+def test_requests_that_are_never_answered_do_not_block_the_other_pages(web):
+    unlucky, *pages = web.pages(11)
+    click(web, pages, 10)
+    next(iter(web.server.browsers.values())).requests.send = lambda frames: None
+    click(web, [unlucky], 60)
+    click(web, pages, 30)
+    web.cluster.run_until(lambda: not any(page.unanswered for page in pages), within_s=20)
+    assert len(unlucky.unanswered) == 60
 
 
 def test_live_queries_and_commands_do_not_starve_each_other(web):
