@@ -14,7 +14,8 @@ wait. It is then offered a multiple of that for a peak, and half of it until it 
     offered    the first attempts that the generator managed to make, as a multiple of capacity
     goodput    the work that was served in time in the second half of the peak, as a share of capacity
     p50, p99   the latency of the calls that were served in time
-    refused    the share of the attempts that are known to have changed nothing
+    refused    the share of the attempts that are known to have changed nothing, including those that
+               could not connect, and clicks on a page that has disabled its button
     after      how long those had waited (p99)
     unknown    the share that got no answer in time, and may have run
     recovery   from the end of the peak until 90 % of the calls are served in time again
@@ -46,6 +47,7 @@ POSTGRESQL = "postgresql"
 WAYS = (*venues.CLIENT_CALLS, *venues.WEB_BUYERS, POSTGRESQL)
 MIXED_COSTS = (*[0.1] * 19, 18.1)
 """One call in twenty is 181 times as dear as the others. The mean is 1."""
+OFFERED_SHARE_MIN = 0.9
 COLUMNS = {
     "offered": ("offered", "{:.1f}x"),
     "goodput": ("goodput", "{:.0%}"),
@@ -181,6 +183,9 @@ def show(results: dict[str, Any]) -> None:
             cells = ((row[key], form) for key, (_, form) in COLUMNS.items())
             table.add_row(*("-" if value is None else form.format(value) for value, form in cells))
         Console().print(table)
+        for row in rows:
+            if row["offered"] < OFFERED_SHARE_MIN * row["load"]:
+                print(f"The generator could offer only {row['offered']:.1f}x of {row['load']:g}x.")
         if any(row["recovery_s"] is None for row in rows):
             print(
                 f"Where no recovery is shown, none was seen within {results['peaks']['calm_s']:g} s."

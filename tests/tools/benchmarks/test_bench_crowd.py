@@ -14,7 +14,7 @@ pytestmark = pytest.mark.long
 def peak_of(call, costs_us):
     crowd = Crowd(call, costs_us, deadline_s=1)
     crowd.capacity_per_s = 1000
-    return asyncio.run(crowd.peak(load=2, retries=0, peak_s=2, calm_s=2.5))
+    return asyncio.run(crowd.peak(load=2, retries=0, peak_s=2, calm_s=0.5))
 
 
 def test_buyers_do_not_wait_for_each_other():
@@ -25,6 +25,15 @@ def test_buyers_do_not_wait_for_each_other():
     peak = peak_of(call, [1])
     assert peak.offered > 1
     assert (peak.goodput, peak.unknown, peak.recovery_s) == (0, 1, None)
+
+
+def test_a_reply_after_the_deadline_is_no_goodput():
+    async def call(buyer, deadline_s):
+        await asyncio.sleep(deadline_s + 0.05)
+        return Outcome.SERVED
+
+    peak = peak_of(call, [1])
+    assert (peak.goodput, peak.unknown) == (0, 1)
 
 
 def test_serving_only_the_cheap_calls_is_little_goodput():

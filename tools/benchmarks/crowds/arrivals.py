@@ -100,7 +100,8 @@ class Crowd:
             arrived = await self._offer(buyers, load, retries, ended_s)
             calm_from = len(self._attempts)
             recovery_s = None
-            while recovery_s is None and monotonic() < ended_s + calm_s:
+            give_up_s = ended_s + calm_s + RECOVERED_SLICES * SLICE_S
+            while recovery_s is None and monotonic() < give_up_s:
                 await self._offer(buyers, CALM_LOAD, retries, monotonic() + SLICE_S)
                 recovery_s = _recovery_s(self._attempts[calm_from:], ended_s)
         attempts = [each for each in self._attempts if each.due_s < ended_s]
@@ -167,7 +168,9 @@ class Crowd:
             attempt.outcome = await self.call(buyer, max(0, due_s + self.deadline_s - monotonic()))
             attempt.ended_s = monotonic()
             if attempt.outcome is Outcome.SERVED:
-                return
+                if attempt.ended_s <= due_s + self.deadline_s:
+                    return
+                attempt.outcome = Outcome.UNKNOWN  # A busy generator's timeouts fire late.
 
 
 def _recovery_s(attempts: list[Attempt], since_s: float) -> float | None:

@@ -185,10 +185,8 @@ async def postgresql(directory: Path | None) -> AsyncGenerator[Venue]:
     ):
         await connection.execute(SCHEMA)
         free = asyncio.Semaphore(postgresql_bank.CONNECTIONS)
-        clock = asyncio.get_running_loop().time
 
         async def call(buyer: Buyer, deadline_s: float) -> Outcome:
-            due_s = clock() + deadline_s
             try:
                 async with asyncio.timeout(POOL_SHARE * deadline_s):
                     await free.acquire()
@@ -198,6 +196,6 @@ async def postgresql(directory: Path | None) -> AsyncGenerator[Venue]:
                 await execute("SELECT hold(%s, %s)", (buyer.seat, buyer.cost_us / 1e6))
             finally:
                 free.release()
-            return Outcome.SERVED if clock() <= due_s else Outcome.UNKNOWN
+            return Outcome.SERVED
 
         yield Venue(call)

@@ -28,6 +28,9 @@ from .arrivals import Buyer, Call, Outcome
 
 HOST = "127.0.0.1"
 PAGES = 200
+CONNECTING_MAX = 1024
+"""If this many connections are being opened, the server's backlog is full. Further buyers just wait for
+their deadline, since thousands of futile sockets would slow the generator down."""
 OUTCOMES: dict[int, Outcome] = {
     HTTPStatus.OK: Outcome.SERVED,
     HTTPStatus.TOO_MANY_REQUESTS: Outcome.REFUSED,
@@ -39,14 +42,22 @@ OUTCOMES: dict[int, Outcome] = {
 async def http_buyers(port: int) -> AsyncGenerator[Call]:
     """They reuse connections, hang up at the deadline, and retry with the same idempotency key."""
     idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
+    connecting = asyncio.Semaphore(CONNECTING_MAX)
+
+    async def connect() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        async with connecting:
+            return await asyncio.open_connection(HOST, port)
 
     async def call(buyer: Buyer, deadline_s: float) -> Outcome:
         while idle and idle[-1][0].at_eof():
             idle.pop()[1].close()
+        if not idle and connecting.locked():
+            await asyncio.sleep(deadline_s)
+            return Outcome.REFUSED
         writer = None
         try:
             async with asyncio.timeout(deadline_s):
-                reader, writer = idle.pop() if idle else await asyncio.open_connection(HOST, port)
+                reader, writer = idle.pop() if idle else await connect()
                 writer.write(_request(buyer, port))
                 head = (await reader.readuntil(b"\r\n\r\n")).lower()
                 await reader.readexactly(int(head.partition(b"content-length:")[2].split()[0]))
