@@ -1,12 +1,21 @@
-"""While clients overload the leader, the timers and the events of their commands keep up."""
+"""While clients overload the leader, timers and exports keep up, and an import goes on in order."""
+
+import asyncio
+import json
+from functools import partial
+from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 from simulated_cluster import Cluster, build_of
 from simulated_cluster.services import service
 
+from leftfold.actors.system_messages.system_requests import ImportMessage
+from leftfold.runtime.client import throttled_pipeline
 from leftfold.runtime.streams.exporter import Exporter
+from leftfold.runtime.streams.importer import Importer
 from leftfold.runtime.streams.json_lines import JsonLines
-from leftfold.runtime.streams.records import EventRecords
+from leftfold.runtime.streams.records import EventRecords, MessageReader
 
 pytestmark = pytest.mark.campaign
 APP = build_of("""
@@ -38,9 +47,27 @@ class Show(Actor[int]):
     def counts(self) -> tuple[int, int]:
         return self.holds, self.expired
 
-app = App(actors=[Show])
+class Ledger(Actor[int]):
+    lines: list[int] = []
+
+    @command
+    def enter(self, line: int) -> None:
+        spend(20_000_000)
+        self.lines.append(line)
+
+    @query
+    def entered(self) -> list[int]:
+        return self.lines
+
+app = App(actors=[Show, Ledger])
 """)
 HOLDS_PER_S = 1000 / 6
+LINES = 50
+
+
+def overload(cluster):
+    for client in [cluster.open_client() for _ in range(10)]:
+        cluster.spawn(client.ask_many([(0, APP.Show.hold())] * 200))
 
 
 def test_timers_and_an_export_stay_less_than_a_second_behind(tmp_path):
@@ -50,8 +77,7 @@ def test_timers_and_an_export_stay_less_than_a_second_behind(tmp_path):
         return Exporter(client, JsonLines(str(path), ""), EventRecords(APP.app, None), "all")
 
     with Cluster(APP, size=1) as cluster, service(cluster, exporter):
-        for client in [cluster.open_client() for _ in range(10)]:
-            cluster.spawn(client.ask_many([(0, APP.Show.hold())] * 200))
+        overload(cluster)
         cluster.run(4)
         holds, expired = cluster.query(0, APP.Show.counts())
 
@@ -59,3 +85,54 @@ def test_timers_and_an_export_stay_less_than_a_second_behind(tmp_path):
         assert holds > 0.9 * 4 * HOLDS_PER_S
         assert holds - expired < HOLDS_PER_S
         assert holds - path.read_bytes().count(b"\n") < HOLDS_PER_S
+
+
+def entry(line):
+    return json.dumps({"key": 0, "message": "Ledger.enter", "fields": {"line": line}})
+
+
+def lines_entered_by(work):
+    """Run a service whose requests miss their deadlines. It must not take that for an outage."""
+    reports = []
+
+    def build(client):
+        client.report = client._outage.report = lambda _, text: reports.append(text)
+        return SimpleNamespace(run=partial(work, client))
+
+    errors = mock.Mock(wraps=throttled_pipeline.overloaded)
+    with Cluster(APP, size=1) as cluster:
+        overload(cluster)
+        cluster.run(0.5)
+        with (
+            mock.patch.object(throttled_pipeline, "overloaded", errors),
+            service(cluster, build, deadline_s=2) as running,
+        ):
+            cluster.complete(running.task)
+
+        assert reports == []
+        assert errors.called
+        return cluster.query(0, APP.Ledger.entered())
+
+
+def test_an_import_applies_each_message_once_and_in_order(tmp_path):
+    path = tmp_path / "lines.jsonl"
+    path.write_text("".join(f"{entry(line)}\n" for line in range(LINES)))
+
+    def work(client):
+        source, read = JsonLines(str(path), ""), MessageReader(APP.app)
+        return Importer(client, source, read, "lines", once=True).run()
+
+    assert lines_entered_by(work) == [*range(LINES)]
+
+
+def test_a_service_sends_its_overloaded_requests_again():
+    read = MessageReader(APP.app)
+    requests = [
+        ImportMessage(f"source-{line}", "", "1", 0, *read(entry(line).encode()))
+        for line in range(LINES)
+    ]
+
+    async def work(client):
+        await asyncio.gather(*map(client.ask, requests))
+
+    assert sorted(lines_entered_by(work)) == [*range(LINES)]

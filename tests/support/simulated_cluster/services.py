@@ -50,10 +50,10 @@ class Service:
 
 
 @contextlib.contextmanager
-def service(cluster, build):
+def service(cluster, build, **client_options):
     """A Service that runs until the block ends."""
     clock = SimpleNamespace(monotonic=cluster.loop.time)
-    clients = SimpleNamespace(connect=lambda *_, **__: cluster.client())
+    clients = SimpleNamespace(connect=lambda *_, **__: cluster.client(**client_options))
     with contextlib.ExitStack() as patches:
         patches.enter_context(mock.patch.object(service_client, "Client", clients))
         for module in (service_client, exporter, worker):
