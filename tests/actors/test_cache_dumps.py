@@ -12,6 +12,7 @@ from leftfold.actors.cache import Cache, Execute, More, app, dumps
 from leftfold.actors.cache import replies as resp
 from leftfold.actors.cache.diagnostics import HOLD_MS
 from leftfold.actors.cache.keyspace import Keyspace
+from leftfold.actors.limits import Limits
 from leftfold.actors.testing import Folded
 
 NUMBERS = [b"%d" % n for bits in range(65) for n in (2**bits - 1, -(2**bits))]
@@ -19,6 +20,8 @@ SIZES = (0, 63, 64, 125, 126, 4095, 4096, 16_377, 16_378, 16_379, 16_384, 70_000
 RANDOM_STRINGS = [random.Random(size).randbytes(size) for size in SIZES]
 COMPRESSIBLE = [b"x" * 5000, b"abc" * 99, b" ".join(NUMBERS * 3)]
 VALUES = NUMBERS + RANDOM_STRINGS + COMPRESSIBLE
+ROOMY = Limits(message_bytes_max=256 * 1024)
+"""These tests send a large request whole, where the Redis port would send it in parts."""
 
 
 @pytest.fixture(scope="module")
@@ -64,7 +67,7 @@ def move_both_ways(redis: RespClient, folded: Folded) -> None:
 
 @pytest.mark.campaign
 def test_strings_move_between_redis_and_the_cache(redis: RespClient) -> None:
-    folded = Folded(app)
+    folded = Folded(app, limits=ROOMY)
     for value in VALUES:
         redis.ask(b"SET", b"k", value)
         move_both_ways(redis, folded)
@@ -80,7 +83,7 @@ def test_hashes_move_between_redis_and_the_cache(
     for number, value in enumerate(VALUES):
         redis.ask(b"HSET", b"k", b"f%d" % number, value)
     assert content(redis.ask(b"OBJECT", b"ENCODING", b"k")) == encoding
-    move_both_ways(redis, Folded(app))
+    move_both_ways(redis, Folded(app, limits=ROOMY))
 
 
 def ziplist() -> bytes:

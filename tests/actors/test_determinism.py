@@ -38,6 +38,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "datetime"),
     ("actors/migration.py", "datetime"),
     ("converting/former_state.py", "datetime"),
+    ("simulation/written_times.py", "datetime"),
     ("box_office/__init__.py", "datetime"),
     ("cards/__init__.py", "datetime"),
     ("fix/closing.py", "datetime"),
