@@ -11,7 +11,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from attrs import asdict, define, field
+from attrs import asdict, define, evolve, field
 
 from ...actors.indexes.scans import SCANS
 from ...actors.machine.failures import OWN_FOLDER
@@ -25,6 +25,8 @@ from .log_reader import History
 from .steps import Step, Steps
 
 FUNCTIONS_SHOWN = 15
+TIME_PER_EXAMINED_MAX_S = 0.0005
+"""Examining an actor takes microseconds. A call that takes this long for each has another cause."""
 LIBRARY = re.compile(rf"{re.escape(OWN_FOLDER)}(?!examples)")
 MACHINERY = re.compile(
     rf"{re.escape(OWN_FOLDER)}machine|{re.escape(str(Path(__file__).parent))}"
@@ -43,6 +45,12 @@ class Scan:
     lookups: int = 0
     examined: int = 0
 
+    def in_call_of(self, total_s: float) -> "Scan":
+        """This scan, with a remedy only if it can matter in a call that took so long."""
+        if total_s <= self.examined * TIME_PER_EXAMINED_MAX_S:
+            return self
+        return evolve(self, advice="too few to explain the time")
+
     def __str__(self) -> str:
         lookups = "a lookup" if self.lookups == 1 else f"{self.lookups:,} lookups"
         examined = f"examined {self.examined:,} actors of {self.actor}"
@@ -57,6 +65,8 @@ class CommandProfile:
     ordinal: int | None
     _profiler: cProfile.Profile = field(factory=cProfile.Profile, init=False)
     _scans: dict[tuple[str, str], Scan] = field(factory=dict[tuple[str, str], Scan], init=False)
+    _guards: set[tuple[str, int, str]] = field(factory=set[tuple[str, int, str]], init=False)
+    """The file, line and name of each `allow=` function."""
     _is_in_entry: bool = field(default=False, init=False)
     _is_on: bool = field(default=False, init=False)
 
@@ -73,6 +83,9 @@ class CommandProfile:
             outputs = machine.replay(entry, body)
         finally:
             self._switch(is_on=False)
+        for route in machine.app.commands.values():
+            if route.guard and (code := getattr(route.guard.allow, "__code__", None)):
+                self._guards.add((code.co_filename, code.co_firstlineno, code.co_name))
         return machine, witness.of(entry, body, outputs)
 
     @property
@@ -102,6 +115,7 @@ class CommandProfile:
         functions = [
             {
                 "function": f"{name} ({file_name(file)}:{line})" if line else name,
+                "is_guard": (file, line, name) in self._guards,
                 "calls": calls,
                 "own_s": own_s,
                 "total_s": total_s,
@@ -111,23 +125,25 @@ class CommandProfile:
         ]
         return {
             "total_s": stats.total_tt,
-            "scans": [asdict(scan) for scan in self._largest_scans()],
+            "scans": [asdict(scan) for scan in self._largest_scans(stats.total_tt)],
             "functions": sorted(functions, key=lambda row: row["total_s"], reverse=True),
         }
 
-    def _largest_scans(self) -> list[Scan]:
-        return sorted(self._scans.values(), key=lambda scan: -scan.examined)
+    def _largest_scans(self, total_s: float) -> list[Scan]:
+        scans = (scan.in_call_of(total_s) for scan in self._scans.values())
+        return sorted(scans, key=lambda scan: -scan.examined)
 
     def show(self) -> None:
         """Print it below the lines of `leftfold replay`."""
         profile = self.as_json()
         print(f"profile         {profile['total_s'] * 1e3:,.1f} ms, with the profiler's overhead")
-        for scan in self._largest_scans():
+        for scan in self._largest_scans(profile["total_s"]):
             print(f"scan            {scan}")
         print(f"\n{'total ms':>10}{'own ms':>10}{'calls':>11}  function")
         for row in profile["functions"][:FUNCTIONS_SHOWN]:
             times = f"{row['total_s'] * 1e3:10,.2f}{row['own_s'] * 1e3:10,.2f}"
-            print(f"{times}{row['calls']:11,}  {row['function']}")
+            label = ", an allow= guard" if row["is_guard"] else ""
+            print(f"{times}{row['calls']:11,}  {row['function']}{label}")
 
     def save(self, path: Path) -> None:
         """Write the file that `pstats` reads."""

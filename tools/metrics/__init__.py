@@ -2,7 +2,7 @@
 
 sample.py             one reading, and the window between two
 handler_times.py      where logic's time went
-diagnosis.py          one sentence on where the slowest requests spent their time
+diagnosis.py          a summary of where the slowest requests spent their time
 durations.py          durations as text, with the long ones highlighted
 hops.py               the path of one entry through the processes of a cluster
 tables.py             the metrics as tables in a terminal

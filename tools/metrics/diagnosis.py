@@ -1,6 +1,8 @@
-"""Says in one sentence where the time of a window's slowest requests went, for all displays."""
+"""Says where the time of a window's slowest requests went, and what else could explain it."""
 
-from ...runtime.replica.topology import GATEWAY, JOURNAL, LOGIC
+from collections.abc import Iterator
+
+from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
 from .durations import NOTICEABLE_NS, format_ns
 from .handler_times import measure_logic
 from .sample import HOPS, Window
@@ -10,6 +12,10 @@ LATENCIES = {"commands": "latency_ns", "queries": "query_latency_ns"}
 SATURATED_SHARE = 0.8
 WAIT_PER_RUN_MAX = 4
 """If logic waits for a core this much longer than it runs, its methods are not to blame."""
+NOTABLE_PERCENT = 10
+"""Waits that take less of the window are not worth a remark."""
+MIB = 1024 * 1024
+FAST_GROWTH_MIB_PER_S = 2
 
 
 def longest_request_ns(window: Window) -> int:
@@ -18,7 +24,11 @@ def longest_request_ns(window: Window) -> int:
 
 
 def diagnosis(window: Window) -> str:
-    """The sentence."""
+    """One sentence on the slowest requests, and one for each unusual circumstance."""
+    return " ".join([_slowest_requests(window), *_circumstances(window)])
+
+
+def _slowest_requests(window: Window) -> str:
     longest_ns = longest_request_ns(window)
     took = f"Requests took up to {format_ns(longest_ns)}" if longest_ns else "No request ended"
     # A call that is still running is in no histogram yet.
@@ -32,9 +42,37 @@ def diagnosis(window: Window) -> str:
         for name in (hop.wait_histogram, hop.service_histogram)
     ]
     if 2 * sum(delay_ns for delay_ns, _ in delays) < longest_ns:
-        return f"{took}, mostly waiting for admission or for other replicas; {_logic(window)}."
+        others = " or for other replicas" if len(window.after.last_members) > 1 else ""
+        return f"{took}, mostly waiting for admission{others}; {_logic(window)}."
     delay_ns, process = max(delays)
     return f"{took}: {_cause_in(window, process, delay_ns)}."
+
+
+def _circumstances(window: Window) -> Iterator[str]:
+    if not window.seconds:
+        return
+    if window.after.counter(JOURNAL, "snapshot_written_bytes"):
+        yield "A snapshot is being written."
+    elif window.before.counter(JOURNAL, "snapshot_written_bytes") or window.rate(
+        LOGIC, "snapshots"
+    ):
+        yield "A snapshot was being written."
+    growth = window.rate(CONSENSUS, "memory_state_bytes") / MIB
+    if growth >= FAST_GROWTH_MIB_PER_S and window.before.counter(CONSENSUS, "memory_state_bytes"):
+        yield f"The state's memory is growing by {growth:,.0f} MiB/s."
+    if longest_request_ns(window) >= NOTICEABLE_NS or busy_share(window) >= SATURATED_SHARE:
+        yield from _waits(window)
+
+
+def _waits(window: Window) -> Iterator[str]:
+    waits = {process: window.core_wait_percent(process) or 0.0 for process in PROCESSES}
+    if (ran := window.cpu_percent(LOGIC)) is not None:
+        blocked = 100 * busy_share(window) - ran - waits[LOGIC]
+        if blocked >= max(NOTABLE_PERCENT, ran / 2):
+            yield f"Logic was blocked, not computing, {blocked:.0f} % of the time."
+    waited, process = max((waited, process) for process, waited in waits.items())
+    if waited >= NOTABLE_PERCENT:
+        yield f"{process.capitalize()} waited most for a core ({waited:.0f} %)."
 
 
 def busy_share(window: Window) -> float:

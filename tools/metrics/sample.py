@@ -82,8 +82,13 @@ class Reading:
     @property
     def members(self) -> list[MemberRow]:
         """What the replica has measured about each member; nothing unless it is running."""
+        return self.last_members if self.alive else []
+
+    @property
+    def last_members(self) -> list[MemberRow]:
+        """The same as last published, even if the replica has stopped."""
         consensus = self.roles.get(CONSENSUS)
-        if consensus is None or not self.alive:
+        if consensus is None:
             return []
         return read_rows(consensus.words.get("members", ()))
 

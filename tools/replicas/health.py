@@ -112,7 +112,7 @@ def overload_line(consensus: Mapping[str, int]) -> str:
         return ""
     queued = counted(consensus["requests_queued"], "request")
     return (
-        f"overloaded for {seconds:,} s: the handlers are at capacity, with {queued} waiting here "
+        f"overloaded for {seconds:,} s: logic is not keeping up, with {queued} waiting here "
         "and perhaps more in the clients"
     )
 

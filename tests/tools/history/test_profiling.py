@@ -12,6 +12,7 @@ from slow_shelf import Shelf, app
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind, SlotType, pack_command, padded
+from leftfold.tools.history.profiling import Scan
 
 pytestmark = pytest.mark.campaign
 
@@ -67,3 +68,15 @@ def test_it_names_the_missing_index_and_writes_a_standard_file(replay, tmp_path)
 def test_a_mistake_is_explained(replay, arguments, error):
     done = replay("--profile", *arguments)
     assert done.returncode == 1 and error in done.stderr
+
+
+def test_it_labels_the_guard(replay):
+    profile = json.loads(replay("--to", "5.1", "--profile", "--json").stdout)["profile"]
+    guards = [row["function"].split()[0] for row in profile["functions"] if row["is_guard"]]
+    assert guards == ["librarians"]
+
+
+@pytest.mark.parametrize(("examined", "is_advised"), [(100, False), (100_000, True)])
+def test_it_advises_an_index_only_for_a_lookup_that_matters(examined, is_advised):
+    scan = Scan("Book", "shelf.py:1", "declare an index", 1, examined)
+    assert ("index" in str(scan.in_call_of(0.2))) == is_advised

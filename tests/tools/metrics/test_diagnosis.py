@@ -6,6 +6,7 @@ import pytest
 
 from leftfold.actors.machine.recording.activities import TimeRow
 from leftfold.runtime.metrics.definitions import schema
+from leftfold.runtime.metrics.member_rows import MemberRow, write_rows
 from leftfold.shm import Counters
 from leftfold.tools.metrics.diagnosis import diagnosis
 from leftfold.tools.metrics.sample import Reading, Window
@@ -22,7 +23,9 @@ SLOW_CALL = TimeRow(1, 1, 300 * MS)
         (["logic apply_wait"], SLOW_CALL, 900, "logic waited for a core 90 % of the time"),
         (["journal fsync", "journal persist_wait"], SLOW_CALL, 0, "the disk took up to 300 ms"),
         (["consensus ingress_wait"], TimeRow(), 0, "consensus held them for up to 300 ms"),
-        ([], TimeRow(), 0, "waiting for admission or for other replicas"),
+        (["logic apply_service"], SLOW_CALL, 0, "blocked, not computing, 25 % of the time"),
+        (["journal fsync"], SLOW_CALL, 250, "checkout. Logic waited most for a core (25 %)"),
+        ([], TimeRow(), 0, "waiting for admission; logic"),
         ([], TimeRow(1, 1, running_since_ns=100 * MS), 0, "90 % in Cart.checkout"),
     ],
 )
@@ -37,3 +40,38 @@ def test_it_names_the_cause(tmp_path, slow, row, core_wait_ms, expected):
     after = Reading(tmp_path, 1000 * MS, STATUS, Counters.read(path), {"logic": 50 * MS}, waits)
 
     assert expected in diagnosis(Window(before, after))
+
+
+@pytest.mark.parametrize(
+    ("counter", "values", "remark"),
+    [
+        ("journal snapshot_written_bytes", (5, 5), "A snapshot is being written."),
+        ("journal snapshot_written_bytes", (5, 0), "A snapshot was being written."),
+        ("logic snapshots", (1, 2), "A snapshot was being written."),
+        ("logic snapshots", (1, 1), ""),
+        ("consensus memory_state_bytes", (1, 9 << 20), "The state's memory is growing by 9 MiB/s."),
+        ("consensus memory_state_bytes", (1, 1 << 20), ""),
+        ("consensus memory_state_bytes", (0, 9 << 20), ""),
+    ],
+)
+def test_it_remarks_on_snapshots_and_growth(tmp_path, counter, values, remark):
+    path, readings = tmp_path / "counters", []
+    Counters.create(path, schema())
+    process, name = counter.split()
+    for second, value in enumerate(values):
+        Counters.attach(path, process).counters[name].set(value)
+        readings.append(Reading(tmp_path, second * 1000 * MS, STATUS, Counters.read(path)))
+
+    assert diagnosis(Window(*readings)).partition(". ")[2] == remark
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_it_mentions_other_replicas_only_if_there_are_any(tmp_path, count):
+    path = tmp_path / "counters"
+    Counters.create(path, schema())
+    Counters.attach(path, "gateway").histograms["latency_ns"].record(300 * MS)
+    members = [MemberRow(id + 1, True, 0, 0) for id in range(count)]
+    write_rows(Counters.attach(path, "consensus").words["members"], members)
+    reading = Reading(tmp_path, 0, STATUS, Counters.read(path), {"supervisor": 0})
+
+    assert ("other replicas" in diagnosis(Window(reading, reading))) == (count > 1)
