@@ -51,7 +51,7 @@ class SnapshotSchedule:
     replay_ns: int = field(default=0, kw_only=True)
     """The time of a replay at which an interim snapshot is due; 0: never."""
     costs: memoryview = field(factory=no_costs, kw_only=True)
-    has_room: Callable[[], bool] = field(default=lambda: True, kw_only=True)
+    has_room: Callable[[], bool] = field(default=lambda: True, kw_only=True, eq=False)
     """Whether the disk has room for an interim snapshot."""
     is_interim: bool = field(default=False, init=False)
     """Whether the newest verified snapshot is an interim one."""
