@@ -302,7 +302,7 @@ class ConsensusProcess:
         for name in ("log._recent", "log._packed", "log._recent_first", "log.recent_bytes"):
             del values["raft"][name]
         values["feed"] = fields_of(shell.feed, "raft ring journal snapshots report build_check")
-        values["snapshots"] = fields_of(shell.snapshots)
+        values["snapshots"] = fields_of(shell.snapshots, "has_room")
         values["journal"] = fields_of(shell.journal, "ring _packed_entry _packed")
         values["journal"]["waiting"] = b"".join(shell.journal.waiting)
         values["proposals"] = fields_of(shell.proposer.proposals, "counters")
