@@ -121,7 +121,9 @@ def _log(report: ErrorReport) -> None:
     if not logger.isEnabledFor(logging.ERROR):
         return
     cls = _stand_in_class(report.module, report.error)
-    error = cls(redact(report.message)).with_traceback(_traceback_of(report.stack))
+    # Whatever writes or sends the record could not encode a lone surrogate.
+    message = redact(report.message).encode(errors="backslashreplace").decode()
+    error = cls(message).with_traceback(_traceback_of(report.stack))
     exc_info = cls, error, error.__traceback__
     file, line, function = report.stack[-1] if report.stack else ("", 0, report.handler)
     text = f"{report.handler} failed"

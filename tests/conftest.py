@@ -3,6 +3,7 @@ skip."""
 
 import gc
 import inspect
+import logging
 import os
 import signal
 import sys
@@ -78,6 +79,8 @@ def pytest_configure() -> None:
     background job ignores Ctrl-C and `nohup` ignores SIGHUP, and the processes that tests start
     would inherit that."""
     shorten_start()
+    # A thread makes these records, perhaps during a later test that checks what was logged.
+    logging.getLogger("leftfold.failures").propagate = False
     settings.register_profile(
         "patient", deadline=None, suppress_health_check=[HealthCheck.too_slow]
     )

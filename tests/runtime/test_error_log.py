@@ -60,6 +60,12 @@ def test_a_record_has_the_frames_but_no_variables_or_passwords(tracker):
     assert not any(frame.f_locals for frame, _ in traceback.walk_tb(record.exc_info[2]))
 
 
+def test_a_lone_surrogate_is_escaped(tracker):
+    ErrorLog().add(report("add", "a\udc80"))
+    tracker.wait_for(1)
+    assert str(tracker.records[0].exc_info[1]) == "a\\udc80"
+
+
 def test_the_queue_is_bounded_and_keeps_room_for_a_rare_bug(tracker, monkeypatch):
     monkeypatch.setattr(error_log, "WAITING_MAX", ALIKE_MAX + 1)
     recovered, warnings = threading.Event(), []
