@@ -65,7 +65,9 @@ def test_both_clients_raise_the_class(address):
 
 
 def test_a_client_that_does_not_ask_for_details_gets_only_the_reason(address, monkeypatch):
-    monkeypatch.setattr(client_frames, "greeting", client_frames.hello)
+    monkeypatch.setattr(
+        client_frames, "greeting", lambda *arguments, **_: client_frames.hello(*arguments)
+    )
     with BlockingClient.connect(address) as client, pytest.raises(Rejected) as raised:
         client.at(Cart, "a").close()
     assert (type(raised.value), raised.value.reason) == (Rejected, "no cart left")
