@@ -39,12 +39,16 @@ RINGS = (
         GATEWAY,
         CONSENSUS,
         False,
-        "commands, session opens, queries, control requests, drain",
+        "commands, session opens, queries, recalls, control requests, drain",
     ),
     RingRow("egress", LOGIC, GATEWAY, True, "replies, answers, events, drain"),
     RingRow("receive", GATEWAY, CONSENSUS, False, "Raft messages from peers"),
     RingRow(
-        "send", CONSENSUS, GATEWAY, False, "Raft messages, rejections, control replies, the roster"
+        "send",
+        CONSENSUS,
+        GATEWAY,
+        False,
+        "Raft messages, rejections, notices of waiting, control replies, the roster",
     ),
     RingRow("bulk_receive", GATEWAY, CONSENSUS, False, "snapshot chunks, catch-up entries"),
     RingRow("bulk_send", CONSENSUS, GATEWAY, False, "snapshot chunks, catch-up entries"),
