@@ -180,6 +180,14 @@ def restored_decimal_context() -> Generator[None]:
 
 
 @pytest.fixture(autouse=True)
+def restored_digit_limit() -> Generator[None]:
+    """Restore the limit on an integer's digits, which an export in this process lifts."""
+    digits_max = sys.get_int_max_str_digits()
+    yield
+    sys.set_int_max_str_digits(digits_max)
+
+
+@pytest.fixture(autouse=True)
 def newest_rules() -> None:
     """A machine leaves its rules behind, and a client in the same process would encode by them."""
     RUNNING_ENTRY.become(EntryRules(sorts_sets=set_order.install.cache_info().currsize > 0))
