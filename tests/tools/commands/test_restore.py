@@ -104,6 +104,7 @@ def test_every_kind_of_record_is_in_these_tests() -> None:
     state.timers.schedules[timer.id] = Schedule(timer.id, 10**9, "", "UTC", True)
     state.creations.add([(timer.owner, (3, 0))])
     state.timers.dropped[1] = Dropped(attrs.evolve(timer, id=1), "rejected")
+    state.sessions.restore_eviction_order([(b"", 3)])
     state.forgetting.period_ns = 10**15
     state.build_parts = b"the first part of the next build"
     state.random_key = bytes(range(32))
