@@ -13,6 +13,7 @@ from importlib.util import find_spec
 
 import pytest
 from hypothesis import HealthCheck, settings
+from paths import SUPPORT
 from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, starts_a_cluster
 
 from leftfold.actors import App  # noqa: F401 - or a test might be the first to import it, and unload it
@@ -21,6 +22,7 @@ from leftfold.actors.codec import set_order
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY, EntryRules
 from leftfold.runtime.start_time import shorten_start
 
+TEST_APPS = {file.stem for file in (SUPPORT / "apps").glob("*.py")}
 MAY_SKIP_ON_CI = {
     "test_a_rolling_restart_to_another_python_quarantines_nothing": "needs a second Python",
     "test_the_check_under_another_python_finds_an_error_that_it_words_differently": "the same",
@@ -116,9 +118,10 @@ def pytest_collection_finish() -> None:
 @pytest.fixture(autouse=True, scope="module")
 def unloaded_builds() -> Generator[None]:
     """A tool that loads a build from a log makes `import` find that build's modules, which also
-    replace those of the bundled apps in it."""
+    replace those of the bundled apps and of the tests' apps in it."""
     bundled = "leftfold.actors.", "leftfold.fix"
     modules = {name: sys.modules[name] for name in [*sys.modules] if name.startswith(bundled)}
+    apps = {name: sys.modules[name] for name in TEST_APPS & sys.modules.keys()}
     finders = [*sys.meta_path]
     yield
     # It cannot be imported on Windows or macOS.
@@ -132,6 +135,7 @@ def unloaded_builds() -> Generator[None]:
             sys.meta_path.remove(finder)
             for name in finder.imported:
                 sys.modules.pop(name, None)
+    sys.modules.update(apps)
     for name, module in modules.items():
         if sys.modules.get(name) is not module:
             package, _, last = name.rpartition(".")
