@@ -110,7 +110,8 @@ def test_a_snapshot_on_another_machine_shows_its_time_and_no_bytes(monkeypatch):
 
     def control(_):
         """The snapshot ends once any progress is shown."""
-        status = {"index": 7 if written.getvalue() else 0, "running": 7, "file_bytes": 100}
+        index, running = (7, None) if written.getvalue() else (0, 7)
+        status = {"index": index, "running": running, "file_bytes": 100}
         return SimpleNamespace(body=json.dumps({"index": 7, "new": True, "snapshot": status}))
 
     take_snapshot(SimpleNamespace(control=control), None)
