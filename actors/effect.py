@@ -117,7 +117,7 @@ class Retry:
     """An effect's retry policy: exponential backoff from `first_s`, doubling up to `most_s`.
 
     Workers add jitter by shortening each delay by up to a quarter. With `give_up_after_s=None`, the
-    effect is retried forever.
+    effect is retried forever, which can repeat a payment once its provider has forgotten the key.
 
         @effect(retry=Retry(first_s=5, give_up_after_s=3600))
         class SendText(Effect[str]):
