@@ -291,7 +291,12 @@ class Assembly:
         )
         idle_digest = IdleDigest(self.raft, self.config.idle_digest_ms * NS_PER_MS)
         self.time_entries = TimeEntries(
-            self.proposer, self.feed, self.log_clock, self.peers.network, idle_digest
+            self.proposer,
+            self.feed,
+            self.log_clock,
+            self.peers.network,
+            idle_digest,
+            self.ingress.admission,
         )
         entry_bytes_max = self.config.limits.entry_bytes_max
         self.build_entries = BuildEntries(

@@ -241,11 +241,12 @@ class Consensus:
         Everything else that the process waits for comes through a ring, such as logic's report that
         it has applied a TIME entry.
         """
+        now_ns = self.clock.monotonic_ns()
         until_ns = min(self.next_tick_ns, self.python_due_ns)
         until_ns = min(until_ns, self.ingress.wait_until_ns or NEVER_NS)
-        if self.time_entries.due_ns < until_ns and self.time_entries.is_armed():
+        if self.time_entries.due_ns < until_ns and self.time_entries.is_armed(now_ns):
             until_ns = self.time_entries.due_ns
-        return max(0, until_ns - self.clock.monotonic_ns())
+        return max(0, until_ns - now_ns)
 
     @property
     def _is_fit_to_lead(self) -> bool:

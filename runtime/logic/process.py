@@ -401,6 +401,8 @@ class Logic:
             self.jobs.applied(self.machine, began_ns, len(egress), may_lead=may_lead)
         elif is_time and self.machine.fired and not tag & slots.REPLAY:
             self._progress += self.timer_pacer.applied(self.machine, began_ns, self.clock_ns())
+        if is_time:
+            self._request_costs.own_turn(began_ns, self.clock_ns())
         if entry.kind == EntryKind.COMMANDS and not tag & slots.REPLAY:
             self._request_costs.applied(entry.index, body, began_ns, self.clock_ns())
         if is_checked:

@@ -10,6 +10,7 @@ enum {
     /* One pause must not make a cheap method look very dear, so a sample may exceed four times its
      * estimate only by this much. */
     SURPRISE_NS_MAX = 100000000,
+    CLIENTS_TURN_NS_MAX = 1000000000, /* Nor must it hold up the next timers for long. */
     HISTORY_SAMPLES = 32, /* the weight of the mean against new samples */
     BATCH_KINDS_MAX = 64,
     SESSION_KIND = OWN_REQUEST_KINDS - 1,
@@ -158,4 +159,13 @@ void request_costs_answered(struct request_costs *costs, const uint8_t *run, uin
 {
     learn(costs, run, bytes, began_ns, now_ns);
     set(&costs->answered_bytes, costs->answered_bytes + bytes);
+}
+
+void request_costs_own_turn(struct request_costs *costs, int64_t began_ns, int64_t now_ns)
+{
+    int64_t left_ns = (int64_t)costs->clients_turn_ns - began_ns, taken_ns = now_ns - began_ns;
+    int64_t turn_ns = taken_ns > left_ns ? taken_ns : left_ns;
+    if (turn_ns > CLIENTS_TURN_NS_MAX)
+        turn_ns = CLIENTS_TURN_NS_MAX;
+    set(&costs->clients_turn_ns, (uint64_t)(now_ns + turn_ns));
 }

@@ -39,6 +39,7 @@ struct request_cost {
 struct request_costs {
     uint64_t applied_index;   /* the last entry of commands that logic has applied */
     uint64_t answered_bytes;  /* the size of all the queries that it has taken */
+    uint64_t clients_turn_ns; /* when clients will have had as much time as timers and jobs just took */
     struct request_cost kinds[REQUEST_KINDS];
 };
 
@@ -52,6 +53,8 @@ void request_costs_applied(struct request_costs *costs, uint64_t index, const ui
                            uint64_t bytes, int64_t began_ns, int64_t now_ns);
 void request_costs_answered(struct request_costs *costs, const uint8_t *run, uint64_t bytes,
                             int64_t began_ns, int64_t now_ns);
+/* Logic has fired timers, or applied a batch of jobs, between these times. */
+void request_costs_own_turn(struct request_costs *costs, int64_t began_ns, int64_t now_ns);
 
 #ifndef CFFI_CDEF
 /* Relaxed: an estimate needs no order between words, only whole words. */

@@ -24,3 +24,7 @@ class RequestCosts:
         """Logic has answered a run of queries."""
         with ffi.from_buffer("uint8_t[]", queries) as run:
             lib.request_costs_answered(self.table, run, len(queries), began_ns, now_ns)
+
+    def own_turn(self, began_ns: int, now_ns: int) -> None:
+        """Logic has fired timers, or applied a batch of jobs."""
+        lib.request_costs_own_turn(self.table, began_ns, now_ns)

@@ -59,7 +59,31 @@ class Ledger(Actor[int]):
     def entered(self) -> list[int]:
         return self.lines
 
-app = App(actors=[Show, Ledger])
+class Report(Actor[int]):
+    is_written: bool = False
+
+    @command
+    def plan(self, after_s: int) -> None:
+        self.context.set_timer(Report.write_late(), after=timedelta(seconds=after_s))
+
+    @timer
+    def write_late(self) -> None:
+        self.write()
+
+    @command
+    def write(self) -> None:
+        spend(400_000_000)
+        self.is_written = True
+
+    @command
+    def write_all(self) -> None:
+        self.context.for_each(Report.write())
+
+    @query
+    def written(self) -> int:
+        return Report.count(is_written=True)
+
+app = App(actors=[Show, Ledger, Report])
 """)
 HOLDS_PER_S = 1000 / 6
 LINES = 50
@@ -85,6 +109,25 @@ def test_timers_and_an_export_stay_less_than_a_second_behind(tmp_path):
         assert holds > 0.9 * 4 * HOLDS_PER_S
         assert holds - expired < HOLDS_PER_S
         assert holds - path.read_bytes().count(b"\n") < HOLDS_PER_S
+
+
+@pytest.mark.parametrize("source", ["timers", "a job"])
+def test_dear_timers_and_jobs_take_about_half_of_the_time(source):
+    with Cluster(APP, size=1) as cluster:
+        plans = [(key, APP.Report.plan(1 if source == "timers" else 3600)) for key in range(80)]
+        cluster.complete(cluster.open_client().ask_many(plans))
+        if source == "a job":
+            cluster.ask(0, APP.Report.write_all())
+        lines = [(0, APP.Ledger.enter(0))] * 2000
+        cluster.spawn(cluster.open_client(deadline_s=600).ask_many(lines))
+
+        def spent_s():
+            cluster.run(10)
+            written = cluster.query(0, APP.Report.written())
+            return 0.4 * written, 0.02 * len(cluster.query(0, APP.Ledger.entered()))
+
+        before, after = spent_s(), spent_s()
+        assert after[0] - before[0] == pytest.approx(after[1] - before[1], rel=0.3)
 
 
 def entry(line):

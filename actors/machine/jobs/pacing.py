@@ -22,7 +22,7 @@ PACE_MAX = 480
 many slow visits a client waits for when expensive actors follow cheap ones."""
 BATCH_JOBS_MAX = 32
 """Naming this many jobs keeps an offer under a kilobyte."""
-FIRST_STEPS = 16
+FIRST_STEPS = 4
 """The size of the first batch of a command, whose cost is not known yet."""
 CHANGE_MAX = 2
 """One batch changes an estimate by at most this factor, since it may only have lost its core, or met

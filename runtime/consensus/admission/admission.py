@@ -100,6 +100,13 @@ class Admission:
         """Whether the replica is stopping, and must refuse what still waits."""
         return now_ns >= self._drain_by_ns
 
+    def is_clients_turn(self, now_ns: int) -> bool:
+        """Whether timers and jobs must wait, because even a single one may take far longer than the
+        clients' work that is ahead of it. That work is the last part of the clients' turn."""
+        if not self.is_queueing:
+            return False
+        return now_ns + self.ahead.budget_ns < self.ahead.costs.clients_turn_ns
+
     def take_turn(self, now_ns: int, *, is_logic_idle: bool) -> bool:
         """Whether to serve the queue now."""
         if now_ns < self.wake_ns and not is_logic_idle:

@@ -11,6 +11,7 @@ from attrs import define, field
 from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
 from ....actors.protocol.timer_pace import encode_pace
+from ..admission.admission import Admission
 from ..idle_digest import IdleDigest
 from ..job_batches import JobBatches
 from ..log_clock import LogClock
@@ -30,6 +31,7 @@ class TimeEntries:
     log_clock: LogClock
     network: Network
     idle_digest: IdleDigest
+    admission: Admission
     jobs: JobBatches = field(factory=JobBatches, init=False)
     deadline_ns: int | None = field(default=None, init=False)
     """The log time that logic waits for."""
@@ -59,13 +61,16 @@ class TimeEntries:
         """Stop waiting for the entry of an earlier term, which may never be applied."""
         self.newest = 0
 
-    def is_armed(self) -> bool:
+    def is_armed(self, now_ns: int) -> bool:
         """Whether an entry would be proposed at `due_ns`, given room for it."""
-        return self.newest <= self.feed.applied_index and self.proposer.is_open()
+        return self.newest <= self.feed.applied_index and self._is_open(now_ns)
+
+    def _is_open(self, now_ns: int) -> bool:
+        return self.proposer.is_open() and not self.admission.is_clients_turn(now_ns)
 
     def propose(self, now_ns: int) -> int:
         """Propose an entry for timers, if that is possible. Returns how many were proposed."""
-        if not (self.is_armed() and self.proposer.has_room_for(len(self.pace))):
+        if not (self.is_armed(now_ns) and self.proposer.has_room_for(len(self.pace))):
             return 0
         upgrades = self.proposer.upgrades
         if upgrades.proposed > self.feed.applied_index:
@@ -90,7 +95,7 @@ class TimeEntries:
         """The batch to propose now, or nothing. Jobs wait while the disk is full, and most of them
         while memory is."""
         proposer = self.proposer
-        if not proposer.is_open():
+        if not self._is_open(now_ns):
             self.jobs.pause()
             return b""
         term, round_trip_ns = proposer.raft.term, self.network.quorum_round_trip_ns

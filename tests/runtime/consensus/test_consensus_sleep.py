@@ -52,7 +52,10 @@ def leading(*, time_entry: int) -> Consensus:
     shell.lifecycle, shell.feed = proposer.lifecycle, proposer.feed
     shell.compaction = proposer.compaction
     unused: Any = None
-    shell.time_entries = TimeEntries(proposer, proposer.feed, proposer.log_clock, unused, unused)
+    admission: Any = SimpleNamespace(is_clients_turn=lambda now_ns: False)
+    shell.time_entries = TimeEntries(
+        proposer, proposer.feed, proposer.log_clock, unused, unused, admission
+    )
     shell.time_entries.due_ns, shell.time_entries.newest = -10, time_entry
     shell.clock = SimpleNamespace(monotonic_ns=lambda: 0)
     shell.next_tick_ns, shell.next_housekeeping_ns = TICK_NS, 2 * TICK_NS

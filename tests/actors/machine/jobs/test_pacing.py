@@ -62,7 +62,7 @@ def test_small_jobs_share_a_batch_and_do_not_wait_for_a_large_one():
         fold.at(Market, "empty").settle("home")
     state = fold.machine.state
 
-    for _ in range(6):
+    for _ in range(12):
         batch = pacer.plan(fold.app, Waits(state, timers_max=100)).batch
         assert len(batch) <= BATCH_JOBS_MAX
         fold.apply(EntryKind.TIME, encode_batch(batch))
