@@ -1,4 +1,4 @@
-"""Tells a profiler which lookups examine many actors. It changes no result."""
+"""Tells a profiler or the slow log which lookups examine many actors. It changes no result."""
 
 import sys
 from collections.abc import Callable
@@ -18,10 +18,10 @@ class Scans:
     listener: Listener | None = None
     examined_min: int = sys.maxsize
 
-    def report_to(self, listener: Listener | None) -> None:
+    def report_to(self, listener: Listener | None, examined_min: int = EXAMINED_MIN) -> None:
         """None ends the reports."""
         self.listener = listener
-        self.examined_min = sys.maxsize if listener is None else EXAMINED_MIN
+        self.examined_min = sys.maxsize if listener is None else examined_min
 
 
 SCANS = Scans()

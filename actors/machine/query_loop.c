@@ -52,6 +52,8 @@ static void answer_all(struct command_loop *self, struct query_loop *loop)
         __atomic_store_n(running, 0, __ATOMIC_RELEASE);
         int appended = new_answer != Py_None &&
                        fifo_append(&loop->answers, (uint8_t *)PyBytes_AsString(new_answer), (size_t)Py_SIZE(new_answer));
+        if (appended)
+            stopwatch_note_answer(stopwatch_of(self), (size_t)Py_SIZE(new_answer));
         Py_DECREF(new_answer);
         if (!appended)
             return;

@@ -10,7 +10,7 @@ from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple
 
-HANDLER_WORDS: Final = 8
+HANDLER_WORDS: Final = 9
 """Words in a row of metrics: `TimeRow` in machine/recording/activities.py."""
 
 

@@ -12,6 +12,7 @@ from types import FrameType
 
 from attrs import define
 
+from ...actors.indexes.scans import SCANS
 from ...actors.machine.machine import Machine
 from ...actors.machine.recording.activities import Activity
 from ...actors.machine_state.state import State
@@ -47,6 +48,8 @@ ANSWERS_BYTES = 16 * 1024
 ANSWERS_NS = 1_000_000
 """Queries that arrive together are answered together, up to this size and time, so that the gateway
 is woken once for many."""
+SCAN_MIN = 2000
+"""The slow log names a query's lookups that examine this many actors, since no replay can."""
 CRASHED = "this query has crashed the replica's logic process, and is not run again"
 LARGE = (
     *(TrackQuery, QueryAs, ListParked, ListEffects, ListEffectsOf, ListGivenUp),
@@ -82,6 +85,19 @@ class QueryGuard:
         """Answer a batch of the queries at the start of a run. Returns the ANSWER slots or their parts,
         and how many bytes of the run were consumed. C answers the common case (query_loop.c).
         `hold` may take any other query, to have it answered later."""
+        SCANS.report_to(machine.stopwatch.note_scan, SCAN_MIN)
+        try:
+            return self._answer_batch(machine, run, part_bytes, hold)
+        finally:
+            SCANS.report_to(None)
+
+    def _answer_batch(
+        self,
+        machine: Machine,
+        run: memoryview,
+        part_bytes: int,
+        hold: Callable[[memoryview, State], bool],
+    ) -> tuple[bytes, int]:
         running, due_ns = self.running, monotonic_ns() + ANSWERS_NS
         watch = running.words[RUNNING : RUNNING + 1], QUERYING, running.query
         answers, at = b"", 0
@@ -123,6 +139,7 @@ class QueryGuard:
         except QueryInterrupted:
             answer = self._interrupted(query, index)
         running.words[RUNNING] = IDLE  # Not after another exception: the supervisor must see it.
+        machine.stopwatch.note_answer(len(answer))
         machine.stopwatch.enter(Activity.OVERHEAD)
         return answer
 

@@ -45,6 +45,7 @@ def _event_of(lap: SlowLap, app: App) -> SlowEvent:
         cpu_ms=round(lap.cpu_ns / NS_PER_MS, 1),
         burst_calls=lap.burst_calls,
         burst_calls_ms=round(lap.burst_calls_ns / NS_PER_MS, 1),
+        is_ongoing=lap.is_ongoing,
     )
     if lap.id in ACTIVITY_NAMES:
         return event
@@ -54,6 +55,9 @@ def _event_of(lap: SlowLap, app: App) -> SlowEvent:
         key=_key_text(route, lap.key) if route else None,
         caller=lap.caller.decode(errors="replace") or None,
         position=str(lap.entry) if lap.id in app.queries else f"{lap.entry}.{lap.ordinal}",
+        answer_bytes=lap.answer_bytes,
+        scanned=lap.scanned,
+        scan_advice=lap.scan_advice.decode(errors="replace"),
     )
 
 

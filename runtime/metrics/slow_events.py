@@ -11,8 +11,10 @@ from typing import Any
 import msgspec
 
 from ...actors.protocol.plain_text import one_line
+from ..replica.config import KIB
 
 CORE_WAIT = "wait for a core"
+LARGE_ANSWER_BYTES = 256 * KIB
 
 
 class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -37,6 +39,14 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     burst_calls_ms: float = 0.0
     omitted: int = 0
     """How many events before this one were left out, to limit the rate."""
+    is_ongoing: bool = False
+    """Whether this burst had not ended yet."""
+    is_starved: bool = False
+    """Whether this call was slow only for lack of a core."""
+    answer_bytes: int = 0
+    scanned: int = 0
+    """How many actors the large lookups of a query have examined."""
+    scan_advice: str = ""
 
     @property
     def is_replayable(self) -> bool:
@@ -45,6 +55,8 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def remedy(self, directory: object) -> str:
         """The command that finds the slow code, if there is any."""
+        if self.is_starved:
+            return ""
         if self.is_replayable:
             return f"leftfold replay {directory} --to {self.position} --profile"
         return f"leftfold profile {directory}" if self.method else ""
@@ -63,7 +75,8 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
             text = f"{self.process} waited {took} for a core"
         elif self.burst_calls:
             what = f"{self.burst_calls:,} calls of {self.method}" if self.method else self.kind
-            text = f"a burst kept logic busy for {took}, {self.burst_calls_ms:,.0f} ms in {what}"
+            burst = "an ongoing burst has" if self.is_ongoing else "a burst"
+            text = f"{burst} kept logic busy for {took}, {self.burst_calls_ms:,.0f} ms in {what}"
             if self.method:
                 text += f", such as the {self.kind} {self._call()}"
         elif self.method:
@@ -80,6 +93,12 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
             parts.append(f"key {self.key}")
         if self.caller:
             parts.append(f"caller {self.caller!r}")
+        if self.is_starved:
+            parts.append("while logic lacked a core")
+        if self.answer_bytes >= LARGE_ANSWER_BYTES:
+            parts.append(f"with a large reply of {self.answer_bytes / KIB:,.0f} KiB")
+        if self.scanned:
+            parts.append(f"scanning {self.scanned:,} actors ({self.scan_advice})")
         return ", ".join(parts)
 
 

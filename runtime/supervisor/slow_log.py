@@ -21,7 +21,7 @@ from ...shm import Counter, Counters, Histogram
 from ..metrics.slow_events import CORE_WAIT, SlowEvent, slow_events
 from ..replica.config import NS_PER_MS, NS_PER_S
 from ..replica.cpu_time import core_wait_ns, cpu_time_ns
-from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL
+from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC
 
 KEPT_MAX = 50
 BURST_LINES, LINES_PER_S = 20, 1
@@ -34,6 +34,9 @@ STARVED_SHARE = 0.75
 """A process that waits for less of the time is only sharing its core."""
 STARVED_NS_MAX = 5 * NS_PER_S
 """A process that stays starved gets a line for each such wait."""
+STARVED_CPU_SHARE = 0.1
+"""Work that computes for more of its time is itself part of the cause."""
+POLLS_KEPT = 600
 
 
 @define(eq=False)
@@ -124,6 +127,11 @@ class SlowLog:
     _starvations: dict[tuple[str, int], Starvation] = field(
         factory=dict[tuple[str, int], Starvation], init=False
     )
+    _logic_pid: int = field(default=0, init=False)
+    _logic_waits: deque[tuple[float, int]] = field(
+        factory=lambda: deque[tuple[float, int]](maxlen=POLLS_KEPT), init=False
+    )
+    """The time of each recent poll, and how long logic had waited for a core by then."""
     _forget_after_s: Counter | None = field(default=None, init=False)
 
     def load(self) -> None:
@@ -136,6 +144,8 @@ class SlowLog:
         """Watch these processes, which have begun to serve."""
         if not self.slow_ms:
             return
+        self._logic_pid = pids.get(LOGIC, 0)
+        self._logic_waits.clear()
         path = self.directory / "counters"
         for (process, name), kind in HISTOGRAMS.items():
             histogram = Counters.attach(path, process).histograms[name]
@@ -161,11 +171,15 @@ class SlowLog:
                 wait_ns, cpu_ns = starvation.poll(*_scheduling_of(pid))
             except OSError:  # It has exited.
                 continue
+            if process == LOGIC:
+                self._logic_waits.append((time.time(), starvation.total_wait_ns))
             if wait_ns >= self.slow_ms * NS_PER_MS:
                 yield _just_ended(process, CORE_WAIT, wait_ns, round(cpu_ns / NS_PER_MS, 1))
 
     def add(self, event: SlowEvent) -> None:
         """Log an event, if the rate allows."""
+        if event.kind != CORE_WAIT:
+            event = self._blame_starvation(event)
         admitted = self._limits.setdefault(event.kind, RateLimit()).admit(event, time.monotonic())
         if admitted is None:
             return
@@ -174,6 +188,21 @@ class SlowLog:
             # Nothing can erase them from the output. Before `begin`, the period is not known.
             admitted = msgspec.structs.replace(admitted, key=None, caller=None)
         self.on_event(msgspec.to_builtins(admitted))
+
+    def _blame_starvation(self, event: SlowEvent) -> SlowEvent:
+        """Without a core, whatever logic does is slow. Its stopwatch cannot tell."""
+        if event.cpu_ms is None or event.cpu_ms > STARVED_CPU_SHARE * event.took_ms:
+            return event
+        if not self._logic_waits:
+            return event
+        earlier = (total_ns for at_s, total_ns in self._logic_waits if at_s <= event.began_s)
+        wait_ns = core_wait_ns(self._logic_pid) - max(earlier, default=self._logic_waits[0][1])
+        wait_ms = min(wait_ns / NS_PER_MS, event.took_ms - event.cpu_ms)
+        if wait_ms < STARVED_SHARE * event.took_ms:
+            return event
+        if event.method and not event.burst_calls:
+            return msgspec.structs.replace(event, is_starved=True)
+        return SlowEvent(event.began_s, LOGIC, CORE_WAIT, round(wait_ms, 1), event.cpu_ms)
 
     def expire(self, time_ns: int) -> None:
         """Drop the events up to this time, since keys and callers can be personal data."""

@@ -139,6 +139,18 @@ def test_each_slow_call_is_counted_once_and_leaves_one_line(running, capsys):
     assert "guarded" in capsys.readouterr().out, "it was sent for a caller"
 
 
+def test_the_line_of_a_query_names_its_scan_and_its_large_reply(running):
+    def lines():
+        return [e.sentence() for e in slow_events(running.status()) if e.method == "Cart.report"]
+
+    with BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client:
+        client.ask_many([(str(key), Cart.checkout()) for key in ["whale", *range(2499)]])
+        client.query("whale", Cart.report(300 * 1024))
+
+    expected = 'reply of 300 KiB, scanning 2,500 actors (for Cart, declare Index("reminders")'
+    assert expected in wait_until(lines, "its line")[0]
+
+
 def test_the_rows_of_logic_add_up_to_the_time_that_has_passed(running):
     def start_ns():
         """When the stopwatch was at zero, according to its rows."""

@@ -39,7 +39,7 @@ class ProgressKind:
     def describe(self, done: int, of: int, rate: float, left_s: float | None) -> str:
         """The progress, rate and remaining time, as far as they are known."""
         size = self.size
-        if 0 < of < size:  # It would read "0 of 0".
+        if size > 1 and max(done, of) < size:  # It would read "0 MiB".
             return f"{self.label}."
         total = f" of {of / size:.0f}" if of else ""
         speed = f", {rate / size:.0f} {self.unit}/s" if rate else ""
@@ -78,6 +78,7 @@ class Display:
     """The kind of event that the progress bar is showing."""
     recovery_began_s: float | None = field(default=None, init=False)
     last_plain_s: float = field(default=0.0, init=False)
+    last_plain: str = field(default="", init=False)
     quiet_until_s: float = field(default=0.0, init=False)
     """Until then, neither progress nor the duration of a recovery is shown."""
 
@@ -100,7 +101,7 @@ class Display:
             self._ready(fields)
             return
         if event == "starting":
-            self.recovery_began_s = None
+            self.recovery_began_s, self.last_plain = None, ""
         for message, level in messages_of(event, fields, self.directory):
             self._print(message, level)
 
@@ -138,13 +139,14 @@ class Display:
         done, of, rate = fields[kind.done], fields.get(kind.of, 0), fields.get("rate", 0.0)
         if now_s < self.quiet_until_s:
             return
-        left_s = fields.get("left_s")
+        text = kind.describe(done, of, rate, fields.get("left_s"))
         if self.errors is None or not self.errors.is_terminal:
-            if self.shown != event or now_s - self.last_plain_s >= PLAIN_PROGRESS_S:
-                self.last_plain_s, self.shown = now_s, event
-                self._print(kind.describe(done, of, rate, left_s))
+            is_due = text != self.last_plain and now_s - self.last_plain_s >= PLAIN_PROGRESS_S
+            if self.shown != event or is_due:
+                self.last_plain_s, self.last_plain, self.shown = now_s, text, event
+                self._print(text)
             return
         if self.shown != event:
             self.shown = event
             self.bar.remove()
-        self.bar.show(kind.describe(done, of, rate, left_s), done, of)
+        self.bar.show(text, done, of)

@@ -334,6 +334,7 @@ def _headline(report: dict[str, Any]) -> Text:
         other = other_offer(report)
         offers = f"; this replica offers build {other}" if other else ""
         lines.append(f"build {report['build']} of the app is active{offers}")
+    lines.extend(_last_release_lines(report))
     lines.extend(certificate_lines(report, time.time()))
     lines.extend(token_lines(report))
     if report["unanswered"]:
@@ -375,6 +376,12 @@ def _headline(report: dict[str, Any]) -> Text:
             + ", ".join(f"{rate:.0f} {name}/s" for name, rate in report["rates_per_s"].items())
         )
     return Text("\n".join([*lines, *slow_lines(report, report["directory"])]))
+
+
+def _last_release_lines(report: dict[str, Any]) -> list[str]:
+    if not (at_ms := report["counters"].get("logic", {}).get("build_activated_ms")):
+        return []
+    return [time.strftime("last release: %Y-%m-%d %H:%M:%S UTC", time.gmtime(at_ms / 1000))]
 
 
 def _processes_line(processes: dict[str, Any]) -> str:

@@ -1,7 +1,10 @@
 """Says where the time of a window's slowest requests went, and what else could explain it."""
 
+import time
 from collections.abc import Iterator
 
+from ...runtime.metrics.slow_events import LARGE_ANSWER_BYTES
+from ...runtime.replica.config import KIB, MIB
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
 from .durations import NOTICEABLE_NS, format_ns
 from .handler_times import measure_logic
@@ -13,8 +16,10 @@ SATURATED_SHARE = 0.8
 WAIT_PER_RUN_MAX = 4
 """If logic waits for a core this much longer than it runs, its methods are not to blame."""
 NOTABLE_PERCENT = 10
-"""Waits that take less of the window are not worth a remark."""
-MIB = 1024 * 1024
+"""Whatever takes less of the window is not worth a remark."""
+STARVED_PERCENT = 30
+"""Shorter waits for a core are usual wherever processes share cores."""
+RECENT_RELEASE_S = 3600
 FAST_GROWTH_MIB_PER_S = 2
 
 
@@ -45,7 +50,14 @@ def _slowest_requests(window: Window) -> str:
         others = " or for other replicas" if len(window.after.last_members) > 1 else ""
         return f"{took}, mostly waiting for admission{others}; {_logic(window)}."
     delay_ns, process = max(delays)
-    return f"{took}: {_cause_in(window, process, delay_ns)}."
+    cause = _cause_in(window, process, delay_ns)
+    if process == LOGIC or 100 * busy_share(window) < NOTABLE_PERCENT:
+        return f"{took}: {cause}."
+    # Paced work, such as timers, delays many requests, although no single batch is long.
+    in_logic = _cause_in(window, LOGIC, delay_ns)
+    if process == JOURNAL and 2 * delay_ns >= longest_ns:
+        return f"{took}: {cause}; {in_logic}."
+    return f"{took}: {in_logic}; {cause}."
 
 
 def _circumstances(window: Window) -> Iterator[str]:
@@ -57,11 +69,22 @@ def _circumstances(window: Window) -> Iterator[str]:
         LOGIC, "snapshots"
     ):
         yield "A snapshot was being written."
-    growth = window.rate(CONSENSUS, "memory_state_bytes") / MIB
-    if growth >= FAST_GROWTH_MIB_PER_S and window.before.counter(CONSENSUS, "memory_state_bytes"):
+    growth = window.after.counter(CONSENSUS, "memory_growth_bytes") / MIB
+    if growth >= FAST_GROWTH_MIB_PER_S:
         yield f"The state's memory is growing by {growth:,.0f} MiB/s."
+    largest = max(measure_logic(window), key=lambda row: row.answer_bytes, default=None)
+    if largest and largest.answer_bytes >= LARGE_ANSWER_BYTES:
+        yield f"{largest.label} has large replies, of {largest.answer_bytes / KIB:,.0f} KiB each."
     if longest_request_ns(window) >= NOTICEABLE_NS or busy_share(window) >= SATURATED_SHARE:
+        yield from _recent_release(window)
         yield from _waits(window)
+
+
+def _recent_release(window: Window) -> Iterator[str]:
+    age_s = max(0.0, time.time() - window.after.counter(LOGIC, "build_activated_ms") / 1000)
+    if age_s < RECENT_RELEASE_S:
+        age = f"{age_s:.0f} s" if age_s < 120 else f"{age_s / 60:.0f} min"
+        yield f"A release became active {age} ago."
 
 
 def _waits(window: Window) -> Iterator[str]:
@@ -71,20 +94,20 @@ def _waits(window: Window) -> Iterator[str]:
         if blocked >= max(NOTABLE_PERCENT, ran / 2):
             yield f"Logic was blocked, not computing, {blocked:.0f} % of the time."
     waited, process = max((waited, process) for process, waited in waits.items())
-    if waited >= NOTABLE_PERCENT:
+    if waited >= STARVED_PERCENT:
         yield f"{process.capitalize()} waited most for a core ({waited:.0f} %)."
 
 
 def busy_share(window: Window) -> float:
     """The fraction of the window in which logic was not idle."""
-    return sum(time.share for time in measure_logic(window))
+    return sum(row.share for row in measure_logic(window))
 
 
 def _cause_in(window: Window, process: str, delay_ns: float) -> str:
     waited = window.core_wait_percent(process) or 0.0
     could_explain = waited / 100 * window.seconds * 1e9 >= delay_ns / 2
     ran = window.cpu_percent(process) or 0.0
-    is_starved = could_explain and waited > ran
+    is_starved = could_explain and waited > ran and waited >= STARVED_PERCENT
     starvation = f"waited for a core {waited:.0f} % of the time"
     if process == LOGIC and not is_starved:
         return _logic(window)

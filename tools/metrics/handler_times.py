@@ -42,6 +42,8 @@ class HandlerTime:
     is_live: bool = False
     """Whether most of its time was for live queries."""
     is_activity: bool = False
+    answer_bytes: int = 0
+    """The mean size of a query's answers."""
 
     @property
     def label(self) -> str:
@@ -106,6 +108,7 @@ def measure_logic(window: Window) -> list[HandlerTime]:
             slow_calls=row.slow_calls,
             is_live=2 * row.live_ns > row.spent_ns,
             is_activity=id in ACTIVITY_NAMES,
+            answer_bytes=row.answer_bytes // max(1, row.calls),
         )
         for id, row in rows.items()
         if row.calls or row.spent_ns
@@ -132,6 +135,7 @@ def _rows_in(window: Window) -> dict[int, TimeRow]:
             spent_ns=max(0, row.spent_ns - before.spent_ns),
             live_ns=max(0, row.live_ns - before.live_ns),
             slow_calls=max(0, row.slow_calls - before.slow_calls),
+            answer_bytes=max(0, row.answer_bytes - before.answer_bytes),
         )
     return rows
 

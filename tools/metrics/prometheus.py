@@ -95,6 +95,7 @@ HELP = {
         "disk_full": "1 if the disk is so full that the replica takes no new entries, else 0.",
         "memory_in_use_bytes": "Memory that counts toward the limit.",
         "memory_state_bytes": "The logic process's part of it, which is mostly the state.",
+        "memory_growth_bytes": "What logic has steadily gained per second, over the last six.",
         "memory_limit_bytes": "The memory limit that has the least room left.",
         "memory_full": "1 if memory is so full that a leader refuses commands, else 0.",
         "forget_after_s": "The period within which deleted data is removed; 0 if there is none.",
@@ -141,6 +142,7 @@ HELP = {
         "limits_half_used": "Warnings since the start that the app has used over half of a limit.",
         "build_refused": "1 if the build that this replica was started with was refused or aborted.",
         "build_waiting": "1 if that build is neither active nor refused.",
+        "build_activated_ms": "When the last release was, in Unix milliseconds; 0 if unknown.",
         "web_pages": "Pages that are connected to web servers. Only the leader knows them.",
         "web_live_queries": "Distinct live queries of those pages.",
         "apply_ns": "How long the handlers took to apply an entry.",
@@ -170,7 +172,7 @@ DOORBELL_HELP = {
     "spun": "Waits that found work while spinning, without blocking.",
 }
 GAUGES = {
-    *("build_refused", "build_waiting"),
+    *("build_refused", "build_waiting", "build_activated_ms"),
     *("connections", "sessions", "subscriptions", "output_bytes", "peers_linked"),
     *("commit_index", "applied_index", "durable_index", "snapshot_index", "log_first_index"),
     *("broken_invariants", "unchecked_invariants", "restart_estimate_ms"),
@@ -183,6 +185,7 @@ GAUGES = {
     *("requests_queued", "overloaded_s"),
     *("logic_lag_ms", "logic_stalled", "disk_stalled", "disk_full"),
     *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
+    "memory_growth_bytes",
     *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
     *("oldest_snapshot_index", "log_begin_ms", "kept_bytes", "kept_begin_ms"),
     *("history_bytes", "history_begin_ms"),

@@ -38,7 +38,7 @@ def messages_of(event: str, fields: dict[str, Any], directory: Path) -> Iterator
             yield from _overrun(fields)
         case "slow":
             slow = msgspec.convert(fields, SlowEvent)
-            remedy = f" To see why: {slow.remedy(directory)}" if slow.method else ""
+            remedy = f" To see why: {slow.remedy(directory)}" if slow.remedy(directory) else ""
             yield f"Slow: {slow.sentence()}.{remedy}", NOTICE
         case "draining":
             remedy = "Press Ctrl-C again to stop immediately."
@@ -142,7 +142,7 @@ def slow_lines(status: dict[str, Any], directory: object) -> Iterator[str]:
     events = slow_events(status)[-SLOW_SHOWN:]
     for event in events:
         yield f"slow: {event.line()}"
-    if calls := [event for event in events if event.method]:
+    if calls := [event for event in events if event.remedy(directory)]:
         yield f"to see why: {max(calls, key=lambda call: call.took_ms).remedy(directory)}"
 
 

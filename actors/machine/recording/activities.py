@@ -62,6 +62,8 @@ class TimeRow(NamedTuple):
     """By the monotonic clock; 0 unless it is running."""
     recent_ns: int = 0
     """What a recent call took."""
+    answer_bytes: int = 0
+    """The size of all answers of a query."""
 
 
 class SlowLap(NamedTuple):
@@ -79,3 +81,8 @@ class SlowLap(NamedTuple):
     burst_calls: int
     """That row's calls in the burst; 0 if this is no burst."""
     burst_calls_ns: int
+    is_ongoing: bool
+    answer_bytes: int
+    scanned: int
+    """How many actors the large lookups of a query have examined."""
+    scan_advice: bytes

@@ -12,8 +12,10 @@
 enum { LAP_CALLS_MAX = 32, FIRST_ACTIVITY_ID = 1 << 16 };
 /* Reading the CPU time takes a system call, so it may be this much out of date. */
 enum { CPU_EVERY_NS = 1000000 };
-/* A burst ends once the thread has been idle for a tenth of the time that it has worked. */
+/* A burst ends once the thread has been idle for a tenth of the time that it has worked, or for as long as a slow call. */
 enum { BURST_WORK_PER_IDLE = 10 };
+/* One that goes on is reported at 10, 40, 160... times the length of a slow call. */
+enum { BURST_FIRST_REPORT = 10, BURST_REPORT_FACTOR = 4 };
 
 static uint64_t read_ns(clockid_t clock)
 {
@@ -43,7 +45,16 @@ static void end_burst(struct stopwatch *self, uint64_t now_ns)
     burst->number++;
     burst->so_far.began_ns = now_ns;
     burst->cpu_before_ns = self->cpu_ns;
-    burst->so_far.took_ns = burst->so_far.burst_calls_ns = burst->idle_ns = burst->example_ns = 0;
+    burst->so_far.took_ns = burst->so_far.burst_calls_ns = burst->pause_left_ns = burst->example_ns = 0;
+    burst->report_ns = BURST_FIRST_REPORT * self->slow_ns;
+}
+
+static void report_ongoing_burst(struct stopwatch *self)
+{
+    struct slow_lap lap = self->burst.so_far;
+    lap.is_ongoing = 1;
+    keep_slow(self, lap);
+    self->burst.report_ns *= BURST_REPORT_FACTOR;
 }
 
 static void add_to_burst(struct stopwatch *self, uint64_t took_ns)
@@ -55,6 +66,7 @@ static void add_to_burst(struct stopwatch *self, uint64_t took_ns)
     share->calls += self->lap_calls;
     share->spent_ns += took_ns;
     burst->so_far.took_ns += took_ns;
+    burst->pause_left_ns = least(burst->pause_left_ns + took_ns / BURST_WORK_PER_IDLE, self->slow_ns);
     burst->so_far.cpu_ns = self->cpu_ns - burst->cpu_before_ns;
     if (share->spent_ns < burst->so_far.burst_calls_ns)
         return;
@@ -74,8 +86,8 @@ static void judge_lap(struct stopwatch *self, uint64_t now_ns)
         self->cpu_read_ns = now_ns;
     }
     if (self->running.row == ACTIVITY_IDLE) {
-        self->burst.idle_ns += took_ns;
-        if (self->burst.idle_ns * BURST_WORK_PER_IDLE > self->burst.so_far.took_ns)
+        self->burst.pause_left_ns -= least(took_ns, self->burst.pause_left_ns);
+        if (!self->burst.pause_left_ns)
             end_burst(self, now_ns);
     } else if (took_ns >= self->slow_ns) {
         struct time_row *row = &self->rows[self->running.row];
@@ -85,6 +97,8 @@ static void judge_lap(struct stopwatch *self, uint64_t now_ns)
                                           .cpu_ns = self->cpu_ns - cpu_before_ns});
     } else {
         add_to_burst(self, took_ns);
+        if (self->burst.so_far.took_ns >= self->burst.report_ns)
+            report_ongoing_burst(self);
     }
 }
 
@@ -108,6 +122,7 @@ __attribute__((noinline)) static void next_lap(struct stopwatch *self, size_t ne
     publish_word(&self->rows[next_row].running_since_ns, now_ns);
     self->running.row = next_row;
     self->running.is_live = is_live;
+    self->running.answer_bytes = self->running.scanned = 0;
     self->lap_began_ns = now_ns;
     self->lap_calls = 1;
     self->lap_tick_ns = self->nested_ns = 0;
@@ -143,6 +158,15 @@ void stopwatch_enter(struct stopwatch *self, enum activity activity)
     publish_word(&self->rows[activity].calls, self->rows[activity].calls + 1);
 }
 
+void stopwatch_note_answer(struct stopwatch *self, size_t bytes)
+{
+    if (!self->rows)
+        return;
+    struct time_row *row = &self->rows[self->running.row];
+    publish_word(&row->answer_bytes, row->answer_bytes + bytes);
+    self->running.answer_bytes = bytes;
+}
+
 /* For Python */
 
 static PyObject *begin_from_python(PyObject *object, PyObject *arguments)
@@ -170,6 +194,27 @@ static PyObject *enter_from_python(PyObject *self, PyObject *number)
     Py_RETURN_NONE;
 }
 
+static PyObject *note_answer(PyObject *self, PyObject *number)
+{
+    size_t bytes = PyLong_AsSize_t(number);
+    if (PyErr_Occurred())
+        return NULL;
+    stopwatch_note_answer((struct stopwatch *)self, bytes);
+    Py_RETURN_NONE;
+}
+
+static PyObject *note_scan(PyObject *object, PyObject *arguments)
+{
+    struct timed_call *call = &((struct stopwatch *)object)->running;
+    const char *actor, *advice;
+    unsigned long long examined;
+    if (!PyArg_ParseTuple(arguments, "sKs", &actor, &examined, &advice))
+        return NULL;
+    call->scanned += examined;
+    PyOS_snprintf(call->scan_advice, sizeof call->scan_advice, "for %s, %s", actor, advice);
+    Py_RETURN_NONE;
+}
+
 static PyObject *keep_slower_than(PyObject *object, PyObject *number)
 {
     struct stopwatch *self = (struct stopwatch *)object;
@@ -179,6 +224,7 @@ static PyObject *keep_slower_than(PyObject *object, PyObject *number)
     if (self->rows)
         next_lap(self, self->running.row, 0);
     self->slow_ns = slow_ns;
+    self->burst.report_ns = BURST_FIRST_REPORT * slow_ns;
     self->burst.so_far.began_ns = self->lap_began_ns;
     self->burst.cpu_before_ns = self->cpu_ns = read_ns(CLOCK_THREAD_CPUTIME_ID);
     Py_RETURN_NONE;
@@ -194,9 +240,10 @@ static PyObject *take_slow(PyObject *object, PyObject *unused)
         const struct slow_lap *lap = &self->slow[at];
         const struct timed_call *call = &lap->call;
         PyObject *new_lap = Py_BuildValue(
-            "KNy#y#KKKKKKK", (number)self->rows[call->row].id, PyBool_FromLong(call->is_live), call->key, (Py_ssize_t)call->key_bytes,
+            "KNy#y#KKKKKKKNKKy", (number)self->rows[call->row].id, PyBool_FromLong(call->is_live), call->key, (Py_ssize_t)call->key_bytes,
             call->caller, (Py_ssize_t)call->caller_bytes, (number)call->index, (number)call->ordinal, (number)lap->began_ns,
-            (number)lap->took_ns, (number)lap->cpu_ns, (number)lap->burst_calls, (number)lap->burst_calls_ns);
+            (number)lap->took_ns, (number)lap->cpu_ns, (number)lap->burst_calls, (number)lap->burst_calls_ns,
+            PyBool_FromLong(lap->is_ongoing), (number)call->answer_bytes, (number)call->scanned, call->scanned ? call->scan_advice : "");
         if (!new_lap || PyList_Append(new_laps, new_lap) < 0)
             Py_CLEAR(new_laps);
         Py_XDECREF(new_lap);
@@ -264,6 +311,8 @@ static void stopwatch_end(PyObject *object)
 static PyMethodDef methods[] = {
     {"begin", begin_from_python, METH_VARARGS, "(row, key[, caller, is_live]): a call begins."},
     {"enter", enter_from_python, METH_O, "(activity): it begins."},
+    {"note_answer", note_answer, METH_O, "(bytes): count the answer of the running query."},
+    {"note_scan", note_scan, METH_VARARGS, "(actor, examined, advice): a lookup of the running call has scanned."},
     {"keep_slower_than", keep_slower_than, METH_O, "(nanoseconds): keep such laps and bursts from now on; 0: none."},
     {"take_slow", take_slow, METH_NOARGS, "The fields of each SlowLap since the last call."},
     {"detach", detach, METH_NOARGS, "Stop writing to the rows, as a fork must."},

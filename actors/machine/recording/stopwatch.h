@@ -20,28 +20,32 @@ enum activity {
 
 /* `TimeRow` of activities.py. Other processes may read it at any time. */
 struct time_row {
-    uint64_t id, calls, spent_ns, max_ns, live_ns, slow_calls, running_since_ns, recent_ns;
+    uint64_t id, calls, spent_ns, max_ns, live_ns, slow_calls, running_since_ns, recent_ns, answer_bytes;
 };
 
-enum { NAME_BYTES_MAX = 96, SLOW_LAPS_MAX = 32, QUICK_NS = 2000 };
+enum { NAME_BYTES_MAX = 96, ADVICE_BYTES_MAX = 256, SLOW_LAPS_MAX = 32, QUICK_NS = 2000 };
 
 struct timed_call {
     size_t row, key_bytes, caller_bytes;
     int is_live;
-    uint64_t index, ordinal;
+    uint64_t index, ordinal, answer_bytes, scanned;
     char key[NAME_BYTES_MAX], caller[NAME_BYTES_MAX];
+    char scan_advice[ADVICE_BYTES_MAX]; /* if it has scanned */
 };
 
 /* `SlowLap` of activities.py. */
 struct slow_lap {
     struct timed_call call;
     uint64_t began_ns, took_ns, cpu_ns, burst_calls, burst_calls_ns;
+    int is_ongoing;
 };
 
 /* A time in which the thread has hardly been idle. It holds up clients as one slow call does. */
 struct burst {
     struct slow_lap so_far; /* with a long call of the row that has taken the most time */
-    uint64_t number, idle_ns, example_ns, cpu_before_ns;
+    uint64_t number, example_ns, cpu_before_ns;
+    uint64_t pause_left_ns; /* how much idle time would end it */
+    uint64_t report_ns; /* the length at which it is next reported while it lasts */
     struct burst_share { uint64_t number, calls, spent_ns; } *shares; /* by row */
 };
 
@@ -68,6 +72,8 @@ uint64_t stopwatch_now_ns(void);
 void stopwatch_begin(struct stopwatch *self, size_t row, const void *key, size_t key_bytes, const char *caller,
                      size_t caller_bytes, int is_live);
 void stopwatch_enter(struct stopwatch *self, enum activity activity);
+/* Count the answer of the running query. */
+void stopwatch_note_answer(struct stopwatch *self, size_t bytes);
 
 /* One writer, and readers who must not see half a word (I1). */
 static inline void publish_word(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }

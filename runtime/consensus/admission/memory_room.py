@@ -26,6 +26,7 @@ from ....shm import Counters, Producer
 from ...protocol.memory_slots import ASK_MEMORY
 from ...replica.memory_use import GIB, MemoryGauge, Usage, usage_text
 from ...replica.running_command import EVENT_BYTES, MAY_ARCHIVE, PID, RunningCommand
+from .memory_growth import MemoryGrowth
 
 RESERVE_SHARE, RESERVE_BYTES_MAX = 10, 2 * GIB
 EVENTS_KEPT_BYTES = Limits().events_kept_bytes_max
@@ -117,6 +118,7 @@ class MemoryRoom:
     _peak_bytes: float = field(default=FIRST_GUESS_BYTES, init=False)
     _grown_bytes: int = field(default=0, init=False)
     _grown_commands: int = field(default=16, init=False)
+    _growth: MemoryGrowth = field(factory=MemoryGrowth, init=False)
     _commands: int = field(default=0, init=False)
     level: int = field(default=ROOMY, init=False)
     _export_lag_ns: int = field(default=-CAUGHT_UP_NS, init=False)
@@ -207,6 +209,7 @@ class MemoryRoom:
             self.report({"warning": "There is room in memory again; commands are accepted."})
         self._pace(at.step if self.refusal else ceiling - taken)
         self._publish(in_use, logic - reusable, amounts)
+        self.counters.counters["memory_growth_bytes"].set(self._growth.measure(now_ns, logic))
 
     def _pace(self, room_bytes: int) -> None:
         per_command = 1 + int(self._peak_bytes)

@@ -1,9 +1,11 @@
 """The slow log's own sources, its rate, and what it keeps."""
 
 import json
+import os
 import time
 
 import pytest
+from msgspec.structs import replace
 
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.metrics.slow_events import SlowEvent
@@ -57,6 +59,28 @@ def test_waits_for_a_core_add_up_only_while_they_take_most_of_the_time():
     periods = [starvation.poll(*(ms * MS for ms in poll)) for poll in polls]
 
     assert periods == [(0, 0)] * 4 + [(280 * MS, 2 * MS)]
+
+
+@pytest.mark.parametrize(
+    ("cpu_ms", "wait_ms", "burst_calls", "expected"),
+    [
+        (5, 295, 9, "logic waited 295 ms (CPU 5 ms) for a core."),
+        (5, 295, 0, "while logic lacked a core."),
+        (5, 10, 9, "a burst"),
+        (60, 240, 9, "a burst"),
+    ],
+)
+def test_starvation_is_not_blamed_on_the_work(
+    log, lines, monkeypatch, cpu_ms, wait_ms, burst_calls, expected
+):
+    source = "leftfold.runtime.supervisor.slow_log.core_wait_ns"
+    monkeypatch.setattr(source, lambda _: 900 * MS)
+    log.begin({"logic": os.getpid()})
+    log.poll()
+    monkeypatch.setattr(source, lambda _: (900 + wait_ms) * MS)
+    log.add(replace(CALL, began_s=time.time(), cpu_ms=cpu_ms, burst_calls=burst_calls))
+
+    assert expected in lines[0]
 
 
 def test_a_flood_is_counted_and_does_not_hide_a_longer_stall():

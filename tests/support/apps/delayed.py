@@ -43,6 +43,11 @@ class Cart(Actor[str]):
         return 1
 
     @query
+    def report(self, size: int) -> str:
+        delay(self.key)
+        return "x" * (size + len(Cart.find(reminders=7)))
+
+    @query
     def follow(self) -> int:
         delay(self.key)
         return 1

@@ -1,5 +1,6 @@
 """The sentence that says where the time goes, for each planted cause."""
 
+import time
 from array import array
 
 import pytest
@@ -24,7 +25,10 @@ SLOW_CALL = TimeRow(1, 1, 300 * MS)
         (["journal fsync", "journal persist_wait"], SLOW_CALL, 0, "the disk took up to 300 ms"),
         (["consensus ingress_wait"], TimeRow(), 0, "consensus held them for up to 300 ms"),
         (["logic apply_service"], SLOW_CALL, 0, "blocked, not computing, 25 % of the time"),
-        (["journal fsync"], SLOW_CALL, 250, "checkout. Logic waited most for a core (25 %)"),
+        (["journal fsync"], SLOW_CALL, 350, "checkout. Logic waited most for a core (35 %)"),
+        (["consensus ingress_wait"], SLOW_CALL, 0, ": logic was 30 % busy, 30 % in Cart.checkout;"),
+        (["journal fsync", "journal persist_wait"], SLOW_CALL, 0, "batch; logic was 30 % busy"),
+        ([], TimeRow(1, 2, answer_bytes=1 << 20), 0, "checkout has large replies, of 512 KiB"),
         ([], TimeRow(), 0, "waiting for admission; logic"),
         ([], TimeRow(1, 1, running_since_ns=100 * MS), 0, "90 % in Cart.checkout"),
     ],
@@ -49,9 +53,13 @@ def test_it_names_the_cause(tmp_path, slow, row, core_wait_ms, expected):
         ("journal snapshot_written_bytes", (5, 0), "A snapshot was being written."),
         ("logic snapshots", (1, 2), "A snapshot was being written."),
         ("logic snapshots", (1, 1), ""),
-        ("consensus memory_state_bytes", (1, 9 << 20), "The state's memory is growing by 9 MiB/s."),
-        ("consensus memory_state_bytes", (1, 1 << 20), ""),
-        ("consensus memory_state_bytes", (0, 9 << 20), ""),
+        (
+            "consensus memory_growth_bytes",
+            (1, 9 << 20),
+            "The state's memory is growing by 9 MiB/s.",
+        ),
+        ("consensus memory_growth_bytes", (1, 1 << 20), ""),
+        ("consensus memory_state_bytes", (1, 9 << 20), ""),
     ],
 )
 def test_it_remarks_on_snapshots_and_growth(tmp_path, counter, values, remark):
@@ -63,6 +71,24 @@ def test_it_remarks_on_snapshots_and_growth(tmp_path, counter, values, remark):
         readings.append(Reading(tmp_path, second * 1000 * MS, STATUS, Counters.read(path)))
 
     assert diagnosis(Window(*readings)).partition(". ")[2] == remark
+
+
+@pytest.mark.parametrize(("age_s", "is_named"), [(600, True), (7200, False)])
+def test_it_names_a_recent_release_and_no_small_wait_for_a_core(tmp_path, age_s, is_named):
+    path = tmp_path / "counters"
+    Counters.create(path, schema())
+    before = Reading(tmp_path, 0, STATUS, Counters.read(path), {}, {"consensus": 0})
+    Counters.attach(path, "gateway").histograms["latency_ns"].record(30 * MS)
+    Counters.attach(path, "consensus").histograms["ingress_wait_ns"].record(20 * MS)
+    Counters.attach(path, "logic").counters["build_activated_ms"].set(
+        int(time.time() - age_s) * 1000
+    )
+    after = Reading(tmp_path, 1000 * MS, STATUS, Counters.read(path), {}, {"consensus": 120 * MS})
+
+    text = diagnosis(Window(before, after))
+
+    assert ("A release became active 10 min ago." in text) == is_named
+    assert "core" not in text
 
 
 @pytest.mark.parametrize("count", [1, 3])

@@ -73,7 +73,18 @@ def test_many_short_calls_without_a_pause_are_a_burst():
 
     assert laps[0].caller == b"bot"
     if not rows[INNER].slow_calls:  # Otherwise the machine has stalled.
-        assert [(lap.burst_calls, lap.took_ns) for lap in laps] == [(64, rows[INNER].spent_ns)]
+        ended = [(lap.burst_calls, lap.took_ns) for lap in laps if not lap.is_ongoing]
+        assert ended == [(64, rows[INNER].spent_ns)]
+
+
+def test_a_burst_is_reported_while_it_lasts():
+    rig, laps = Rig(slow_ms=20), []
+    while not laps and time.monotonic_ns() - rig.began_ns < 10_000 * MS:
+        rig.stopwatch.begin(INNER, b"bulk")
+        laps = [SlowLap(*fields) for fields in rig.stopwatch.take_slow()]
+
+    if laps[-1].burst_calls:  # Otherwise the machine has stalled.
+        assert laps[-1].is_ongoing and 200 * MS <= laps[-1].took_ns < 220 * MS
 
 
 def test_a_fork_can_stop_writing():
