@@ -487,6 +487,7 @@ class Logic:
         former = BuildRecord.read(before)
         if former is not None and former.names != build.names:
             self.build_since = entry.index
+            self.counters.counters["build_activated_ms"].set(entry.time_ns // 1_000_000)
         active = evolve(self._active_build(), is_first=not before and entry.index > 1)
         self._write(self.applied, pack_active_build(active))
         if replayed:

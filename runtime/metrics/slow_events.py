@@ -105,3 +105,12 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
 def slow_events(status: Mapping[str, Any]) -> list[SlowEvent]:
     """The latest events in a replica's status, the oldest first."""
     return msgspec.convert(status.get("slow") or (), list[SlowEvent])
+
+
+def latest_events(status: Mapping[str, Any], count: int) -> list[SlowEvent]:
+    """Those for a short display, with only each process's last wait for a core: on a busy machine,
+    such waits would hide all else."""
+    events = slow_events(status)
+    waits = {event.process: event for event in events if event.kind == CORE_WAIT}
+    shown = [event for event in events if event.kind != CORE_WAIT or event is waits[event.process]]
+    return shown[max(0, len(shown) - count) :]

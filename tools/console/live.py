@@ -10,7 +10,7 @@ from attrs import define, field
 
 from ...runtime.errors import OperatorError
 from ...runtime.logic.jobs import job_lines
-from ...runtime.metrics.slow_events import slow_events
+from ...runtime.metrics.slow_events import latest_events
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, LOGIC, PROCESSES
 from ..metrics.diagnosis import UNSEEN, busy_share, diagnosis, longest_request_ns
 from ..metrics.durations import NOTICEABLE_NS, SLOW_NS
@@ -111,7 +111,7 @@ class Live:
                         "text": event.sentence(),
                         "remedy": event.remedy(self.directory),
                     }
-                    for event in slow_events(status)[::-1][:SLOW_SHOWN]
+                    for event in latest_events(status, SLOW_SHOWN)[::-1]
                 ],
             } | _times(recent if is_busy else Window(now, now))
 

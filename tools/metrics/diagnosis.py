@@ -13,7 +13,7 @@ from .sample import HOPS, Window
 UNSEEN = "Time in clients, the network and unread sockets is not included."
 LATENCIES = {"commands": "latency_ns", "queries": "query_latency_ns"}
 SATURATED_SHARE = 0.8
-WAIT_PER_RUN_MAX = 4
+WAIT_PER_RUN_MAX = 9
 """If logic waits for a core this much longer than it runs, its methods are not to blame."""
 NOTABLE_PERCENT = 10
 """Whatever takes less of the window is not worth a remark."""

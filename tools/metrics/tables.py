@@ -12,7 +12,7 @@ from rich.text import Text
 from ...actors.protocol.plain_text import one_line
 from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.jobs import job_lines
-from ...runtime.metrics.slow_events import slow_events
+from ...runtime.metrics.slow_events import latest_events
 from ...runtime.replica.config import KIB, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, RINGS
 from ...shm import HistogramSnapshot
@@ -165,7 +165,7 @@ def handlers_table(window: Window, limit: int | None = None, *, wide: bool = Tru
 def slow_table(window: Window, limit: int, *, wide: bool = True) -> Table:
     """The latest lines of the slow log, the newest first."""
     table = _table("slow log", numeric=())
-    for event in slow_events(window.after.status)[::-1][:limit]:
+    for event in latest_events(window.after.status, limit)[::-1]:
         clock = time.strftime("%H:%M:%S", time.gmtime(event.began_s))
         table.add_row(Text(event.line() if wide else f"{clock} {event.sentence()}"))
     return table

@@ -13,7 +13,7 @@ import msgspec
 
 from ...actors.protocol.failure import Code
 from ...actors.protocol.plain_text import one_line
-from ...runtime.metrics.slow_events import SlowEvent, slow_events
+from ...runtime.metrics.slow_events import SlowEvent, latest_events
 from ...runtime.replica.config import MIB
 from ...runtime.replica.out_of_memory import ending_of
 from ...runtime.supervisor.stalls import SLICE, message_name
@@ -139,7 +139,7 @@ def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Ite
 
 def slow_lines(status: dict[str, Any], directory: object) -> Iterator[str]:
     """The latest lines of the slow log, and how to look into the longest of their calls."""
-    events = slow_events(status)[-SLOW_SHOWN:]
+    events = latest_events(status, SLOW_SHOWN)
     for event in events:
         yield f"slow: {event.line()}"
     if calls := [event for event in events if event.remedy(directory)]:

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from leftfold.runtime.metrics.definitions import schema
-from leftfold.runtime.metrics.slow_events import SlowEvent
+from leftfold.runtime.metrics.slow_events import CORE_WAIT, SlowEvent, latest_events
 from leftfold.runtime.supervisor.slow_log import BURST_LINES, RateLimit, SlowLog, Starvation
 from leftfold.shm import Counters
 from leftfold.tools.replicas.event_text import messages_of
@@ -81,6 +81,14 @@ def test_starvation_is_not_blamed_on_the_work(
     log.add(replace(CALL, began_s=time.time(), cpu_ms=cpu_ms, burst_calls=burst_calls))
 
     assert expected in lines[0]
+
+
+def test_waits_for_a_core_do_not_push_a_call_off_a_display(log):
+    waits = [SlowEvent(at_s, "logic", CORE_WAIT, 200) for at_s in range(9)]
+    for event in CALL, *waits:
+        log.add(event)
+
+    assert latest_events({"slow": log.latest()}, 5) == [CALL, waits[-1]]
 
 
 def test_a_flood_is_counted_and_does_not_hide_a_longer_stall():

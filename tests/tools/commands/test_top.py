@@ -20,6 +20,7 @@ from rich.console import Console
 from shaky_bank import Deposit
 
 from leftfold import ActorFailed, BlockingClient
+from leftfold.actors.protocol.slot_layout import HANDLER_WORDS
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.metrics.recording import DOORBELL, VARIABLE
 from leftfold.runtime.replica.topology import LOGIC, PROCESSES
@@ -241,7 +242,8 @@ def busy(tmp_path_factory: pytest.TempPathFactory) -> Reading:
             if process == LOGIC:
                 words = counters.words["times"]
                 for row in range(20):
-                    words[8 * row : 8 * row + 4] = array("Q", [row + 1, 10**9, 10**15, 10**9])
+                    at = HANDLER_WORDS * row
+                    words[at : at + 4] = array("Q", [row + 1, 10**9, 10**15, 10**9])
     pids = dict.fromkeys(("supervisor", *PROCESSES), 4_000_000)
     status = {"state": "ready", "generation": 1, "app": "shop:app", "pids": pids}
     (tmp_path / "replica.json").write_text(json.dumps(status))
