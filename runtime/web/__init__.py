@@ -1,8 +1,9 @@
 """The web server, which connects browsers to a cluster. It is a separate process on any machine, and
 a regular client of the replicas.
 
-process.py             the process: its ports, and what all browsers share
+process.py             the process, and what all browsers share
 config.py              its options and limits
+ports.py               its listening sockets
 routes.py              which request goes where; CORS
 browser_connection.py  one WebSocket: what the browser may send, and how fast
 browser_protocol.py    what browser and web server send each other
@@ -21,6 +22,7 @@ actor_quota.py         charges callers for new actors
 idempotency_keys.py    refuses the keys of a caller who has none left
 overload.py            what happens while the leader has more than it can do
 waiting_room.py        where users' requests then take turns; page_requests.py holds those of a page
+shedding.py            refuses the excess of HTTP requests cheaply
 origins.py             which web pages may connect
 cluster_link.py        the connection to the leader, which all browsers share
 cluster_calls.py       the web server's own requests on it

@@ -172,8 +172,9 @@ class HttpApi:
         if verb == "ask" and not client.login.may_write:
             raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", READ_ONLY)
         user = client.account or request.remote
-        if server.overload.turns_away(user):  # First, since most of a crowd may end here.
-            return _overloaded()
+        server.overload.http.arrive(request.remote)
+        if server.overload.turns_away(user):
+            return overloaded()
         body = await request.read() or b"{}"
         await self._wait_for_cluster()
         waiting = len(server.calls) + server.overload.http.waiting
@@ -202,7 +203,7 @@ class HttpApi:
         except TooLarge as error:
             raise _too_large(str(error)) from None
         except TurnedAway:
-            return _overloaded()
+            return overloaded()
         except NoRoom as error:
             # The replica's own reason has paths and sizes, which are not for the public.
             detail, headers = NO_ROOM, {"Retry-After": "10"}
@@ -478,7 +479,8 @@ def _busy(detail: str) -> Problem:
     return Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", detail, {"Retry-After": "1"})
 
 
-def _overloaded() -> web.Response:
+def overloaded() -> web.Response:
+    """The response to a request that is turned away."""
     status, headers = HTTPStatus.SERVICE_UNAVAILABLE, {"Retry-After": "1"}
     return Problem(status, "Overloaded", OVERLOADED, headers).response()
 

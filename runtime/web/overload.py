@@ -79,6 +79,7 @@ class Overload:
     _noticed_s: float = field(default=-inf, init=False)
     _waited_s: float = field(default=-inf, init=False)
     """When an HTTP request last found no room."""
+    _ticked_s: float = field(default=0.0, init=False)
     _period: Period = field(factory=Period, init=False)
     _overloaded_periods: int = field(default=0, init=False)
     _lags_s: deque[float] = field(factory=lambda: deque(maxlen=LAG_TICKS), init=False)
@@ -93,7 +94,7 @@ class Overload:
         assert isinstance(notice, frames.Queued)
         now_s = self._noticed_s = asyncio.get_running_loop().time()
         if not self.http.is_limited:
-            self._period, self._overloaded_periods = Period(now_s), 0
+            self._period = Period(now_s)
             self._tick_later()
         self.calls.may_recall = self._period.was_queueing = True
         self._period.was_paused |= notice.is_paused
@@ -114,10 +115,20 @@ class Overload:
         for page in self.browsers.values():
             page.requests.leave()
 
+    def let_in(self, address: str) -> bool:
+        """Decide whether an HTTP request is worth parsing. Its login is not checked yet, so where users
+        have names, it counts as the first request of a new one."""
+        if not self._is_sustained:
+            return True
+        if self.http.will_be_crowded_for(address, is_hurried=self._is_saturated):
+            self._waited_s = self._ticked_s
+            return False
+        self.http.expect(address)
+        return True
+
     def turns_away(self, user: Hashable) -> bool:
         """Whether to refuse an HTTP request at once, since it would only wait in vain."""
-        is_saturated = self._lag_s > SATURATED_LAG_S
-        return self._is_sustained and self.http.is_crowded_for(user, is_hurried=is_saturated)
+        return self._is_sustained and self.http.is_crowded_for(user, is_hurried=self._is_saturated)
 
     @asynccontextmanager
     async def turn_of(self, user: Hashable) -> AsyncGenerator[None]:
@@ -149,18 +160,23 @@ class Overload:
     def _is_sustained(self) -> bool:
         return self._overloaded_periods >= SUSTAINED_PERIODS
 
+    @property
+    def _is_saturated(self) -> bool:
+        return self._lag_s > SATURATED_LAG_S
+
     def _tick_later(self) -> None:
         loop = asyncio.get_running_loop()
         loop.call_later(TICK_S, self._tick, loop.time() + TICK_S)
 
     def _tick(self, due_s: float) -> None:
-        now_s = asyncio.get_running_loop().time()
+        now_s = self._ticked_s = asyncio.get_running_loop().time()
         self._lags_s.append(now_s - due_s)
         self._lag_s = min(fmean(self._lags_s), LAG_S_MAX)
         if now_s >= self._period.began_s + PERIOD_S:
             self._end_period(now_s)
             self._find_outdated_pages(now_s)
         self._update_late_pages(now_s)
+        self.http.forget_expected()
         if self._is_sustained:
             self.http.turn_away(now_s - WAIT_S_MAX)
             if self.http.in_flight > 2 * self.http.in_flight_max:  # They came before the limit.
@@ -171,6 +187,7 @@ class Overload:
             return
         self.pages.lift_limit()
         self.http.lift_limit()
+        self._overloaded_periods = 0
         self._outdated.clear()
 
     def _end_period(self, now_s: float) -> None:

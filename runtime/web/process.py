@@ -1,4 +1,4 @@
-"""The web server's process: one event loop, its ports, and what all browsers share.
+"""The web server's process: one event loop, and what all browsers share.
 
 `WebServer.run` serves until it is cancelled; routes.py has the routes. One task polls the cluster for
 changes, shortly after a reply or an event and otherwise at an interval. Its answer says which live
@@ -7,17 +7,13 @@ queries to rerun, and whether another build of the app is active.
 
 import asyncio
 import contextlib
-import logging
 import secrets
-import socket
-import ssl
 import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
 import msgspec
-from aiohttp import web
 
 from ...actors.app import App
 from ...actors.protocol.failure import describe_error
@@ -44,6 +40,7 @@ from .live_answers import RecentPatches
 from .live_queries import INTERVAL_S, LiveQueries
 from .logins import Logins
 from .overload import Overload
+from .ports import listening
 from .presence import Presence
 from .quotas import Quotas
 from .routes import Routes
@@ -476,48 +473,18 @@ class WebServer:
             certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))
             tls = certificate.context
             work.append(certificate.follow)
-        # aiohttp logs a traceback for each malformed request; routes.py reports our own errors.
-        silent = logging.getLogger("leftfold.web.http")
-        silent.disabled = True
-        runner = web.AppRunner(
-            self._routes.application(),
-            access_log=None,
-            logger=silent,
-            handler_cancellation=True,
-            shutdown_timeout=1.0,
-        )
-        await runner.setup()
         tasks: list[asyncio.Task[None]] = []
         try:
-            port = await self._listen(runner, config.port, "--port", tls)
-            http_port = 0
-            if config.http_port is not None:
-                http_port = await self._listen(runner, config.http_port, "--http", tls)
-                self._routes.api_port = http_port
-            tasks += (asyncio.create_task(function()) for function in work)
-            ready(config.host, port, http_port)
-            await asyncio.gather(*tasks)
+            async with listening(self._routes, config, tls) as port:
+                try:
+                    tasks += (asyncio.create_task(function()) for function in work)
+                    ready(config.host, port, self._routes.api_port or 0)
+                    await asyncio.gather(*tasks)
+                finally:
+                    self._disconnect_all("The web server is stopping.")
         finally:
-            self._disconnect_all("The web server is stopping.")
-            await runner.cleanup()
             for task in tasks:
                 task.cancel()
-
-    async def _listen(
-        self, runner: web.AppRunner, port: int, option: str, tls: ssl.SSLContext | None
-    ) -> int:
-        host, sockets = self.config.host, len(runner.addresses)
-        try:
-            if option == "--port" and self.config.listening_fd is not None:
-                inherited = socket.socket(fileno=self.config.listening_fd)
-                await web.SockSite(runner, inherited, ssl_context=tls, backlog=1024).start()
-            else:
-                await web.TCPSite(runner, host, port, ssl_context=tls, backlog=1024).start()
-        except OSError as error:
-            raise OperatorError(
-                f"Cannot listen on {host}:{port}: {error.strerror}. Choose another port with {option}."
-            ) from None
-        return runner.addresses[sockets][1]
 
 
 def _take_over(held: dict[K, BrowserConnection], key: K, connection: BrowserConnection) -> None:

@@ -10,7 +10,9 @@ Pages of the origins that the operator names get CORS headers, with credentials.
 """
 
 import asyncio
+import re
 import traceback
+from functools import lru_cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
@@ -19,9 +21,10 @@ from aiohttp import web
 from . import script
 from .browser_connection import BrowserConnection
 from .browser_protocol import PATH
-from .http_api import HttpApi, login_request
+from .http_api import HttpApi, login_request, overloaded
 from .json_requests import Problem
 from .origins import may_connect, normal_origin, proxy_advice
+from .shedding import PlainRequest, encoded
 from .static_files import Page, StaticFiles, not_found
 from .websocket import WebSocket
 
@@ -31,6 +34,7 @@ if TYPE_CHECKING:
 SCRIPTS = frozenset(f"/{file.name}" for file in script.FOLDER.glob("leftfold*.js"))
 READING = ("GET", "HEAD")
 API_METHODS = {"ask": ("POST",), "query": READING, "events": READING}
+CALLS = (b"POST", b"ask"), (b"GET", b"query")
 PREFLIGHT_S = 600
 FULL = "The web server has too many connections."
 
@@ -48,6 +52,10 @@ class Routes:
         self._scripts = StaticFiles(script.FOLDER, bytes_max)
         self._files = None if config.static is None else StaticFiles(config.static, bytes_max)
         self._connections = 0
+        self._call_pattern = re.compile(
+            rb"(?:%s)?+/(ask|query)/([^/]+)/" % re.escape(self._prefix.encode())
+        )
+        self._refusal = lru_cache(self._encode_refusal)
         self.api_port: int | None = None
         """A second port, which serves neither pages nor WebSockets."""
 
@@ -55,16 +63,37 @@ class Routes:
         """What aiohttp serves."""
         application = web.Application(client_max_size=self._server.limits.body_bytes_max)
         application.router.add_route("*", r"/{path:[\s\S]*}", self._answer)
-        application.on_response_prepare.append(self._add_headers)
+        application.on_response_prepare.append(self._prepare)
         return application
 
-    async def _add_headers(self, request: web.Request, response: web.StreamResponse) -> None:
+    def early_refusal(self, request: PlainRequest, address: str) -> bytes | None:
+        """The response to a command or a query that can be turned away without a closer look."""
+        server, call = self._server, self._call_pattern.match(request.target)
+        if (
+            call is not None
+            and (request.method, call[1]) in CALLS
+            and call[2].decode() in server.exposure.actors
+            and request.body_bytes <= server.limits.body_bytes_max
+            and not server.overload.let_in(address)
+        ):
+            return self._refusal(request.origin, request.is_last)
+        return None
+
+    def _encode_refusal(self, origin: bytes, is_last: bool) -> bytes:
+        response = overloaded()
+        self._add_headers(response, origin.decode(errors="replace"))
+        return encoded(response, is_last=is_last)
+
+    async def _prepare(self, request: web.Request, response: web.StreamResponse) -> None:
+        self._add_headers(response, request.headers.get("Origin", ""))
+
+    def _add_headers(self, response: web.StreamResponse, origin: str) -> None:
         headers = response.headers
         headers["X-Content-Type-Options"] = "nosniff"
         headers.setdefault("Cache-Control", "no-store")
         if self._origins:
             headers.add("Vary", "Origin")
-        if (origin := request.headers.get("Origin", "")) in self._origins:
+        if origin in self._origins:
             headers["Access-Control-Allow-Origin"] = origin
             headers["Access-Control-Allow-Credentials"] = "true"
             headers["Access-Control-Expose-Headers"] = "Retry-After"

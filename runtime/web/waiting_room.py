@@ -45,6 +45,9 @@ class WaitingRoom:
     _answers_s: deque[float] = field(factory=deque[float], init=False)
     """When the recent requests were answered. Only `limit` forgets them, so while the leader reports no
     queue, the number in flight doubles with each round trip."""
+    _expected: dict[Hashable, int] = field(factory=dict[Hashable, int], init=False)
+    """How many requests are being parsed or logged in, by address."""
+    _expected_count: int = field(default=0, init=False)
 
     @property
     def in_flight_max(self) -> int:
@@ -54,8 +57,37 @@ class WaitingRoom:
     def is_crowded_for(self, user: Hashable, *, is_hurried: bool = False) -> bool:
         """Whether this user's next request would probably wait long."""
         turns = 1 + len(self._lines.get(user, ()))
-        factor = HURRIED_FACTOR if is_hurried else CROWDED_FACTOR
-        return min(self.waiting, turns * len(self._lines)) > factor * self.in_flight_max
+        return self._are_many(min(self.waiting, turns * len(self._lines)), is_hurried)
+
+    def will_be_crowded_for(self, address: Hashable, *, is_hurried: bool) -> bool:
+        """The same, once the expected requests have arrived. Thousands may be read before the first of
+        them gets here."""
+        turns = 1 + len(self._lines.get(address, ()))
+        waiting = min(self.waiting, turns * len(self._lines))
+        turns += self._expected.get(address, 0)
+        expected = min(self._expected_count, turns * len(self._expected))
+        free = max(0, self.in_flight_max - self.in_flight)
+        return self._are_many(waiting + expected - free, is_hurried)
+
+    def _are_many(self, ahead: int, is_hurried: bool) -> bool:
+        return ahead > (HURRIED_FACTOR if is_hurried else CROWDED_FACTOR) * self.in_flight_max
+
+    def expect(self, address: Hashable) -> None:
+        """Count a request that is on its way here, until `arrive` or `forget_expected`."""
+        self._expected[address] = self._expected.get(address, 0) + 1
+        self._expected_count += 1
+
+    def arrive(self, address: Hashable) -> None:
+        """A request that may have been expected is here."""
+        if count := self._expected.pop(address, 0):
+            self._expected_count -= 1
+            if count > 1:
+                self._expected[address] = count - 1
+
+    def forget_expected(self) -> None:
+        """Call this often: some requests never arrive, such as those with a wrong token."""
+        self._expected.clear()
+        self._expected_count = 0
 
     def limit(self, since_s: float) -> None:
         """Keep about as many requests in flight as have been answered since this time."""

@@ -15,7 +15,7 @@ from leftfold.runtime.web import cluster_calls
 from leftfold.runtime.web.browser_connection import BrowserConnection
 from leftfold.runtime.web.browser_protocol import LIVE, VERSION
 from leftfold.runtime.web.config import WebConfig
-from leftfold.runtime.web.http_api import HttpApi, Problem
+from leftfold.runtime.web.http_api import HttpApi, Problem, overloaded
 from leftfold.runtime.web.logins import LoginRequest
 from leftfold.runtime.web.process import WebServer
 
@@ -45,6 +45,8 @@ class Web:
             content_length=0,
             read=read,
         )
+        if not self.server.overload.let_in(remote):
+            return overloaded()
         actor, name = method.split(".")
         try:
             return await self._api.call(request, verb, [actor, "0", name])

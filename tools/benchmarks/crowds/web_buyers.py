@@ -6,10 +6,13 @@ Both speak their protocol directly, since a general client would take more CPU t
 import asyncio
 import json
 import random
+import re
 import secrets
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable
 from contextlib import ExitStack, asynccontextmanager
 from http import HTTPStatus
+from math import inf
+from typing import cast
 
 import msgspec
 from picows import (
@@ -31,6 +34,11 @@ PAGES = 200
 CONNECTING_MAX = 1024
 """If this many connections are being opened, the server's backlog is full. Further buyers just wait for
 their deadline, since thousands of futile sockets would slow the generator down."""
+DEADLINE_CHECK_S = 0.02
+"""One timer serves all deadlines, which is cheaper. A response after its deadline does not count."""
+RESPONSE_HEAD = re.compile(
+    rb"HTTP/1.1 (?P<status>\d+).*\n(?:.+\n)*?Content-Length: (?P<length>\d+)\r\n(?:.+\n)*?\r\n"
+)
 OUTCOMES: dict[int, Outcome] = {
     HTTPStatus.OK: Outcome.SERVED,
     HTTPStatus.TOO_MANY_REQUESTS: Outcome.REFUSED,
@@ -38,42 +46,92 @@ OUTCOMES: dict[int, Outcome] = {
 }
 
 
+class HttpConnection(asyncio.Protocol):
+    """It has one request at a time."""
+
+    transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._outcome: asyncio.Future[Outcome] = self._loop.create_future()
+        self._received = b""
+        self.until_s = inf
+        """The deadline of its request."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Keep the transport."""
+        self.transport = cast(asyncio.Transport, transport)
+
+    def send(self, request: bytes, until_s: float) -> Awaitable[Outcome]:
+        """Make an attempt."""
+        self._outcome, self.until_s = self._loop.create_future(), until_s
+        self.transport.write(request)
+        return self._outcome
+
+    def data_received(self, data: bytes) -> None:
+        """End the attempt once its response is complete."""
+        self._received += data
+        head = RESPONSE_HEAD.match(self._received)
+        if head and len(self._received) >= head.end() + int(head["length"]):
+            outcome = OUTCOMES.get(int(head["status"]), Outcome.UNKNOWN)
+            self._end(outcome if self._loop.time() <= self.until_s else Outcome.UNKNOWN)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """A request without a response may have run."""
+        self._end(Outcome.UNKNOWN)
+
+    def _end(self, outcome: Outcome) -> None:
+        self._received, self.until_s = b"", inf
+        if not self._outcome.done():
+            self._outcome.set_result(outcome)
+
+
 @asynccontextmanager
 async def http_buyers(port: int) -> AsyncGenerator[Call]:
     """They reuse connections, hang up at the deadline, and retry with the same idempotency key."""
-    idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
+    loop = asyncio.get_running_loop()
+    idle: list[HttpConnection] = []
+    busy: set[HttpConnection] = set()
     connecting = asyncio.Semaphore(CONNECTING_MAX)
 
-    async def connect() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        async with connecting:
-            return await asyncio.open_connection(HOST, port)
-
     async def call(buyer: Buyer, deadline_s: float) -> Outcome:
-        while idle and idle[-1][0].at_eof():
-            idle.pop()[1].close()
-        if not idle and connecting.locked():
+        until_s = loop.time() + deadline_s
+        while idle and idle[-1].transport.is_closing():
+            idle.pop()
+        if idle:
+            connection = idle.pop()
+        elif connecting.locked():
             await asyncio.sleep(deadline_s)
             return Outcome.REFUSED
-        writer = None
-        try:
-            async with asyncio.timeout(deadline_s):
-                reader, writer = idle.pop() if idle else await connect()
-                writer.write(_request(buyer, port))
-                head = (await reader.readuntil(b"\r\n\r\n")).lower()
-                await reader.readexactly(int(head.partition(b"content-length:")[2].split()[0]))
-        except (OSError, EOFError):
-            if writer is None:
+        else:
+            try:
+                async with asyncio.timeout_at(until_s), connecting:
+                    _, connection = await loop.create_connection(HttpConnection, HOST, port)
+            except OSError:
                 return Outcome.REFUSED
-            writer.close()
-            return Outcome.UNKNOWN
-        idle.append((reader, writer))
-        return OUTCOMES.get(int(head.split()[1]), Outcome.UNKNOWN)
+            if connection.transport.is_closing():
+                return Outcome.REFUSED
+        busy.add(connection)
+        outcome = await connection.send(_request(buyer, port), until_s)
+        busy.remove(connection)
+        idle.append(connection)
+        return outcome
 
+    async def hang_up_when_late() -> None:
+        while True:
+            await asyncio.sleep(DEADLINE_CHECK_S)
+            now_s = loop.time()
+            for connection in busy:
+                if connection.until_s <= now_s:
+                    connection.transport.close()
+
+    watching = asyncio.create_task(hang_up_when_late())
     try:
         yield call
     finally:
-        for _, writer in idle:
-            writer.close()
+        watching.cancel()
+        for connection in (*idle, *busy):
+            connection.transport.close()
 
 
 def _request(buyer: Buyer, port: int) -> bytes:

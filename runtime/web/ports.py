@@ -1,0 +1,129 @@
+"""The web server's listening sockets. Each connection goes through shedding.py to aiohttp."""
+
+import asyncio
+import logging
+import os
+import socket
+import ssl
+from collections.abc import AsyncGenerator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from functools import partial
+
+from aiohttp import web
+from attrs import define, field
+
+from ..errors import OperatorError
+from .config import WebConfig
+from .routes import Routes
+from .shedding import ResponseCounter, Shedder
+
+BACKLOG = 4_096
+"""Linux's default limit. A client that finds the backlog full tries again only after a second."""
+ACCEPTS_MAX = 128
+"""In one iteration of the event loop."""
+SLOW_ITERATION_S, SLOW_ACCEPTS_MAX = 0.1, 8
+"""A request takes about ten iterations. If more connections slowed them further, none would be in time."""
+PAUSE_S = 0.1
+"""After a failure to accept, such as for lack of file descriptors."""
+
+
+@asynccontextmanager
+async def listening(
+    routes: Routes, config: WebConfig, tls: ssl.SSLContext | None
+) -> AsyncGenerator[int]:
+    """Serve during the block. Yields the main port, and sets `api_port`. Raises OperatorError."""
+    # aiohttp logs a traceback for each malformed request; routes.py reports our own errors.
+    silent = logging.getLogger("leftfold.web.http")
+    silent.disabled = True
+    runner = web.AppRunner(
+        routes.application(),
+        access_log_class=ResponseCounter,
+        logger=silent,
+        handler_cancellation=True,
+        shutdown_timeout=1.0,
+    )
+    await runner.setup()
+    assert runner.server is not None
+    protocol = partial(Shedder, runner.server, routes.early_refusal)
+
+    async def listen(option: str, port: int, inherited_fd: int | None = None) -> int:
+        try:
+            if inherited_fd is None:
+                sockets = await _bind(config.host, port)
+            else:
+                sockets = [socket.socket(fileno=inherited_fd)]
+            for bound in sockets:
+                listener = Listener(bound, protocol, tls)
+                cleanup.callback(listener.close)
+                listener.start()
+        except OSError as error:
+            problem = f"Cannot listen on {config.host}:{port}: {error.strerror}"
+            raise OperatorError(f"{problem}. Choose another port with {option}.") from None
+        return sockets[0].getsockname()[1]
+
+    async with AsyncExitStack() as cleanup:
+        cleanup.push_async_callback(runner.cleanup)
+        port = await listen("--port", config.port, config.listening_fd)
+        if config.http_port is not None:
+            routes.api_port = await listen("--http", config.http_port)
+        yield port
+
+
+async def _bind(host: str, port: int) -> list[socket.socket]:
+    """Return a socket for each usable address of the host."""
+    loop = asyncio.get_running_loop()
+    server = await loop.create_server(asyncio.Protocol, host, port, start_serving=False)
+    with closing(server):
+        return [socket.socket(fileno=os.dup(bound.fileno())) for bound in server.sockets]
+
+
+@define(eq=False)
+class Listener:
+    """Accepts connections in batches. uvloop's own server takes one in each iteration of the loop, so a
+    busy one would leave a crowd in the backlog, unseen and unanswered."""
+
+    bound: socket.socket
+    protocol: Callable[[], asyncio.Protocol]
+    tls: ssl.SSLContext | None
+    _loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
+    _handshakes: "set[asyncio.Task[None]]" = field(factory=set, init=False)
+    _accepted_s: float = field(default=0.0, init=False)
+    _pause: asyncio.TimerHandle | None = field(default=None, init=False)
+
+    def start(self) -> None:
+        """Raises OSError."""
+        self.bound.setblocking(False)
+        self.bound.listen(BACKLOG)
+        self._loop.add_reader(self.bound.fileno(), self._accept)
+
+    def close(self) -> None:
+        """The connections that are established stay open."""
+        self._loop.remove_reader(self.bound.fileno())
+        self.bound.close()
+        if self._pause is not None:
+            self._pause.cancel()
+        for handshake in self._handshakes:
+            handshake.cancel()
+
+    def _accept(self) -> None:
+        now_s = self._loop.time()
+        is_slow = now_s - self._accepted_s > SLOW_ITERATION_S
+        self._accepted_s = now_s
+        for _ in range(SLOW_ACCEPTS_MAX if is_slow else ACCEPTS_MAX):
+            try:
+                connection, _ = self.bound.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
+            except OSError:
+                self._loop.remove_reader(self.bound.fileno())
+                self._pause = self._loop.call_later(PAUSE_S, self.start)
+                return
+            handshake = self._loop.create_task(self._establish(connection))
+            self._handshakes.add(handshake)
+            handshake.add_done_callback(self._handshakes.discard)
+
+    async def _establish(self, connection: socket.socket) -> None:
+        with suppress(
+            OSError
+        ):  # The client has left, or speaks no TLS. The loop closes the socket.
+            await self._loop.connect_accepted_socket(self.protocol, connection, ssl=self.tls)

@@ -1,0 +1,208 @@
+"""Early refusals, on real sockets. No cluster is there, so a request that is let in gets 401."""
+
+import asyncio
+import errno
+import socket
+from contextlib import closing
+from functools import partial
+
+import pytest
+import uvloop
+from whispers import app
+
+from leftfold.runtime.web import overload
+from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.ports import Listener, listening
+from leftfold.runtime.web.process import WebServer
+from leftfold.runtime.web.routes import Routes
+from leftfold.runtime.web.shedding import plain_request
+from leftfold.runtime.web.waiting_room import Ticket, WaitingRoom
+
+ORIGIN = "https://shop.example"
+SAY = "POST /ask/Room/hall/Say"
+
+
+def request(line=SAY, *headers, body="", version="1.1"):
+    length = [f"Content-Length: {len(body)}"] if body else []
+    lines = [f"{line} HTTP/{version}", "Host: localhost", *headers, *length, "", body]
+    return "\r\n".join(lines).encode()
+
+
+class Connection:
+    def __init__(self, reader, writer):
+        self.reader, self.writer = reader, writer
+
+    async def send(self, *parts):
+        for part in parts:
+            self.writer.write(part)
+            for _ in range(5):  # The server reads it in one of these iterations.
+                await asyncio.sleep(0)
+
+    async def response(self, *parts):
+        await self.send(*parts)
+        first, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode().strip().splitlines()
+        headers = dict(line.split(": ", 1) for line in lines)
+        body = await self.reader.readexactly(int(headers["Content-Length"]))
+        return int(first.split()[1]), headers, body
+
+    async def status(self, *parts):
+        return (await self.response(*parts))[0]
+
+
+@pytest.fixture(params=[asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def run(request):
+    return lambda coroutine: request.param(asyncio.wait_for(coroutine, 60))
+
+
+async def overloaded(talk, **options):
+    config = WebConfig(
+        app="whispers:app", port=0, tokens=("secret",), origins=(ORIGIN,), prefix="/shop", **options
+    )
+    server = WebServer(config, app)
+    server.overload._overloaded_periods = overload.SUSTAINED_PERIODS
+    server.overload.http.limit(0)
+    for _ in range(100):
+        server.overload.http.enter(Ticket("127.0.0.1", 0, lambda: None))
+    async with listening(Routes(server), config, None) as port:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        with closing(writer):
+            await talk(Connection(reader, writer))
+
+
+def test_only_calls_are_refused_and_the_connection_goes_on(run):
+    async def talk(connection):
+        for line, status in [
+            (SAY, 503),
+            ("GET /leftfold.js", 200),
+            ("GET /shop/query/Room/hall/CountOf", 503),
+            ("GET /events/Room/Said", 401),
+            ("GET /query/help/index.html", 401),
+            ("GET /ask/Room/hall/Say", 405),
+            (SAY, 503),
+        ]:
+            assert await connection.status(request(line)) == status, line
+
+    run(overloaded(talk))
+
+
+def test_an_early_refusal_is_the_same_as_a_late_one(run):
+    async def talk(connection):
+        headers = f"Origin: {ORIGIN}", "Authorization: Bearer secret"
+        early = await connection.response(request(SAY, *headers, body="{}"))
+        chunked = request(SAY, *headers, "Transfer-Encoding: chunked") + b"0\r\n\r\n"
+        late = await connection.response(chunked)
+        del late[1]["Date"], late[1]["Server"]
+        assert early == late
+        assert early[1]["Access-Control-Allow-Origin"] == ORIGIN
+
+    run(overloaded(talk))
+
+
+@pytest.mark.parametrize(("line", "status"), [(SAY, 503), ("POST /healthz", 405)])
+def test_a_body_that_arrives_later_is_not_taken_for_a_request(run, line, status):
+    async def talk(connection):
+        body = request()
+        head = request(line, f"Content-Length: {2 * len(body)}")
+        assert await connection.status(head, body, body) == status
+        assert await connection.status(request("GET /leftfold.js")) == 200
+
+    run(overloaded(talk))
+
+
+def test_pipelined_requests_are_each_answered(run):
+    async def talk(connection):
+        connection.writer.write(request(body="{}") + request("GET /leftfold.js") + request())
+        assert [await connection.status() for _ in range(3)] == [503, 200, 401]
+
+    run(overloaded(talk))
+
+
+def test_a_refusal_does_not_overtake_a_slow_response(run):
+    is_sent = asyncio.Event()
+
+    async def who(token):
+        await is_sent.wait()
+
+    async def talk(connection):
+        slow = request("GET /events/Room/Said", "Authorization: Bearer secret")
+        await connection.status(request())
+        await connection.send(slow, request())
+        is_sent.set()
+        assert await connection.status() == 401
+
+    run(overloaded(talk, caller_of=who))
+
+
+@pytest.mark.parametrize("sent", [request(version="1.0"), request(SAY, "Connection: Close")])
+def test_a_connection_for_one_request_ends_after_its_refusal(run, sent):
+    async def talk(connection):
+        status, headers, _ = await connection.response(sent)
+        assert (status, headers["Connection"]) == (503, "close")
+        assert await connection.reader.read() == b""
+
+    run(overloaded(talk))
+
+
+@pytest.mark.parametrize(
+    "sent",
+    [
+        request()[:-1],
+        request("GET /", body="{}"),
+        request(SAY, "Content-Length: 2", body="{}"),
+        request(SAY, "Content-Length : 2"),
+        request(SAY, "Content-Length: +2"),
+        request(SAY, "Content-Length: 2", " 0"),
+        request(SAY, "Accept: */*\nContent-Length: 2"),
+        request(SAY, "TRANSFER-ENCODING: chunked", body="{}"),
+        request(SAY, "Expect: 100-continue"),
+        request("GET /leftfold", "Upgrade: websocket"),
+    ],
+)
+def test_anything_unusual_is_left_to_aiohttp(sent):
+    assert plain_request(sent) is None
+
+
+def test_requests_that_are_still_being_parsed_count_against_their_own_address():
+    room = WaitingRoom()
+    is_crowded = partial(room.will_be_crowded_for, is_hurried=False)
+    for _ in range(20):
+        room.expect("flood")
+    assert is_crowded("flood") and not is_crowded("ann")
+    for _ in range(30):
+        room.arrive("flood")
+    assert not is_crowded("flood")
+    for address in range(20):
+        room.expect(address)
+    assert is_crowded("ann")
+    room.forget_expected()
+    assert not is_crowded("ann")
+
+
+def test_a_backlog_is_accepted_in_batches_even_after_a_failure(run):
+    failures = [OSError(errno.EMFILE, "Too many open files")]
+    accepted = []
+
+    class Failing(socket.socket):
+        def accept(self):
+            if failures:
+                raise failures.pop()
+            return super().accept()
+
+    class Counted(asyncio.Protocol):
+        def connection_made(self, transport):
+            accepted.append(transport)
+            transport.close()
+
+    async def counts_by_iteration():
+        bound, counts = Failing(), set()
+        bound.bind(("127.0.0.1", 0))
+        with closing(Listener(bound, Counted, None)) as listener:
+            listener.start()
+            for _ in range(40):
+                socket.create_connection(bound.getsockname()).close()
+            while len(accepted) < 40:
+                counts.add(len(accepted))
+                await asyncio.sleep(0)
+        return counts
+
+    assert len(run(counts_by_iteration())) < 10
