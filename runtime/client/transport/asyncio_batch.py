@@ -12,7 +12,7 @@ from collections.abc import (
     Iterator,
 )
 from contextlib import aclosing
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from ..batch import CHUNK, Batch, Item
 from ..outcomes import attach, outcomes_of
@@ -23,13 +23,22 @@ Start = Callable[[bool], AsyncGenerator[None, None]]
 """Begins `send_all`. The argument says whether the deadline applies to each command."""
 
 
+class Outcomes(Protocol):
+    """What `Replies` needs of a `Batch`, so that folded_client.py can do without a session."""
+
+    outcomes: list[Any]
+    is_stopped: bool
+
+    def close(self) -> list[Any]: ...
+
+
 class Replies(Coroutine[Any, Any, list[Reply | Exception]]):
     """The replies of `Client.ask_many`, in order. Nothing is sent until it is awaited or iterated.
 
     It is a coroutine, so that it can also be passed to `create_task`.
     """
 
-    def __init__(self, batch: Batch, start: Start) -> None:
+    def __init__(self, batch: Outcomes, start: Start) -> None:
         self._batch, self._start = batch, start
         self._list = _collect(batch, start)  # It also warns if the replies are never awaited.
         self._stream: AsyncGenerator[Reply | Exception, None] | None = None
@@ -69,7 +78,7 @@ class Replies(Coroutine[Any, Any, list[Reply | Exception]]):
         self._list.close()
 
 
-async def _collect(batch: Batch, start: Start) -> list[Any]:
+async def _collect(batch: Outcomes, start: Start) -> list[Any]:
     try:
         async with aclosing(start(False)) as steps:
             async for _ in steps:
@@ -80,7 +89,7 @@ async def _collect(batch: Batch, start: Start) -> list[Any]:
     return batch.outcomes
 
 
-async def _stream(batch: Batch, start: Start) -> AsyncGenerator[Any, None]:
+async def _stream(batch: Outcomes, start: Start) -> AsyncGenerator[Any, None]:
     unread: Iterator[Any] = iter(())
     try:
         async with aclosing(start(True)) as steps:
