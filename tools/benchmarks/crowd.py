@@ -48,6 +48,7 @@ WAYS = (*venues.CLIENT_CALLS, *venues.WEB_BUYERS, POSTGRESQL)
 MIXED_COSTS = (*[0.1] * 19, 18.1)
 """One call in twenty is 181 times as dear as the others. The mean is 1."""
 OFFERED_SHARE_MIN = 0.9
+LABELS = {POSTGRESQL: "PostgreSQL", "http": "leftfold, HTTP"}
 COLUMNS = {
     "offered": ("offered", "{:.1f}x"),
     "goodput": ("goodput", "{:.0%}"),
@@ -168,7 +169,7 @@ def _series(rows: list[Row]) -> dict[str, list[Row]]:
     varied = [key for key in ("replicas", "clients") if len({row[key] for row in rows} - {0}) > 1]
     series: dict[str, list[Row]] = {}
     for row in rows:
-        system = "PostgreSQL" if row["via"] == POSTGRESQL else f"leftfold, {row['via']}"
+        system = LABELS.get(row["via"], f"leftfold, {row['via']}")
         numbers = (f"{key}: {row[key]}" for key in (*varied, "retries") if row[key])
         series.setdefault(", ".join([system, *numbers]), []).append(row)
     return series

@@ -17,17 +17,20 @@ def draw(series: dict[str, list[Row]], path: Path) -> None:
         latency.plot(offered, [row["p50_ms"] for row in rows], **style)
         latency.plot(offered, [row["p99_ms"] for row in rows], linestyle="dashed", **style)
         goodput.plot(offered, [100 * row["goodput"] for row in rows], label=name, **style)
-    latency.set(
-        title="Latency of served calls: median, and p99 (dashed)", ylabel="ms", yscale="log"
-    )
+    for label, linestyle in ("p99", "dashed"), ("median", "solid"):
+        latency.plot([], [], color="gray", linestyle=linestyle, label=label)
+    latency.set(title="Latency of the calls that were served", ylabel="ms", yscale="log")
     latency.yaxis.set_major_formatter("{x:,g}")
-    goodput.set(title="Calls served in time", ylabel="% of capacity", ylim=(0, None))
     loads = sorted({row["load"] for rows in series.values() for row in rows})
+    # Without this line, 80 % at a load of 0.8 would look as if calls were lost.
+    ideal = [100 * min(load, 1) for load in loads]
+    goodput.plot(loads, ideal, color="gray", linestyle="dotted", label="ideal")
+    goodput.set(title="Goodput", ylabel="% of capacity", ylim=(0, 1.1 * goodput.get_ylim()[1]))
     for axes in (latency, goodput):
         axes.set(xlabel="offered load, as a multiple of capacity", xscale="log")
         axes.set_xticks(loads, [f"{load:g}" for load in loads])
         axes.minorticks_off()
         axes.grid(alpha=0.3)
-    goodput.legend(loc="lower right")
+        axes.legend(loc="lower right")
     with import_module("matplotlib").rc_context({"svg.fonttype": "none"}):
         figure.savefig(path, format="svg", metadata={"Date": None})
