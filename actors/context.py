@@ -609,7 +609,7 @@ class Context:
     def post(self, cluster: str, key: Key, command: object) -> None:
         """Send a command to an actor in another cluster, which executes it exactly once.
 
-        Its reply is dropped. If it fails there, this actor's @on_returned method gets it back.
+        Its reply is dropped. If it fails there, this actor's @returned method gets it back.
         """
         self._check_handler("post")
         route, body = self._encode_outgoing(command, "on_returned")

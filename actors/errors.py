@@ -47,7 +47,8 @@ class Rejected(Exception):
             default = getattr(type(self), "reason", None)
             reason = reason or (default if isinstance(default, str) else type(self).__name__)
         super().__init__(reason)
-        self.reason = reason
+        self.reason: str = reason
+        """Why the command was rejected."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         # By default a copy calls the class with `args`, which a subclass need not accept.

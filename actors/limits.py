@@ -53,7 +53,15 @@ CHUNK_BYTES_MIN = 4_096
 
 @frozen(kw_only=True)
 class Limits:
-    """The limits. The constructor raises ValueError if they are inconsistent."""
+    """The limits of a cluster, which a test can lower. Raises ValueError if they are inconsistent.
+
+    ```python
+    fold = Folded(app, limits=Limits(actors_max=1))
+    fold.at(Account, "alice").deposit(100)
+    with pytest.raises(TooManyActors):
+        fold.at(Account, "bob").deposit(100)
+    ```
+    """
 
     sessions_max: int = 200_000
     session_timeout_ns: int = 3_600 * SECOND_NS

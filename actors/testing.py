@@ -227,8 +227,8 @@ class Folded:
         now: datetime | None = None,
     ) -> None:
         """`rules`: the cluster (protocol) version, to see how an older leftfold behaves. `now`: the
-        log time at the start; by default 14 November 2023, 22:13:20 UTC. `limits`: a
-        `leftfold.actors.limits.Limits`, such as `Limits(actors_max=10)`, to test an app at one."""
+        log time at the start; by default 14 November 2023, 22:13:20 UTC. `limits`: lower
+        `Limits`, to test what the app does when it reaches one."""
         self.app = app
         """The App, with the ids that this log has assigned."""
         self.apps = [app]

@@ -67,7 +67,7 @@ ERROR_INTRODUCTION = """\
 
 These are the subclasses of `ClientError`. Decide what to do by `applied` and `may_retry`, and not
 by the class: `except` also catches subclasses, whose values may differ."""
-SHOWN_WITH_ARGUMENTS = {"Guest", "Hours", "Index", "Retry", "SqlLimits", "Webhook"}
+SHOWN_WITH_ARGUMENTS = {"Guest", "Hours", "Index", "Limits", "Retry", "SqlLimits", "Webhook"}
 """The classes that users construct, but whose `__init__` attrs writes."""
 SECTION_NOTES = {
     "Exceptions of clients": "A client also raises a handler's [`Rejected`](#rejected).",
@@ -213,7 +213,7 @@ def _client_error_blocks(errors: dict[str, Any]) -> Iterator[str]:
 def _member_blocks(cls: type) -> dict[str, str]:
     """The description of each public member, by name."""
     members: dict[str, tuple[str, str]] = {}
-    for base in reversed(cls.__mro__):
+    for base in (*reversed(cls.__mro__), *_own_metaclass(cls)):
         is_listed_elsewhere = base is not cls and base in _root_values()
         is_in_c = "._" in base.__module__
         if base.__module__.startswith("leftfold") and not is_in_c and not is_listed_elsewhere:
@@ -233,6 +233,11 @@ def _member_blocks(cls: type) -> dict[str, str]:
         and (name == "__init__" or name[0] != "_")
         and name not in hidden
     }
+
+
+def _own_metaclass(cls: type) -> list[type]:
+    """Unless it is inherited. Users call its methods on the class, as in `Account.count()`."""
+    return [] if type(cls) in map(type, cls.__bases__) else [type(cls)]
 
 
 def _members(node: ast.AST) -> dict[str, tuple[str, str]]:

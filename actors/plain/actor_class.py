@@ -281,9 +281,10 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
         A condition is `field=value`, `field__in=values`, or a range with `__gt`, `__gte`, `__lt` or
         `__lte`. `field__startswith` takes the beginning of a string, or the first parts of a tuple.
         The `key` takes all of these too. `field__contains` takes an item of a collection.
-        `count(**conditions)` takes the same. The result is sorted by `order_by`, which names
-        one field or several, each descending after a `-`, and then by key. For the next page, `after`
-        is `(*values, key)` of the last actor, or just its key if `order_by` is absent or `"key"`.
+
+        The result is sorted by `order_by`, which names one field or several, each descending after a
+        `-`, and then by key. For the next page, `after` is `(*values, key)` of the last actor, or just
+        its key if `order_by` is absent or `"key"`.
         """
         return _context()._lookup(cls).find(conditions, order_by, limit, after)
 

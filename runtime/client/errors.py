@@ -114,7 +114,8 @@ class Unknown(ClientError):
 
     def __init__(self, request: int, why: str = "") -> None:
         super().__init__(f"request {request} was not answered in time{': ' + why if why else ''}")
-        self.request = request
+        self.request: int = request
+        """The command's number in its session."""
 
 
 class NotApplied(ClientError):
@@ -299,7 +300,8 @@ class EventsLost(ClientError):
 
     def __init__(self, floor: tuple[int, int, int], reason: str = "") -> None:
         super().__init__(reason or f"events up to {floor} are no longer kept")
-        self.floor = floor
+        self.floor: Position = floor
+        """The position after which events are still available."""
 
 
 FAILURES: dict[int, type[RequestFailed]] = {

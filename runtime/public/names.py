@@ -33,7 +33,7 @@ SECTIONS = {
     "leftfold.testing": {
         "Testing": (
             "Folded FoldedClient Scenario simulate Simulation check_determinism carry FixMember "
-            "import_release CommandFailed UpgradeRefused StrictViolation BrokenInvariant "
+            "import_release Limits CommandFailed UpgradeRefused StrictViolation BrokenInvariant "
             "SimulationFailed Nondeterminism AppWarning ReleaseWarning"
         ),
     },
@@ -64,6 +64,7 @@ INTERNAL_MEMBERS = {
         "results_lost_in"
     ),
     "Folded": "app apps app_of ask_system slot apply",
+    "Limits": "raised",
     "Retry": "pause_ns",
     "Session": (
         "fix_logon fix_open fix_heartbeat fix_sequence_reset fix_logout fix_reject fix_refuse "
@@ -75,7 +76,7 @@ INTERNAL_MEMBERS = {
 """A member of a public class is public if it has a docstring and no leading underscore, unless it is
 listed here."""
 
-RECORDS = "Event GaveUp Cancelled Returned FormerTimer Job Response Result Column"
+RECORDS = "Event GaveUp Cancelled Returned FormerTimer Job Response Result Column Simulation"
 """All fields of these classes are public, with or without a docstring."""
 
 

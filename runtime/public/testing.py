@@ -3,6 +3,7 @@
 from leftfold.actors.app_warnings import AppWarning, ReleaseWarning
 from leftfold.actors.errors import StrictViolation
 from leftfold.actors.invariants import BrokenInvariant
+from leftfold.actors.limits import Limits
 from leftfold.actors.simulation.scenario import Scenario
 from leftfold.actors.testing import CommandFailed, Folded, UpgradeRefused, carry
 from leftfold.runtime.builds.other_release import import_release
@@ -18,6 +19,7 @@ __all__ = [
     "FixMember",
     "Folded",
     "FoldedClient",
+    "Limits",
     "Nondeterminism",
     "ReleaseWarning",
     "Scenario",

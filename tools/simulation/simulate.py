@@ -113,9 +113,9 @@ class SimulationFailed(ActorsError, AssertionError):
     def __init__(self, text: str, history: History, test: str, directory: Path | None) -> None:
         super().__init__(text)
         self.history = history
-        self.test = test
+        self.test: str = test
         """A pytest function with its imports."""
-        self.directory = directory
+        self.directory: Path | None = directory
         """The history as a replica's data directory."""
 
 

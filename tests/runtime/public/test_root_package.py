@@ -17,6 +17,7 @@ from leftfold.runtime import client
 from leftfold.runtime.client.errors import ClientError
 from leftfold.runtime.protocol.release import VERSION
 from leftfold.testing import CommandFailed, Scenario
+from leftfold.tools.api_reference import public_members
 
 
 def test_the_root_package_has_what_applications_and_clients_need() -> None:
@@ -62,6 +63,20 @@ def test_a_module_exports_the_listed_names_and_its_errors_have_one_base(name):
             is_error = not issubclass(value, (Warning, *raised_by_apps))
             assert issubclass(value, leftfold.LeftfoldError) == is_error
             assert pkgutil.resolve_name(f"{value.__module__}.{value.__name__}") is value
+
+
+def test_the_errors_that_handlers_catch_keep_their_module():
+    """A handler may put a traceback or `repr(type(error))` into a reply, which a replay must repeat."""
+    for cls in leftfold.Rejected, leftfold.EffectPending, leftfold.TargetQuarantined:
+        assert cls.__module__ == "leftfold.actors.errors"
+
+
+@pytest.mark.parametrize(
+    "name", ["Actor.count", "Rejected.reason", "Unknown.request", "EventsLost.floor"]
+)
+def test_a_member_that_is_defined_outside_its_class_body_is_public(name):
+    cls, member = name.split(".")
+    assert member in public_members(getattr(leftfold, cls))
 
 
 def test_the_package_has_a_version():
