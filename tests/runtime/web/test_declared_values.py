@@ -32,6 +32,18 @@ class Account(Actor[str]):
     @command(web=True)
     def take(self, value: {hint}) -> None: ...
 """
+TIMED = """
+import collections
+from datetime import datetime
+
+@dataclass
+class Visit:
+    at: datetime
+
+@dataclass
+class Call:
+    number: str
+"""
 HOOKED = """
 @dataclass
 class Value:
@@ -57,6 +69,24 @@ def from_page(module, value, version=0, bytes_max=1000):
 
 def received(module, frame):
     return module.app.decode(frame.message_id, frame.body).value
+
+
+@pytest.mark.parametrize("text", ["2026-01-01T00:30:00+02:00", "2025-12-31 17:30:00.000-0500"])
+@pytest.mark.parametrize(
+    ("hint", "wrap"),
+    [
+        ("datetime", lambda text: text),
+        ("list[datetime | None]", lambda text: [None, text]),
+        ("dict[datetime, int]", lambda text: {text: 1}),
+        ("collections.deque[datetime]", lambda text: [text]),
+        ("Visit", lambda text: {"at": text}),
+        ("Visit | Call", lambda text: {"$type": "Visit", "at": text}),
+    ],
+)
+def test_a_local_time_from_a_page_arrives_in_utc(release, hint, wrap, text):
+    module = taking(release, TIMED, hint)
+    value = received(module, from_page(module, wrap(text)))
+    assert "(2025, 12, 31, 22, 30, tzinfo=datetime.timezone.utc)" in repr(value)
 
 
 def test_a_constructor_runs_once_and_draws_its_default_before_the_log(release):
