@@ -17,7 +17,7 @@ from ...actors.testing import CLUSTER, CommandFailed, Folded
 from ...actors.testing import Event as FoldedEvent
 from ..protocol.client_frames import END_OF_INDEX, OLDEST_RETAINED, Position
 from .batch import Item
-from .codec import Event, EventFilter
+from .codec import Event, EventFilter, call
 from .errors import ClientClosed, ClientError, UnknownMessage
 from .outcomes import attach
 from .positions import ClusterPosition, position_in
@@ -128,10 +128,11 @@ class FoldedClient:
         self._check_open()
         key, message = key_and_message(key, message)
         if self._fold.app.is_query(message.__class__) != is_query:
-            kind, call = ("command", "ask") if is_query else ("query", "query")
+            kind, method = ("command", "ask") if is_query else ("query", "query")
             raise UnknownMessage(
-                f"{message.__class__.__qualname__} is a {kind}: send it with `{call}`"
+                f"{message.__class__.__qualname__} is a {kind}: send it with `{method}`"
             )
+        call(key, message)  # Raises a client's own errors for what it could not send.
         return self._fold.ask(key, message, caller=self.caller if caller is None else caller)
 
     async def _outcomes(

@@ -45,6 +45,7 @@ async def transcript(client):
         batch = [("a", Room.say(text)) for text in ("", "bug", "two")]
         batch += [("b", Room.say(f"for {name}", [name])) for name in ("bob", "ann")]
         batch += [announce("all"), (7, Room.say("wrong key")), ("a", Room.say(7))]
+        batch += [("a", Room.say("\ud83d")), ("\ud83d", Room.say("half an emoji"))]
         seen += await asyncio.create_task(client.ask_many(batch))
         seen += [reply async for reply in client.ask_many(batch)]
         with pytest.raises(ZeroDivisionError) as raised:
