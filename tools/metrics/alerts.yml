@@ -63,8 +63,9 @@ groups:
         annotations:
           summary: "The cluster {{ $labels.job }} has no leader and accepts no commands."
           runbook: docs/operations/monitoring.md#leftfoldnoleader
+      # `increase` extrapolates, and would count two starts as a little more than two.
       - alert: LeftfoldStartsAgainAndAgain
-        expr: increase(leftfold_starts_total[15m]) > 2
+        expr: last_over_time(leftfold_starts_total[15m]) - min_over_time(leftfold_starts_total[15m]) > 2
         labels: {severity: warning}
         annotations:
           summary: "The processes of {{ $labels.instance }} were started more than twice in 15 minutes."
@@ -339,8 +340,11 @@ groups:
           summary: "The handlers of {{ $labels.instance }} take {{ $value | humanizePercentage }} of their one thread."
           runbook: docs/operations/monitoring.md#leftfoldhandlersbusy
       # The gauge is itself a duration, so the rule needs no `for`.
+      # A new leader counts from zero, so the times of the last minute's leaders are added up.
       - alert: LeftfoldOverloaded
-        expr: leftfold_consensus_overloaded_s >= 45 and leftfold_up == 1
+        expr: >-
+          leftfold_consensus_overloaded_s > 0 and leftfold_up == 1 and on (job)
+          sum by (job) (max_over_time((leftfold_consensus_overloaded_s and leftfold_up == 1)[1m:5s])) >= 45
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has had more requests than it can serve for {{ $value | humanizeDuration }}."

@@ -231,6 +231,32 @@ tests:
         eval_time: 2m
         exp_samples:
           - {labels: '{alertname="LeftfoldNoLeader", job="lost"}', value: 1}
+  - name: a release and its rollback are no crash loop, but a third start is
+    interval: 1m
+    input_series:
+      - {series: 'leftfold_starts_total{job="bank", instance="1"}', values: "1x20 2 2 3x10"}
+      - {series: 'leftfold_starts_total{job="bank", instance="2"}', values: "1x20 2 3 4 stale"}
+      - {series: 'leftfold_starts_total{job="bank", instance="new"}', values: "_x22 1 2 3"}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="LeftfoldStartsAgainAndAgain", alertstate="firing"})
+        eval_time: 24m30s
+        exp_samples:
+          - {labels: '{instance="2"}', value: 1}
+  - name: a failover neither delays nor ends the report of an overload
+    interval: 30s
+    input_series:
+      - {series: 'leftfold_up{job="peak", instance="1"}', values: "1 1 0x2"}
+      - {series: 'leftfold_consensus_overloaded_s{job="peak", instance="1"}', values: "0 30x3"}
+      - {series: 'leftfold_up{job="peak", instance="2"}', values: "1x4"}
+      - {series: 'leftfold_consensus_overloaded_s{job="peak", instance="2"}', values: "0 0 25 55 0"}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="LeftfoldOverloaded", alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{instance="2"}', value: 1}
+      - expr: ALERTS{alertname="LeftfoldOverloaded"}
+        eval_time: 2m
+        exp_samples: []
   - name: a lasting overload is reported within two minutes, unlike short bursts or a dead leader's last value
     interval: 30s
     input_series:
