@@ -479,7 +479,10 @@ class WebServer:
                 try:
                     tasks += (asyncio.create_task(function()) for function in work)
                     ready(config.host, port, self._routes.api_port or 0)
-                    await asyncio.gather(*tasks)
+                    # A cancelled `gather` would end the link, which the last requests still need.
+                    done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+                    for task in done:
+                        task.result()
                 finally:
                     self._disconnect_all("The web server is stopping.")
         finally:
