@@ -6,6 +6,7 @@ sortable.py      the order-preserving encoding of values; reducers.c has decimal
 keys.py          the order of keys, and conditions on them; tuple_keys.c has the common case
 index.c          keeps an index up to date, in the tree of sorted_entries.c
 item_rows.c      gives an actor an entry for each item of a collection
+frozen_buffers.c  turns a bytearray in an indexed field into bytes
 tracked_lookups.py  records the ranges that a live query reads
 lookups.py       `all`, `find` and `count`, and their choice of an index
 combined_lookups.py  the same for a base class

@@ -2,6 +2,7 @@
 
 A field holds a scalar, a tuple that could be a key, or a collection of either. An index learns of a
 change only when the field is assigned, so it refuses any value that could change in place.
+frozen_buffers.c first turns a field's bytearray or memoryview into bytes.
 """
 
 from collections.abc import Callable
@@ -22,6 +23,7 @@ from ..codec.field_types import scalar_class
 from ..errors import DefinitionError
 from ..fields.constraints import members
 from ..fields.text_keys import PARTS
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import WrongValue
 from ..transaction.shapes import converter, hint_of
 from .criteria import CONTAINS, NO_PREFIX, comparable
@@ -33,11 +35,13 @@ from .sortable import (
     REDUCERS,
     TEXT_END,
     encode_integer,
+    is_nan,
     prefix_end,
 )
 
 NUMBERS: dict[type, tuple[type, ...]] = {int: (bool, float, Decimal), Decimal: (int,)}
 """The other types that an index compares exactly with its own."""
+IMMUTABLE = (*ENCODERS, Enum)
 
 
 @attrs.frozen
@@ -81,17 +85,19 @@ class IndexedField:
             raise self._needs(self.collection, value)
         return tuple(cast(Any, value))
 
-    def encode(self, value: Any) -> bytes:
-        """Encode a value. No encoding is a prefix of another."""
+    def encode(self, value: Any, *, is_stored: bool = True) -> bytes:
+        """Encode a value, which must be immutable if it is stored. No encoding is a prefix of
+        another."""
         if value is None:
             return ABSENT
         if self.parts:
-            return self._encode_parts(value)
+            return PRESENT + b"".join(map(IndexedField.encode, self.parts, self._parts_of(value)))
         if type(value) is not self.kind:
             if encoded := self.constants.get(id(value)):
                 return encoded
-            if self.collection and isinstance(value, bytearray):
-                raise WrongValue(f"{self.where} has an index, so an item cannot be a bytearray")
+            can_change = is_stored and not isinstance(value, IMMUTABLE)
+            if can_change and RUNNING_ENTRY.rules.indexed_buffers_frozen:
+                raise self._needs(self.kind, value)
             value = self.convert(value)
         try:
             return ENCODERS[self.kind](value.value if isinstance(value, Enum) else value)
@@ -105,19 +111,19 @@ class IndexedField:
             if abs(value) == inf:
                 return (END, END) if value > 0 else (PRESENT, PRESENT)
             return encode_integer(ceil(value)), encode_integer(floor(value) + 1)
-        encoded = self.encode(value)
-        if self.parts and value is not None and len(value) < len(self.parts):
-            return encoded, encoded
+        if self.parts and value is not None:
+            start, end = self._bounds_of_parts(value)
+            return start, start if len(value) < len(self.parts) else end
+        encoded = self.encode(value, is_stored=False)
         return encoded, prefix_end(encoded)
 
     def prefix_bounds(self, prefix: Any) -> tuple[bytes, bytes]:
         """The same for the values that begin with this text, or with these parts."""
         if self.parts:
-            start = self._encode_parts(prefix)
-        elif self.kind in (str, bytes) and isinstance(prefix := comparable(prefix), self.kind):
-            start = ENCODERS[self.kind](prefix).removesuffix(TEXT_END)
-        else:
+            return self._bounds_of_parts(prefix)
+        if self.kind not in (str, bytes) or not isinstance(prefix := comparable(prefix), self.kind):
             raise TypeError(NO_PREFIX)
+        start = ENCODERS[self.kind](prefix).removesuffix(TEXT_END)
         return start, prefix_end(start)
 
     def compares_exactly(self, value: Any) -> bool:
@@ -127,13 +133,24 @@ class IndexedField:
             return all(type(comparable(given)) is part.kind for part, given in pairs)
         return type(comparable(value)) in (self.kind, NoneType, *NUMBERS.get(self.kind, ()))
 
-    def _encode_parts(self, value: Any) -> bytes:
+    def _bounds_of_parts(self, value: Any) -> tuple[bytes, bytes]:
+        low, high = PRESENT, prefix_end(PRESENT)
+        for part, given in zip(self.parts, self._parts_of(value), strict=False):
+            if is_nan(given):
+                raise TypeError("NaN has no order")
+            start, end = part.bounds(int(given) if type(given) is bool else given)
+            low, high = low + start, low + end
+            if start == end:  # It lies between two integers.
+                break
+        return low, high
+
+    def _parts_of(self, value: Any) -> tuple[Any, ...]:
         if not isinstance(value, tuple):
             raise self._needs(tuple, value)
         given = cast(tuple[Any, ...], value)
         if len(given) > len(self.parts):
             raise WrongValue(f"the tuples in {self.where} have a length of {len(self.parts)}")
-        return PRESENT + b"".join(map(IndexedField.encode, self.parts, given))
+        return given
 
     def _needs(self, cls: type, value: object) -> WrongValue:
         return WrongValue(

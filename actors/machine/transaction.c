@@ -645,7 +645,8 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
     static char *parameters[] = {"context", "outputs", "quarantined", "get_decimal_context", "command_times", "query_times",
                                  "classes", "actors", "actors_numbers", "routes", "route_numbers", "outputs_max",
                                  "message_bytes_max", "key_bytes_max", "send_depth_max", "is_strict",
-                                 "covers_all_writes", "hook_runs", "timers", "lifetimes", "effects", "converts_outputs", NULL};
+                                 "covers_all_writes", "hook_runs", "timers", "lifetimes", "effects", "converts_outputs",
+                                 "freezes_buffers", NULL};
     static const char *strings[NAMES] = {"_admit", "_check_actors", "_wrong_reply", "_too_deep",
                                        "_watch_actor", "_copy_answer", "_keep_fields",
                                        "_release_locals", "_report_copies", "settle", "_query_wrote",
@@ -662,13 +663,13 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
     self->owned = Py_BuildValue("ON", arguments, named ? PyDict_Copy(named) : Py_NewRef(Py_None));
     if (!self->owned ||
         !PyArg_ParseTupleAndKeywords(
-            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippOO!O!O!p", parameters, &self->context, &PyList_Type, &self->outputs,
+            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippOO!O!O!pp", parameters, &self->context, &PyList_Type, &self->outputs,
             &PyDict_Type, &self->quarantined, &self->get_decimal_context, handler_times_type, &self->command_times,
             handler_times_type, &self->query_times, &PyDict_Type, &self->log.classes, &PyTuple_Type, &all_actors,
             &PyDict_Type, &self->actors_numbers, &PyTuple_Type, &routes, &PyDict_Type, &self->route_numbers,
             &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max, &self->is_strict,
             &self->log.covers_all_writes, &self->log.hook_runs, &PyDict_Type, &timers, &PyDict_Type, &lifetimes,
-            &PyDict_Type, &effects, &converts_outputs) ||
+            &PyDict_Type, &effects, &converts_outputs, &self->log.freezes_buffers) ||
         !read_lifetime_calls(&self->lifetimes, lifetimes, Py_TYPE(self->context)) ||
         !read_timer_calls(&self->timers, timers, PyType_GetSlot(Py_TYPE(self->context), Py_tp_base)) ||
         !read_tables(self, all_actors, routes) || !find_slots(self, PyType_GetSlot(Py_TYPE(self->context), Py_tp_base)) ||

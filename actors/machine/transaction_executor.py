@@ -130,6 +130,7 @@ class TransactionExecutor(Executor):
             is_strict=self._strict,
             covers_all_writes=self._rules.all_writes_undone,
             converts_outputs=self._rules.outgoing_values_declared,
+            freezes_buffers=self._rules.indexed_buffers_frozen,
             hook_runs=HookRuns() if self._rules.hooks_keep_writes else None,
             timers=self._describe_timers(),
             effects=describe_effects(app, state.timers.effects, self._numbers),

@@ -337,6 +337,10 @@ class Rules:
     """A lookup takes `__contains` and `__startswith` on a field, and its errors say so. An enum inside
     a tuple compares as its value. Before, those conditions were refused, and such an enum had only
     its own equality and order."""
+    indexed_buffers_frozen = Rule(12)
+    """A bytearray or a memoryview in an indexed field becomes bytes when the index reads it, and a
+    later change to it fails the command, as does any other mutable value there. Before, such a change
+    left the index with an entry that a restored replica lacked."""
     sessions_evicted = Rule(12)
     """The tag of OPEN is a SessionKind: a full table evicts the sessions that allow it, and services have
     a reserve (machine_state/sessions.py). Before, the tag was ignored, and a full table refused all."""

@@ -54,6 +54,7 @@ struct undo_log {
     int has_shifts, has_unindexed; /* has_unindexed: an index could not take a value */
     int (*after_rollback)(void); /* set by a change that leaves work until all are undone */
     int covers_all_writes;       /* the rule `all_writes_undone` */
+    int freezes_buffers;         /* the rule `indexed_buffers_frozen` */
     int has_touched;             /* `hook_runs` has work for the commit */
     PyObject *hook_runs;         /* see hook_runs.py; None under older rules */
     /* New containers that a handler may still write to past the log (savepoint.c), oldest first. */

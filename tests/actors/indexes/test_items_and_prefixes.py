@@ -400,7 +400,7 @@ def test_an_item_that_changes_in_place_leaves_no_entry_behind():
             buffer[:] = b"b"
 
     fold = Folded(App(actors=[File]), strict=False)
-    with pytest.raises(ActorFailed, match="an item cannot be a bytearray"):
+    with pytest.raises(ActorFailed, match="does not convert a value of type bytearray"):
         fold.at(File, 1).put()
 
     assert keys(fold, File, hashes__contains=b"a") == []
