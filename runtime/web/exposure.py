@@ -27,6 +27,7 @@ from ...actors.schema.routes import Route
 from ...actors.system_messages.web_requests import Outcome
 from ..protocol.client_frames import EventFrame
 from .browser_protocol import REJECTION
+from .declared_values import as_declared
 from .web_schema import web_schema
 
 LOGIN_NEEDED = "These events are for users who are logged in."
@@ -148,7 +149,8 @@ class Exposure:
     def decode(self, id: int, version: int, body: bytes) -> Any:
         """A reply or an event. Raises Unreadable."""
         try:
-            return self.app.decode(id, body, version)
+            value = self.app.decode(id, body, version)
+            return as_declared(value, self.app.messages[id]) if id else value
         except Exception as error:  # An upcaster or a validator may raise anything.
             raise Unreadable(self.name_of(id)) from error
 
@@ -199,8 +201,11 @@ class Exposure:
         if name is None:
             return details.names[0], {}
         cls = self.app.web_rejections[name]
-        values = read_fields(cls, details)
-        return name, {field: values[field] for field in boxes_of(cls) if field in values}
+        values, fields = read_fields(cls, details), dict[str, Any]()
+        for field_name, box in boxes_of(cls).items():
+            with suppress(KeyError, TypeError, AttributeError):  # It is missing, or does not fit.
+                fields[field_name] = as_declared(values[field_name], box)
+        return name, fields
 
     def rejection_frame(self, status: int, body: bytes) -> bytes:
         """What follows a page's reply if its error is a subclass of `Rejected`; else nothing."""

@@ -10,6 +10,7 @@ from leftfold.actors.access.private_events import may_receive
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.protocol import slot_layout
 from leftfold.actors.protocol.slot_layout import SlotType, Status
+from leftfold.actors.schema.routes import reply_types
 from leftfold.actors.testing import slots_of
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.config import ReplicaConfig
@@ -18,7 +19,7 @@ from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.exposure import Exposure, is_internal
 from leftfold.runtime.web.json_requests import message_of_body
 from leftfold.runtime.web.openapi import openapi
-from leftfold.runtime.web.page_arguments import checked_frame
+from leftfold.runtime.web.page_arguments import checked_frame, rejected
 from leftfold.testing import AppWarning
 
 # ruff: noqa: F811 (tests take that fixture)
@@ -248,3 +249,68 @@ def test_folded_has_the_limits_of_a_replica(release, tmp_path):
         fold.at(module.Account, "k" * 1025).read("")
     with pytest.raises(ValueError, match="caller"):
         fold.at(module.Account, "a", caller="c" * 257).take("")
+
+
+FILLED_IN = """
+import typing
+from leftfold import Rejected
+
+@dataclass(frozen=True)
+class User:
+    name: str
+
+@dataclass(frozen=True)
+class Admin(User):
+    password: str = "SECRET"
+
+@dataclass(frozen=True)
+class Robot: ...
+
+class Row(typing.TypedDict):
+    name: str
+
+@dataclass
+class Value:
+    owner: {hint} = {default}
+    {hook}
+
+class Taken(Rejected):
+    value: Value
+
+class Account(Actor[str]):
+    @query(web=True)
+    def read(self) -> list[Value]:
+        raise Taken(value=Value())
+"""
+
+
+@pytest.mark.parametrize("by_hook", [False, True])
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        ("User", "Admin('ann')"),
+        ("User | Robot", "Admin('ann')"),
+        ("tuple[Admin | None, User]", "(None, Admin('ann'))"),
+        ("dict[str, list[User]]", "{'a': [Admin('ann')]}"),
+        ("frozenset[User]", "frozenset([Admin('ann')])"),
+        ("User", "{'name': 'ann', 'password': 'SECRET'}"),
+        ("Row", "{'name': 'ann', 'password': 'SECRET'}"),
+    ],
+)
+def test_what_a_hook_or_a_default_fills_in_is_shown_as_declared(release, hint, value, by_hook):
+    default = "None" if by_hook else f"field(default_factory=lambda: {value})"
+    hook = f"def __post_init__(self): self.owner = {value}" if by_hook else ""
+    module = release(FILLED_IN.format(hint=f"{hint} | None", default=default, hook=hook))
+    exposure = Exposure(module.app)
+    reply = (
+        module.app.id_of(reply_types(module.Account.read.message)[0]),
+        0,
+        encode({"value": [{}]}),
+    )
+    shown = [exposure.current(*reply), exposure.json_of(*reply)]
+    if by_hook and "Robot" not in hint:
+        body = rejected(module.Taken(value=module.Value())).body
+        shown.append(exposure.rejection_frame(Status.REJECTED, body))
+
+    for each in shown:
+        assert b"ann" in each and b"SECRET" not in each

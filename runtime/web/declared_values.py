@@ -1,0 +1,109 @@
+"""Reduces a decoded value to what its type declares.
+
+Decoding drops the fields that a class lacks. But it also runs hooks and fills in defaults, and these
+may put anything in a field, such as an instance of a subclass with a secret.
+
+Guarantees: the value itself is never changed, and no hook runs again.
+"""
+
+from collections import deque
+from functools import lru_cache
+from operator import is_
+from typing import Any, get_origin
+
+import msgspec
+from msgspec import inspect
+
+from ...actors.codec.containers import NamedTupleType, TypedDictType
+from ...actors.codec.json_input import alternatives, item_types, type_info
+from ...actors.codec.message_codec import CLASSES_MAX
+from ...actors.codec.records import is_record
+from ...actors.codec.unions import UNTOUCHED
+from ...actors.fields.constraints import all_members
+from ...actors.fields.constructors import EMPTY_FACTORIES, needs_constructors
+from ...actors.message import is_boxed
+
+
+def as_declared(value: object, message: type) -> Any:
+    """A message of this class, or the value that this box carries. Raises if a record does not fit."""
+    if not _may_gain_fields(message):
+        return value
+    info: Any = type_info(message)
+    return _reduced(value, info.fields[0].type if is_boxed(message) else info)
+
+
+@lru_cache(CLASSES_MAX)
+def _may_gain_fields(message: type) -> bool:
+    return needs_constructors(message) or any(
+        _has_nested_default(field)
+        for info, _ in all_members(type_info(message))
+        if isinstance(info, inspect.DataclassType | NamedTupleType)
+        for field in info.fields
+    )
+
+
+def _has_nested_default(field: inspect.Field) -> bool:
+    if field.default_factory not in (msgspec.NODEFAULT, *EMPTY_FACTORIES):
+        return True
+    cls = field.default.__class__
+    return is_record(cls) or (issubclass(cls, tuple | frozenset) and bool(field.default))
+
+
+def _reduced(value: Any, info: inspect.Type) -> Any:
+    """Returns the value itself if it has nothing to lose."""
+    cls = value.__class__
+    if cls in UNTOUCHED or isinstance(info, inspect.AnyType):
+        return value
+    if issubclass(cls, list | tuple | set | frozenset | deque):
+        return _reduced_items(value, alternatives(info))
+    if not is_record(cls) and not issubclass(cls, dict):
+        return value
+    members = alternatives(info)
+    for member in members:
+        if isinstance(member, inspect.DictType) and issubclass(cls, dict):
+            return _reduced_dict(value, member)
+    return _reduced_record(value, _record_for(cls, members))
+
+
+def _reduced_items(value: Any, members: list[inspect.Type]) -> Any:
+    cls = value.__class__
+    if (types := item_types(members)) is None:
+        raise TypeError(f"a {cls.__name__} is not of its field's type")
+    items = [*map(_reduced, value, types)]
+    if all(map(is_, items, value)):
+        return value
+    return frozenset(items) if issubclass(cls, set | frozenset) else tuple(items)
+
+
+def _reduced_dict(value: Any, info: inspect.DictType) -> Any:
+    keys = [_reduced(key, info.key_type) for key in value]
+    items = [_reduced(item, info.value_type) for item in value.values()]
+    if all(map(is_, keys, value)) and all(map(is_, items, value.values())):
+        return value
+    return dict(zip(keys, items, strict=True))
+
+
+def _record_for(cls: type, members: list[inspect.Type]) -> inspect.DataclassType:
+    """The only class that a field declares, or else the nearest base among them."""
+    records = [member for member in members if isinstance(member, inspect.DataclassType)]
+    if len(records) > 1:
+        records = [record for base in cls.__mro__ for record in records if record.cls is base]
+    if not records:
+        raise TypeError(f"a {cls.__name__} is not of its field's type")
+    return records[0]
+
+
+def _reduced_record(value: Any, info: inspect.DataclassType) -> Any:
+    types = {field.name: field.type for field in info.fields}
+    if issubclass(value.__class__, dict):
+        return {name: _reduced(item, types[name]) for name, item in value.items() if name in types}
+    fields = {name: _reduced(getattr(value, name), types[name]) for name in types}
+    if isinstance(info, TypedDictType):
+        return fields
+    cls: Any = get_origin(info.cls) or info.cls
+    if type(value) is cls and all(item is getattr(value, name) for name, item in fields.items()):
+        return value
+    record: Any = object.__new__(cls)
+    for name, item in fields.items():
+        object.__setattr__(record, name, item)
+    return record
