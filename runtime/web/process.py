@@ -115,8 +115,9 @@ class WebServer:
         self._build: int | None = None
         """The checksum of the build that was active at `_checked_index`."""
         self._checked_index = 0
-        self._polled_index = 0
-        """The newest log index that the current connection to the cluster has reported."""
+        self._newest_index = 0
+        """The newest log index that the current connection to the cluster has reported. By it, a page
+        tells its own replies from those that a duplicate of its tab has left in the session."""
         self._has_withheld = False
         """Whether a reply was dropped because a newer build may have written it."""
         self._unreadable: set[str] = set()
@@ -269,7 +270,7 @@ class WebServer:
             self._start_over(self.exposure, "The web server is now connected to another cluster.")
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
         self.live.frame_bytes_max = welcome.frame_bytes_max
-        self._polled_index = 0
+        self._newest_index = 0
         self.writable.set()
         self.live.restart()
         self.overload.reconnected()
@@ -292,7 +293,7 @@ class WebServer:
         assert self.welcome is not None
         limits = self.welcome.window, self.welcome.frame_bytes_max
         schema, caller = msgspec.Raw(self.exposure.schema), connection.caller.decode()
-        connection.send_text(Welcome(self.cluster, *limits, schema, caller, self._polled_index))
+        connection.send_text(Welcome(self.cluster, *limits, schema, caller, self._newest_index))
 
     def send_build(self, connection: BrowserConnection) -> None:
         """Tell a page which build is active, if it has asked and that is known."""
@@ -318,6 +319,10 @@ class WebServer:
         """Pass each frame on to its recipient."""
         if not self._has_leader and any(kind in ANSWERS for kind, _ in received):
             self._has_leader = True
+            for kind, frame in received:
+                if kind in ANSWERS:
+                    *_, index, _, _, _ = REPLY.unpack_from(frame)
+                    self._newest_index = max(self._newest_index, index)
             self._welcome_all()
         # The batch is flushed as soon as it is complete: waiting for the loop would add latency.
         self._is_flush_due = True
@@ -358,6 +363,7 @@ class WebServer:
 
     def _send_reply(self, connection: BrowserConnection, kind: int, frame: bytes) -> None:
         _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)
+        self._newest_index = max(self._newest_index, index)
         visible = frame
         if status or id:
             outcome = Outcome(status, id, version, frame[REPLY.size :])
@@ -396,7 +402,7 @@ class WebServer:
             after = self.live.results.index if self.live else None
             load = WebLoad(self.live.session, len(self.browsers), len(self.live))
             index, changes = await self.calls.system_query(ReadChanges(after, load))
-            self._polled_index = index
+            self._newest_index = max(self._newest_index, index)
             self.live.changed(index, changes)
             if changes is not None:
                 self.presence.cluster_has_wills(changes.has_wills)

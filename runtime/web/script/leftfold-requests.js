@@ -245,7 +245,7 @@ export class Requests {
     const [lastIndex, lastOrdinal] = session.at;
     const isNewer = index > lastIndex || (index === lastIndex && ordinal > lastOrdinal);
     const isTrial = outbox.mayBeOutdated && !command.isResumed;  // Its reply shows whether its number was free.
-    const isEarlier = this.hasRunEarlier(index, error);
+    const isEarlier = this.hasRunEarlier(command, index, error);
     if (status === "SessionExpired") {
       // An earlier command that still waits has lost its reply.
       this.expire("the cluster has forgotten this session", ({ number, sent }) => number < command.number && sent > 0);
@@ -253,7 +253,7 @@ export class Requests {
       this.expire("the cluster has lost earlier commands of this session", () => true);
     } else if (status === "OutOfOrder" || status === "WindowExceeded") {
       this.resendLater();       // An earlier command has to come first.
-    } else if (isTrial && isEarlier && command.sent === 1) {
+    } else if (isTrial && isEarlier) {
       outbox.skipNumber(command);
       this.flushSoon();
     } else {
@@ -269,10 +269,10 @@ export class Requests {
     if (this.client.reason === COMMANDS_WAIT) this.client.setConnected();
   }
 
-  /** Whether a reply is to a command that ran before the last welcome. */
-  hasRunEarlier(index, error) {
+  /** Whether a reply is to another command with this number, which ran before this one was first sent. */
+  hasRunEarlier(command, index, error) {
     const isConfirmed = error?.name === "AnswerForgotten" && error.message === CONFIRMED;
-    return isConfirmed || (index > 0 && index <= this.client.greeted);
+    return isConfirmed || (index > 0 && index <= command.sentAfter);
   }
 
   takeRefusal({ number, type, reason }) {

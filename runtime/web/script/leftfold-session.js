@@ -344,7 +344,7 @@ export class Outbox {
     const moving = [...this.waiting.values()].filter(({ number }) => number >= command.number);
     for (const { number } of moving) this.waiting.delete(number);
     this.session.last = command.number;
-    command.sent = 0;
+    Object.assign(command, { sent: 0, isInDoubt: false });
     for (const each of moving) this.number(each);
   }
 
@@ -372,7 +372,7 @@ export class Outbox {
     for (; this.nextToSend <= last; this.nextToSend++) {
       const command = this.waiting.get(this.nextToSend);
       if (!command) continue;
-      if (command.sent++ === 0) command.sent_ms = Date.now();
+      if (command.sent++ === 0) Object.assign(command, { sent_ms: Date.now(), sentAfter: this.client.greeted });
       commands.push(command);
     }
     return commands;

@@ -296,6 +296,15 @@ class World {
     await call(this.pick([0, 1, 2, 6]));
     tab.items = copy;
     tab.reload(tab.user, true);
+    if (this.random() < 0.7) {  // The copy's first command, or its reply, is lost in a failover.
+      this.queue = [];
+      await call(1);
+      const [request] = this.queue;
+      if (this.random() < 0.5) this.execute({ ...[...this.sockets].at(-1), deliver() {} }, ...request);
+      this.queue = null;
+      this.setCluster(false);
+      this.setCluster(true);
+    }
     await call(this.pick([2, 3, 6]));
     this.canReadReplies = false;
     await call(1);
