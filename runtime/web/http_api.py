@@ -180,23 +180,14 @@ class HttpApi:
         waiting = len(server.calls) + server.overload.http.waiting
         if waiting >= WAITING_MAX or not server.writable.is_set():
             raise _busy("Too many requests are waiting.")
-        route = self._route(verb, names)
-        if not client.login.caller and server.exposure.needs_login(route):
-            reason = server.exposure.login_reason(route.message_id)
-            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", reason)
-        key = b"" if route.actor.is_keyless else key_of(route.actor.key, names[1])
+        exposure = server.exposure
+        route, key = self._target(client, verb, names)
         try:
-            async with asyncio.timeout(ANSWER_S_MAX), server.overload.turn_of(user):
-                name, attributes = route.message.__qualname__, tracing.rpc_attributes(route.message)
-                attributes["http.request.method"] = request.method
-                with tracing.current(name, "SERVER", attributes, request.headers):
-                    if verb == "ask":
-                        idempotency_key = request.headers.get("Idempotency-Key", "")
-                        index, outcome = await self._ask(client, route, key, body, idempotency_key)
-                    else:
-                        index, outcome = await self._query(client, route, key, request)
-                    if outcome.status not in (Status.OK, Status.REJECTED, KEY_REUSED):
-                        tracing.note_failure(Status(outcome.status).name)
+            async with asyncio.timeout(ANSWER_S_MAX):
+                async with server.overload.turn_of(user):
+                    if server.exposure is not exposure:  # A release came while it waited.
+                        route, key = self._target(client, verb, names)
+                    index, outcome = await self._execute(client, route, key, request, body)
                 return await self._respond(index, outcome)
         except Rejected as error:
             return await self._respond(0, rejected(error))
@@ -215,6 +206,29 @@ class HttpApi:
                 "The cluster has not answered in time. A command may have been executed: "
                 "retry with the same Idempotency-Key.",
             ) from None
+
+    def _target(self, client: Client, verb: str, names: list[str]) -> tuple[Route, bytes]:
+        """The route and the key that a path names in the current build."""
+        route, exposure = self._route(verb, names), self._server.exposure
+        if not client.login.caller and exposure.needs_login(route):
+            reason = exposure.login_reason(route.message_id)
+            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", reason)
+        return route, b"" if route.actor.is_keyless else key_of(route.actor.key, names[1])
+
+    async def _execute(
+        self, client: Client, route: Route, key: bytes, request: web.Request, body: bytes
+    ) -> tuple[int, Outcome]:
+        name, attributes = route.message.__qualname__, tracing.rpc_attributes(route.message)
+        attributes["http.request.method"] = request.method
+        with tracing.current(name, "SERVER", attributes, request.headers):
+            if request.method == "POST":
+                idempotency_key = request.headers.get("Idempotency-Key", "")
+                index, outcome = await self._ask(client, route, key, body, idempotency_key)
+            else:
+                index, outcome = await self._query(client, route, key, request)
+            if outcome.status not in (Status.OK, Status.REJECTED, KEY_REUSED):
+                tracing.note_failure(Status(outcome.status).name)
+        return index, outcome
 
     def _route(self, verb: str, names: list[str]) -> Route:
         exposure = self._server.exposure

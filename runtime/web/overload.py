@@ -132,10 +132,11 @@ class Overload:
 
     @asynccontextmanager
     async def turn_of(self, user: Hashable) -> AsyncGenerator[None]:
-        """Wait until an HTTP request may use the cluster. Raises TurnedAway."""
+        """Wait until an HTTP request may use the cluster. Raises TurnedAway. A block that raises, as for
+        an invalid request, says nothing about the leader's pace."""
         clock, decided = asyncio.get_running_loop().time, asyncio.Event()
         ticket = Ticket(user, clock(), decided.set, decided.set)
-        is_answered = True
+        is_answered = False
         self._period.arrived += 1
         self.http.enter(ticket)
         if not ticket.has_started:
@@ -145,9 +146,7 @@ class Overload:
             if not ticket.has_started:
                 raise TurnedAway
             yield
-        except (TurnedAway, asyncio.CancelledError):
-            is_answered = False
-            raise
+            is_answered = True
         finally:
             self._period.ended += 1
             if ticket.has_started:
