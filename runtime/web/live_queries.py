@@ -29,6 +29,7 @@ from ..protocol import client_frames as frames
 from ..serving.token_bucket import Bucket
 from .browser_protocol import TOO_MANY_REQUESTS
 from .cluster_calls import RETRY_S, system_reply
+from .live_costs import LiveCosts
 from .live_results import Reads, Result, Results
 from .quotas import BYTES_PER_REQUEST
 
@@ -44,6 +45,9 @@ CLOCK_S = 1.0
 """How often a query that reads the time is rerun."""
 IN_FLIGHT_MAX = 128
 """No further page starts a round while this many runs are unanswered."""
+BATCH_S_MAX = 0.05
+"""Commands wait while the leader runs a batch. So further pages add about this much work at most to the
+round of its first page, which cannot be split."""
 RUNS_PER_S_MAX = 10_000
 CALLERS_MAX = 1_024
 """The callers of one run, whose guards have to fit into the time budget of one query."""
@@ -139,6 +143,8 @@ class Run:
     room_bytes: int
     """What its frame has left for further callers."""
     watches: dict[LiveQuery, list[Watch]] = field(factory=dict[LiveQuery, list[Watch]])
+    is_first: bool = False
+    """Whether it begins its batch."""
 
 
 @define(eq=False)
@@ -147,10 +153,21 @@ class Runs:
 
     is_tracked: bool
     frame_bytes_max: int
+    costs: LiveCosts
+    cost_s: float = field(default=0.0, init=False)
     all: list[Run] = field(factory=list[Run], init=False)
     _by_query: dict[LiveQuery, Run] = field(factory=dict[LiveQuery, Run], init=False)
     _shared: dict[tuple[int, int, bytes, bytes], Run] = field(factory=dict, init=False)
     """The runs that further callers may join, by their request without its caller."""
+
+    def covers(self, page: Page) -> bool:
+        """Whether a page's round would only share the runs that are here."""
+        queries = (watch.query for watch in page.pending)
+        return all(
+            query in self._by_query
+            or (not query.is_personal and query.request[:-1] in self._shared)
+            for query in queries
+        )
 
     def add(self, watch: Watch) -> None:
         """Have a watch answered, by an earlier run if possible."""
@@ -172,7 +189,9 @@ class Runs:
         return run
 
     def _new_run(self, request: Request) -> Run:
-        self.all.append(Run(request, self.is_tracked, self.frame_bytes_max - request.frame_bytes))
+        room_bytes = self.frame_bytes_max - request.frame_bytes
+        self.all.append(Run(request, self.is_tracked, room_bytes, is_first=not self.all))
+        self.cost_s += self.costs.of(request.message_id)
         return self.all[-1]
 
 
@@ -203,6 +222,7 @@ class LiveQueries:
     _held: dict[Page, None] = field(factory=dict[Page, None], init=False)
     """The pages whose delivery waits for the next report of changes."""
     _in_flight: dict[int, Run] = field(factory=dict[int, Run], init=False)
+    _costs: LiveCosts = field(factory=LiveCosts, init=False)
     _rate: Bucket = field(factory=lambda: Bucket(RUNS_PER_S_MAX / 10, RUNS_PER_S_MAX), init=False)
     _is_tracking: bool = field(default=True, init=False)
     _kept_bytes: int = field(default=0, init=False)
@@ -376,20 +396,28 @@ class LiveQueries:
         room = min(IN_FLIGHT_MAX - len(self._in_flight), self._rate.available(now_s))
         if room < IN_FLIGHT_MAX // 2:
             return  # Pages that start one by one would share nothing.
-        runs = Runs(self._is_tracking, self.frame_bytes_max)
+        running_s = sum(self._costs.of(run.request.message_id) for run in self._in_flight.values())
+        if running_s <= BATCH_S_MAX / 2 and (runs := self._start_rounds(room, now_s)):
+            self._rate.borrow(len(runs), now_s)
+            self.send(b"".join(map(self._start, runs)))
+
+    def _start_rounds(self, room: float, now_s: float) -> list[Run]:
+        """Fill a batch with the pages that have waited longest."""
+        runs = Runs(self._is_tracking, self.frame_bytes_max, self._costs)
         started: list[Page] = []
+        cost_s_max = math.inf
         for page, due_s in self._stale.items():
             if len(runs.all) >= room:
                 break
-            if due_s <= now_s:
-                started.append(page)
+            if due_s <= now_s and (runs.cost_s < cost_s_max or runs.covers(page)):
                 for watch in page.start_round():
                     runs.add(watch)
+                if not started:
+                    cost_s_max = runs.cost_s + BATCH_S_MAX
+                started.append(page)
         for page in started:
             del self._stale[page]
-        if started:
-            self._rate.borrow(len(runs.all), now_s)
-            self.send(b"".join(map(self._start, runs.all)))
+        return runs.all
 
     def _start(self, run: Run) -> bytes:
         """Number a run, and return its frame."""
@@ -420,6 +448,8 @@ class LiveQueries:
         elif run.is_tracked and frame.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
             self._is_tracking = False
         else:
+            id = run.request.message_id
+            self._costs.answered(id, frame.request, now_s, is_first=run.is_first)
             self._take_answer(run, frame, now_s)
         for watch in watches:
             watch.page.running_count -= 1

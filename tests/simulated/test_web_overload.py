@@ -9,8 +9,11 @@ import pytest
 from simulated_cluster import MS, Cluster, build_of
 from simulated_cluster.web import web_server
 
+from leftfold.runtime.logic import query_guard
+from leftfold.runtime.web.exposure import Exposure
+
 pytestmark = pytest.mark.campaign
-APP = build_of("""
+SOURCE = """
 from leftfold import Actor, App, command, query
 from simulated_cluster.costs import spend
 
@@ -36,7 +39,8 @@ class Show(Actor[int]):
         spend(duration_ns)
 
 app = App(actors=[Show])
-""")
+"""
+APP = build_of(SOURCE)
 Show = APP.Show
 CAPACITY = 100
 METHODS = {"ask": "Show.hold", "query": "Show.seat_map"}
@@ -239,3 +243,43 @@ def test_a_page_whose_live_queries_are_late_is_behind(web):
     web.cluster.complete(crowd(web, 2 * CAPACITY, 8 * CAPACITY))
     assert page.behind[0]
     web.cluster.run_until(lambda: not page.behind[-1], within_s=5)
+
+
+def test_requests_that_wait_during_a_release_use_the_new_build(web):
+    visits = crowd(web, 1000, 200)
+    web.cluster.run_until(lambda: web.server.overload.http.waiting > 10)
+    web.server.exposure = Exposure(build_of(SOURCE + "IS_FIXED = True").app)
+    assert len(served(web.cluster.complete(visits))) == 200
+
+
+def test_invalid_requests_do_not_pass_for_capacity(web):
+    crowd(web, 3 * CAPACITY, 9 * CAPACITY)
+    web.cluster.run(1.5)
+    for user in range(300):
+        web.cluster.spawn(web.http("ask", "Show.hold", remote=f"user {user}", seat="any"))
+        web.cluster.run(0.001)
+        assert web.server.overload.http.in_flight < 0.4 * CAPACITY
+
+
+def test_dear_live_queries_of_many_pages_delay_a_command_only_briefly(web, monkeypatch):
+    monkeypatch.setattr(query_guard, "ANSWERS_NS", 0)  # Its clock does not see simulated costs.
+    pages = web.pages(150)
+    for number, page in enumerate(pages, 1):
+        page.watch(1, Show.seat_map(0))
+        page.watch(2, Show.seat_map(number))
+    waits_s, until_s = [], web.cluster.now_s + 5
+    while web.cluster.now_s < until_s:
+        waits_s.append(seconds_of_a_command(web.cluster))
+
+    assert max(waits_s) < 0.4
+    assert min(page.live_answers for page in pages) >= 4
+
+
+def test_the_welcome_after_a_failover_has_a_log_index(web):
+    (page,) = web.pages(1)
+    page.ask(Show.hold())
+    web.cluster.run_until(lambda: not page.unanswered)
+    before = page.welcome_indexes.pop()
+    web.cluster.restart(web.cluster.leader())
+    web.cluster.run_until(lambda: page.welcome_indexes)
+    assert page.welcome_indexes[0] > before

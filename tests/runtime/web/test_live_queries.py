@@ -160,8 +160,23 @@ def test_the_number_of_queries_in_flight_is_limited() -> None:
     pages = Pages()
     for number in range(IN_FLIGHT_MAX + 5):
         pages.watch(str(number), str(number))
+    assert pages.step() < 10  # Their cost is not known yet.
+    while pages.step():
+        pass
+    pages.live.restart()
 
     assert [pages.step(), pages.step()] == [IN_FLIGHT_MAX, 5]
+
+
+def test_a_batch_that_has_no_time_left_still_takes_the_pages_that_share_its_runs() -> None:
+    pages = Pages()
+    for number in range(50):
+        pages.watch(str(number), str(number))
+    pages.watch("last", "0")
+    pages.step()
+
+    answered = dict(pages.take_counts())
+    assert "last" in answered and "49" not in answered
 
 
 def test_queries_run_again_on_a_new_connection() -> None:

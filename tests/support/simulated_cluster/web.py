@@ -74,6 +74,7 @@ class Page:
         self.behind = []
         """What each Behind message has said."""
         self.live_answers = 0
+        self.welcome_indexes = []
         hello = {"type": "hello", "version": VERSION, "session": self._session.hex()}
         self._messages.put_nowait(json.dumps(hello))
         web.cluster.spawn(BrowserConnection(web.server, self, LoginRequest({}, {})).serve())
@@ -107,6 +108,7 @@ class Page:
             if message["type"] == "behind":
                 self.behind.append(message["behind"])
             elif message["type"] == "welcome":
+                self.welcome_indexes.append(message["index"])
                 self._messages.put_nowait(b"".join(self.unanswered.values()))
             return
         while data:
