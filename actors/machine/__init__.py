@@ -12,6 +12,8 @@ session_slots.py         opens and closes sessions
 targets.py               for each message: its decoder, its method and its checks
 dispatch.py              the targets of clients, actors, timers and importers
 execution.py             `Executor`: one command, timer or query, from its bytes to its answer
+answers.py               its refusals, and the limits on keys and replies
+committer.py             gives effect to a handler's outputs, and parks the timers that fail
 transaction_executor.py  the executor that runs each as a transaction
 transaction_context.py   the context of its handlers
 

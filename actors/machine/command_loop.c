@@ -362,7 +362,7 @@ static int add_sessions(struct command_loop *self, PyObject *sessions)
            add_dict(self, sessions, "refusals", add_refusals);
 }
 
-/* What the executor lets C run, and where its events are kept. */
+/* What the executor lets C run. */
 static int add_fast_path(struct command_loop *self, PyObject *executor)
 {
     PyObject *new_is_slow = read_typed(executor, "is_slow", &PyBool_Type);
@@ -370,14 +370,37 @@ static int add_fast_path(struct command_loop *self, PyObject *executor)
         return 0;
     self->slow = new_is_slow == Py_True;
     Py_DECREF(new_is_slow);
-    if (!read_limit(executor, "reply_bytes_max", &self->reply_bytes_max))
+    return add_dict(self, executor, "targets_in_c", add_targets);
+}
+
+/* The `Answers` of answers.py. */
+static int add_answers(struct command_loop *self, PyObject *answers)
+{
+    if (!read_limit(answers, "reply_bytes_max", &self->reply_bytes_max))
         return 0;
     if (self->reply_bytes_max > UINT32_MAX / 2) {
         PyErr_SetString(PyExc_ValueError, "reply_bytes_max is more than a slot can hold");
         return 0;
     }
-    return (self->events = read_typed(executor, "events", retained_events_type)) &&
-           add_dict(self, executor, "targets_in_c", add_targets) && add_dict(self, executor, "versions", add_versions);
+    return read_size(answers, "reason_bytes_max", &self->reason_bytes_max) &&
+           (self->rejected = PyObject_GetAttrString(answers, "rejected")) &&
+           (self->refuse_body = PyObject_GetAttrString(answers, "refuse_body")) &&
+           (self->wrong_reply = PyObject_GetAttrString(answers, "wrong_reply"));
+}
+
+/* The executor's `Committer`, of committer.py. */
+static int add_committer(struct command_loop *self, PyObject *executor)
+{
+    PyObject *new_committer = PyObject_GetAttrString(executor, "committer");
+    int done = new_committer && (self->events = read_typed(new_committer, "events", retained_events_type)) &&
+               (self->timers = read_typed(new_committer, "timers", timer_table_type)) &&
+               (self->holds = PyObject_GetAttrString(new_committer, "holds")) &&
+               read_size(new_committer, "timers_max", &self->timers_max) && read_size(new_committer, "holds_max", &self->holds_max) &&
+               add_dict(self, new_committer, "versions", add_versions);
+    Py_XDECREF(new_committer);
+    if (done && self->holds != Py_None && !PyDict_Check(self->holds))
+        return PyErr_Format(PyExc_TypeError, "holds is a dict or None") != NULL;
+    return done;
 }
 
 static int add_executor(struct command_loop *self, PyObject *executor)
@@ -387,28 +410,23 @@ static int add_executor(struct command_loop *self, PyObject *executor)
         PyObject **destination;
     } attributes[] = {
         {"context", &self->context},         {"outputs", &self->outputs},         {"quarantined", &self->quarantined},
-        {"encode", &self->encode},           {"run_command", &self->run_command}, {"refuse_body", &self->refuse_body},
-        {"end_command", &self->end_command}, {"wrong_reply", &self->wrong_reply}, {"commit", &self->commit},
-        {"handlers", &self->handlers},       {"timers", &self->timers},           {"holds", &self->holds},
-        {"transaction", &self->transaction}, {"rejected", &self->rejected},       {"is_among", &self->is_among},
-        {"ids_by_name", &self->ids_by_name},
+        {"encode", &self->encode},           {"run_command", &self->run_command}, {"answers", &self->answers},
+        {"end_command", &self->end_command}, {"commit", &self->commit},           {"handlers", &self->handlers},
+        {"transaction", &self->transaction}, {"is_among", &self->is_among},       {"ids_by_name", &self->ids_by_name},
     };
     for (size_t at = 0; at < sizeof attributes / sizeof *attributes; at++)
         if (!(*attributes[at].destination = PyObject_GetAttrString(executor, attributes[at].name)))
             return 0;
-    if (!PyList_Check(self->outputs) || !PyDict_Check(self->quarantined) || !PyObject_TypeCheck(self->timers, timer_table_type) ||
-        (self->holds != Py_None && !PyDict_Check(self->holds)) || Py_TYPE(self->handlers) != handler_times_type ||
+    if (!PyList_Check(self->outputs) || !PyDict_Check(self->quarantined) || Py_TYPE(self->handlers) != handler_times_type ||
         (self->transaction != Py_None && Py_TYPE(self->transaction) != transaction_type)) {
-        PyErr_SetString(PyExc_TypeError,
-                        "outputs is a list, quarantined and holds are dicts, timers a TimerTable, and handlers a HandlerTimes");
+        PyErr_SetString(PyExc_TypeError, "outputs is a list, quarantined a dict, and handlers a HandlerTimes");
         return 0;
     }
     if (self->ids_by_name != Py_None && (!PyObject_TypeCheck(self->ids_by_name, table_type) || self->transaction == Py_None)) {
         PyErr_SetString(PyExc_TypeError, "ids_by_name is a Table, and needs transactions");
         return 0;
     }
-    if (!read_size(executor, "timers_max", &self->timers_max) || !read_size(executor, "holds_max", &self->holds_max) ||
-        !read_size(executor, "reason_bytes_max", &self->reason_bytes_max))
+    if (!add_answers(self, self->answers) || !add_committer(self, executor))
         return 0;
     Py_INCREF(executor);
     self->executor = executor;
@@ -450,6 +468,7 @@ static int loop_traverse(PyObject *object, visitproc visit, void *arg)
     struct command_loop *self = (struct command_loop *)object;
     Py_VISIT(Py_TYPE(object));
     Py_VISIT(self->executor);
+    Py_VISIT(self->answers);
     Py_VISIT(self->context);
     Py_VISIT(self->outputs);
     Py_VISIT(self->quarantined);
@@ -481,6 +500,7 @@ static int loop_clear(PyObject *object)
 {
     struct command_loop *self = (struct command_loop *)object;
     Py_CLEAR(self->executor);
+    Py_CLEAR(self->answers);
     Py_CLEAR(self->context);
     Py_CLEAR(self->outputs);
     Py_CLEAR(self->quarantined);

@@ -53,6 +53,7 @@ struct command_loop {
         /* What `Executor` has, see execution.py. */
         PyObject *executor,
         *context, *outputs, *quarantined, *encode;
+    PyObject *answers; /* of answers.py */
     PyObject *run_command, *refuse_body, *end_command, *wrong_reply, *commit;
     PyObject *handlers; /* a struct handler_times */
     PyObject *timers;   /* by id; with timers_max of them, Python runs every command */

@@ -10,7 +10,8 @@ from ..machine_state.timers import Timer
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import Status
 from ..protocol.timer_pace import UNLISTED_COUNT, Pace
-from .execution import SKIPPED_TEXT, Executor
+from .answers import SKIPPED_TEXT
+from .execution import Executor
 from .recording.activities import Activity
 from .requests.effects import Effects
 from .warnings.missed_runs import warn_of_missed_runs

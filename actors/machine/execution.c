@@ -337,7 +337,7 @@ static int answer_encoded(struct command_loop *self, const struct execution *exe
     if (encoded->length <= self->reply_bytes_max / 2)
         return answer(self, execution, STATUS_OK, encoded->id, encoded->text, encoded->length);
     return answer_with(self, execution,
-                       PyObject_CallMethod(self->executor, "checked_reply", "HHy#", execution->command->tag, encoded->id,
+                       PyObject_CallMethod(self->answers, "checked_reply", "HHy#", execution->command->tag, encoded->id,
                                            encoded->text, (Py_ssize_t)encoded->length));
 }
 
@@ -390,7 +390,7 @@ static inline int measure_request(struct command_loop *self, const struct execut
     if ((Py_ssize_t)execution->body_bytes <= ((struct transaction *)self->transaction)->message_bytes_max)
         return 1;
     PyObject *new_none =
-        PyObject_CallMethod(self->executor, "measure_request", "Hn", execution->command->tag, (Py_ssize_t)execution->body_bytes);
+        PyObject_CallMethod(self->answers, "measure_request", "Hn", execution->command->tag, (Py_ssize_t)execution->body_bytes);
     Py_XDECREF(new_none);
     return new_none != NULL;
 }
@@ -459,7 +459,7 @@ static int run_creation(struct command_loop *self, const struct execution *execu
         return run_slowly(self, execution);
     static PyObject *name;
     name = name ? name : PyUnicode_InternFromString("refusal_for");
-    PyObject *new_refusal = name ? PyObject_CallMethodObjArgs(self->executor, name, target->actor, self->context_key, NULL) : NULL;
+    PyObject *new_refusal = name ? PyObject_CallMethodObjArgs(self->answers, name, target->actor, self->context_key, NULL) : NULL;
     if (!new_refusal)
         return 0;
     int may_be_created = new_refusal == Py_None;
@@ -531,7 +531,7 @@ PyObject *run_query(struct command_loop *self, struct target *target, const stru
         Py_XDECREF(new_error);
     } else if (encoded.length > self->reply_bytes_max) {
         new_answer = make_answer_from(self, execution,
-                                      PyObject_CallMethod(self->executor, "checked_answer", "HHy#", query->tag, encoded.id,
+                                      PyObject_CallMethod(self->answers, "checked_answer", "HHy#", query->tag, encoded.id,
                                                           encoded.text, (Py_ssize_t)encoded.length));
     } else {
         new_answer = make_answer(self, execution, STATUS_OK, encoded.id, encoded.text, encoded.length);

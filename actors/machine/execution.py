@@ -1,8 +1,9 @@
 """Runs one command, timer or query, from its bytes to its answer.
 
-This file has what all cluster versions share: decoding, refusals, and how outputs take effect. What
-happens when a handler fails is in the two subclasses: transaction_executor.py from cluster version 6 on, and
-quarantining.py for older logs.
+This file has what all cluster versions share: finding the target, checking access and decoding. What
+happens when a handler fails is in the two subclasses: transaction_executor.py from cluster version 6
+on, and quarantining.py for older logs. answers.py words the refusals, and committer.py gives effect
+to the outputs.
 
 execution.c runs the common case. This file must behave identically, byte for byte, and a test
 compares the two. The machine decides on order, sessions and digests.
@@ -11,41 +12,24 @@ compares the two. The machine decides on order, sessions and digests.
 # pyright: reportPrivateUsage=false
 
 import gc
-import sys
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any, TypeVar
-
-import attrs
-from msgspec import UNSET
 
 from .. import _native
 from ..access import OWNER, USERS, Guard, is_among
 from ..app import App
-from ..context import CancelJob, CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
+from ..context import Context, Output
 from ..determinism import handler_calls
 from ..errors import Rejected, StrictViolation
 from ..indexes.tracked_lookups import Reads
-from ..limit_warnings import (
-    ACTORS_REMEDY,
-    KEY_REMEDY,
-    REPLY_REMEDY,
-    REQUEST_REMEDY,
-    near_limit,
-    near_size_limit,
-)
-from ..limits import ANSWER_BYTES_MAX, HOLDS_MAX, OUTSIDE_BYTES_MAX
-from ..machine_state.jobs import StoredJob
-from ..machine_state.pending_effects import EFFECT, PendingEffect
+from ..limits import OUTSIDE_BYTES_MAX
 from ..machine_state.state import State
-from ..machine_state.streams import Hold
-from ..machine_state.timers import Dropped, Timer
+from ..machine_state.timers import Timer
 from ..message import is_boxed
-from ..post import POST, EncodedCommand, Post, hold_name
-from ..protocol import wordings
+from ..post import EncodedCommand
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import (
     Code,
@@ -54,17 +38,16 @@ from ..protocol.failure import (
     WrongReply,
     WrongValue,
     describe_error,
-    encoded_text,
-    reason_of,
 )
 from ..protocol.file_paths import file_name
 from ..protocol.rules import Rules
-from ..protocol.slot_layout import AUDIENCE_SHIFT, Status
-from ..rejections import encode_rejection
-from ..schema.routes import ActorType, Route, decode_key, encode_body
+from ..protocol.slot_layout import Status
+from ..schema.routes import Route, decode_key
 from ..system_messages.system_requests import SYSTEM
 from ..table import Table
 from . import lifetimes
+from .answers import SKIPPED_TEXT, Answer, Answers
+from .committer import Committer
 from .cursor import Cursor
 from .dispatch import Dispatch
 from .explanations import explanation_of
@@ -77,19 +60,13 @@ from .recording.read_log import ReadLog
 from .recording.witness import Witness
 from .self_test import check_interpreter
 from .targets import Target, Targets, from_clients
-from .warnings import strict_mode
 
 T = TypeVar("T")
-OK = int(Status.OK)
-REJECTED = Status.REJECTED
 FATAL = (MemoryError, KeyboardInterrupt, StrictViolation)
 """These concern the process or the test, and are not the outcome of a command."""
 INDIRECT_MAX = 50_000
 REFUSED_LINES_MAX = 1_000
-SKIPPED_TEXT = b"an operator had this command skipped"
 
-# status, id of the reply's message, body
-Answer = tuple[int, int, bytes]
 AnswerSystem = Callable[..., Answer]
 """`answer` of requests/system.py."""
 
@@ -121,12 +98,14 @@ class Executor(ABC):
         self._strict, self._entry_rules = program.is_strict, program.entry_rules
         self._call_mode = program.call_mode
         self._state = state
-        self._position, self._slots, self._skips = cursor.position, cursor.slots, cursor.skips
+        self._position, self._skips = cursor.position, cursor.skips
         self._system = system if rules.system_requests else None
         self._watch = observers.watch_under(rules)
         self.context = self._new_context(program.seed)
         self.outputs: list[Output] = self.context._outputs
         self.encode = _reply_encoder(app, self.context)
+        self.answers = Answers(program, state, cursor, self.context._with_remedy)
+        self.committer = Committer(program, state, cursor, observers, self.context)
         if self._call_mode:
             check_interpreter(with_sets=app.has_sets)
             handler_calls.install(actor.cls for actor in app.actor_types.values())
@@ -149,14 +128,6 @@ class Executor(ABC):
         # What command_loop.c reads.
         self.commands, self.guarded = self.dispatch.commands, self.dispatch.guarded
         self.quarantined = state.quarantined
-        self.events, self.versions = state.events.kept, app.versions
-        self.timers = state.timers.by_id
-        self.timers_max = limits.timers_max if rules.timers_refused else sys.maxsize
-        self.holds: dict[str, Hold] | None = None
-        """None: execution.c need not care whether there is room for a hold."""
-        self.holds_max = HOLDS_MAX
-        self.rejected, self.reason_bytes_max = Rejected, limits.reason_bytes_max
-        self.reply_bytes_max = limits.reply_bytes_max
         self.is_slow = self._strict or self._watch is not None
         """Whether all commands and queries must run in Python."""
         RUNNING_ENTRY.encodes_deques = self._entry_rules.encodes_deques
@@ -228,21 +199,17 @@ class Executor(ABC):
         guard, name = target.route.guard, target.route.method.name
         assert guard is not None
         if not caller:
-            return self._text(Status.FORBIDDEN, f"{name} needs a caller who is logged in")
+            return self.answers.text(Status.FORBIDDEN, f"{name} needs a caller who is logged in")
         try:
             owner = str(decode_key(target.actor.key, key))
         except ValueError as error:
-            return self._text(Status.BAD_REQUEST, describe_error(error))
+            return self.answers.text(Status.BAD_REQUEST, describe_error(error))
         if guard.allow == USERS or (guard.allow == OWNER and caller == owner):
             return None
         verdict = guard.is_function and self._run_guard(guard, target, key, caller)
         if verdict is False:
-            return self._not_allowed(target)
+            return self.answers.not_allowed(target)
         return None if verdict is True else verdict
-
-    def _not_allowed(self, target: Target) -> Answer:
-        name = target.route.method.name
-        return self._text(Status.FORBIDDEN, f"this caller is not allowed to call {name} here")
 
     @property
     def ids_by_name(self) -> Table[bytes, int] | None:
@@ -264,7 +231,7 @@ class Executor(ABC):
 
     def _run_guard(self, guard: Guard, target: Target, key: bytes, caller: str) -> bool | Answer:
         """Whether an `allow` function names the caller; or the answer, if it cannot run."""
-        return self._text(Status.FORBIDDEN, "an `allow` function needs cluster version 6")
+        return self.answers.text(Status.FORBIDDEN, "an `allow` function needs cluster version 6")
 
     def run_imported(
         self,
@@ -294,7 +261,7 @@ class Executor(ABC):
                 self.stopwatch.begin(target.row, command.key, self.context.caller)
                 self.note_actor(target.route, command.key)
                 if is_trusted:
-                    self.measure_request(id, len(command.body), OUTSIDE_BYTES_MAX)
+                    self.answers.measure_request(id, len(command.body), OUTSIDE_BYTES_MAX)
             is_checked = not is_trusted and id in self.guarded
             if is_checked and (refusal := self.check_access(id, command.key, self.context.caller)):
                 return refusal
@@ -322,33 +289,39 @@ class Executor(ABC):
     ) -> Answer:
         if target is None:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes message %d from a client" % id
-        self.measure_request(id, len(body))
+        self.answers.measure_request(id, len(body))
         decode, route = target.decode, target.route
         if version != route.versions.current:
             refusal = route.versions.refusal(version)
             if refusal is not None:
-                return self._text(Status.BAD_REQUEST, refusal)
+                return self.answers.text(Status.BAD_REQUEST, refusal)
             decode = from_clients(route, route.decoder(version))
         try:
             message = self._with_stack(decode, body)
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
-            return self.refuse_body(error)
+            return self.answers.refuse_body(error)
         if key not in target.instances or self._state.quarantined:
             if route.method.leaves and key not in target.instances and not target.actor.is_keyless:
-                return self._text(Status.REJECTED, self._nothing_to_leave(target.actor))
-            refusal = self.refusal_for(target.actor, key)
+                return self.answers.nothing_to_leave(target.actor)
+            refusal = self.answers.refusal_for(target.actor, key)
             if refusal is not None:
                 return refusal
         return self._execute(target, key, message)
 
-    def measure_request(self, id: int, size: int, limit: int = 0) -> None:
-        """Warn if the arguments of this command or query have grown to half of their limit."""
-        limit = limit or self._limits.message_bytes_max
-        if size > limit // 2:
-            method = (self._app.commands.get(id) or self._app.queries[id]).method.function
-            near_size_limit("bytes in its arguments", size, limit, REQUEST_REMEDY, method)
+    def commit(self) -> None:
+        """Give effect to the outputs of a handler that has succeeded."""
+        self.committer.commit(self.outputs)
+
+    def _decode(self, target: Target, body: bytes) -> Any:
+        try:
+            return self._with_stack(target.decode, body)
+        except MemoryError:
+            raise
+        except Exception as error:
+            name = target.route.message.__qualname__
+            raise Undecodable(f"{name} was sent with a wrong value: {error}") from error
 
     def run_timer(self, ordinal: int, timer: Timer) -> None:
         """Run the method of a timer that was removed, and park the timer if that fails."""
@@ -361,30 +334,12 @@ class Executor(ABC):
             self.begin(ordinal, timer.message_id)
             target = self.dispatch.timers[timer.message_id]
             if failure := self._run_without_reply(target, timer.key, timer.body, timer):
-                self.park(timer, failure)
+                self.committer.park(timer, failure)
 
     def run_plain_timers(self, due: list[Timer], ordinal: int) -> int:
         """Remove and run the due timers from this one on, as long as C can. Returns the ordinal of
         the next."""
         return ordinal
-
-    def park(self, timer: Timer, failure: Failure | None) -> None:
-        """Keep a timer or an effect whose method has failed or rejected it, for a retry."""
-        timers = self._state.timers
-        if failure is not None and failure.code is Code.DROPPED:
-            is_result = timer.message_id == EFFECT
-            version = UNSET if is_result else self._app.versions.get(timer.message_id, 0)
-            timers.drop(Dropped(timer, failure.replicated, version))
-        elif failure is not None and timer.id in timers.schedules:
-            position = self.context.position
-            timers.park_run(timer, failure.replicated, position, self.timers_max, self._rules)
-        elif failure is not None:
-            timers.park(timer, failure.replicated)
-
-    def park_effect(self, timer: Timer, effect: PendingEffect, failure: Failure | None) -> None:
-        """The same for an effect that has ended, and is due from now on."""
-        due = attrs.evolve(timer, deadline_ns=self._state.time_ns, body=encode_body(effect))
-        self.park(due, failure)
 
     def run_result(
         self, actor_type: int, key: bytes, message: object, result: object, effect_key: str
@@ -443,11 +398,11 @@ class Executor(ABC):
         needs_check = id in self.guarded and not is_admitted
         if needs_check and (forbidden := self.check_query_access(id, key, caller)):
             return forbidden
-        self.measure_request(id, len(body))
+        self.answers.measure_request(id, len(body))
         actor = target.actor
         refusal = target.route.versions.refusal(version)
         if refusal is not None:
-            return self._text(Status.BAD_REQUEST, refusal)
+            return self.answers.text(Status.BAD_REQUEST, refusal)
         try:
             codec = self.dispatch.query_codecs.get((id, version))
             if codec is None or (message := codec.decode(body)) is None:
@@ -458,12 +413,12 @@ class Executor(ABC):
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
-            return self.refuse_body(error)
+            return self.answers.refuse_body(error)
         if key not in target.instances and not (actor.is_keyless and not key):
-            return self._no_such_actor(actor, key)
+            return self.answers.no_such_actor(actor, key)
         quarantine = self._state.quarantined.get((actor.id, key))
         if quarantine is not None:
-            return self._text(Status.QUARANTINED, quarantine)
+            return self.answers.text(Status.QUARANTINED, quarantine)
         nobody, self.context._asking = self.context._asking, caller
         try:
             return self._answer_query(target, key, message)
@@ -499,20 +454,13 @@ class Executor(ABC):
         finally:
             self.context._asking = nobody
 
-    def _no_such_actor(self, actor: ActorType, key: bytes) -> Answer:
-        if issubclass(actor.cls, _native.ActorBase):  # The other style keeps its released message.
-            with suppress(ValueError):
-                name = f"{actor.name} {decode_key(actor.key, key)!r}"
-                return self._text(Status.NO_SUCH_ACTOR, f"there is no {name}")
-        return Status.NO_SUCH_ACTOR, 0, b"no command has reached this actor"
-
     def end_query(self, error: BaseException, id: int) -> Answer:
         """The answer to a query that raised. Only one replica answers, so it may include the
         message and the line."""
         if isinstance(error, FATAL):
             raise error
         if isinstance(error, Rejected):
-            return self._rejection(error)
+            return self.answers.rejection(error)
         if self._strict:
             self.last_error = error
         route = (self.dispatch.queries.get(id) or self.commands[id]).route
@@ -521,21 +469,7 @@ class Executor(ABC):
             file, line, _ = (frames_of_the_app(stack) or stack)[-1]
             text += f" (at {file_name(file)}:{line})"
         self.observers.failures.add_query(route.method.name, text, error)
-        return self._text(Status.FAILED, text)
-
-    def checked_answer(self, id: int, reply_id: int, body: bytes) -> Answer:
-        """The answer to a query, unless it is too large. execution.c skips this for small ones."""
-        if len(body) <= ANSWER_BYTES_MAX:
-            if len(body) > ANSWER_BYTES_MAX // 2:
-                method, remedy = self.dispatch.queries[id].route.method, "return one page at a time"
-                near_limit(
-                    "bytes in an answer", len(body), ANSWER_BYTES_MAX, remedy, at=method.function
-                )
-            return OK, reply_id, body
-        size = b"the answer has %d bytes" % len(body)
-        name = self.dispatch.queries[id].route.method.name
-        remedy = f", and {ANSWER_BYTES_MAX} are allowed: let {name} return one page at a time"
-        return Status.REPLY_TOO_LARGE, 0, size + remedy.encode()
+        return self.answers.text(Status.FAILED, text)
 
     # What depends on the cluster version
 
@@ -569,143 +503,6 @@ class Executor(ABC):
     @abstractmethod
     def read(self, function: Callable[[], T]) -> T:
         """Call a function as a query over the whole state."""
-
-    # Actors
-
-    def _nothing_to_leave(self, actor: ActorType) -> str:
-        return wordings.NOTHING_TO_LEAVE.text(self._rules, actor=actor.name)
-
-    def refusal_for(self, actor: ActorType, key: bytes) -> Answer | None:
-        """Why a command may not reach this actor: it is quarantined, or cannot be created."""
-        state = self._state
-        if state.quarantined and (quarantine := state.quarantined.get((actor.id, key))):
-            return self._text(Status.QUARANTINED, quarantine)
-        if key in state.actors[actor.id]:
-            return None
-        if len(key) > (limit := 0 if actor.is_keyless else self._limits.key_bytes_max) // 2:
-            if len(key) > limit:
-                remedy = KEY_REMEDY if limit else "a function takes none"
-                text = self.context._with_remedy("the key is too long", remedy)
-                return self._text(Status.BAD_REQUEST, text)
-            route = self._app.commands.get(self._position[2])
-            at = route.method.function if route else actor.cls
-            near_limit("bytes in a key", len(key), limit, KEY_REMEDY, at=at)
-        try:
-            decode_key(actor.key, key)
-        except ValueError as error:
-            return self._text(Status.BAD_REQUEST, describe_error(error))
-        if state.actors_count >= self._limits.actors_max:
-            reason = self.context._with_remedy("there are too many actors", ACTORS_REMEDY)
-            return self._text(Status.TOO_MANY_ACTORS, reason)
-        return None
-
-    # Outputs
-
-    def commit(self) -> None:
-        """Emit the events and posts of a command that has succeeded, and set its timers."""
-        outputs, state, witness = self.outputs, self._state, self.observers.witness
-        if type(witness) is not Witness:
-            witness.committing(self.context.position, outputs)
-        number = 0
-        for output in outputs:
-            if type(output) is Timer:
-                if output.key in state.actors[output.actor_type]:
-                    state.timers.restore(output)
-            elif type(output) is CancelTimer:
-                state.timers.cancel(output.id, output.actor_type, output.key)
-            elif type(output) is tuple:
-                number += 1
-                self._emit(*output, number)
-            elif type(output) is EmitTo:
-                number += 1
-                self._emit(*output.event, number, output.audience)
-            elif type(output) is Lifetime:
-                self._commit_lifetime(output)
-            elif type(output) is SetTimer:
-                output.commit(state)
-            elif type(output) is Post:
-                number += 1
-                self.emit_post(output, number)
-            elif type(output) is StoredJob:
-                state.jobs.add(output)
-            elif type(output) is CancelJob:
-                state.jobs.cancel(output.id, self._rules)
-        outputs.clear()
-
-    def _commit_lifetime(self, change: Lifetime) -> None:
-        state = self._state
-        if change.begins or state.creations.table or self.timers:
-            lifetimes.apply(state, change, self.context.position)
-        if change.begins:
-            return
-        owner = change.actor_type, change.key
-        has_dropped = state.timers.dropped or state.timers.dropped_timers or state.timers.given_up
-        if has_dropped and self._rules.dropped_orphans_refused:
-            state.timers.orphan_dropped(owner)
-        if owner in state.jobs.by_owner and self._rules.jobs_accounted:
-            lifetimes.orphan_jobs(self._app, state, owner)
-
-    def emit_post(self, post: Post, number: int) -> None:
-        """Emit a post. The first one to a cluster creates a hold, since its exporter may start
-        late."""
-        state, name = self._state, hold_name(post.to)
-        has_room = state.streams.has_room_for(name, with_reserve=self._rules.shared_limits_refused)
-        if name not in state.streams.holds and has_room:
-            before = (*self.context.position, number - 1)
-            state.streams.holds[name] = Hold(before, before, renewed_ns=state.clock_ns)
-            state.streams.protect(state.events)
-        stamp = (state.time_ns, *self.context.position, number)
-        self._emit(POST, b"", POST, encode_body(attrs.evolve(post, stamp=stamp)), number)
-
-    def _emit(
-        self, actor_type: int, key: bytes, id: int, body: bytes, number: int, audience: bytes = b""
-    ) -> None:
-        if self._strict and id != POST and not self._rules.outgoing_values_checked:
-            strict_mode.check_decodes(self._app, id, body)
-        position = (self.context._index, self._position[1], number)
-        version = self._app.versions.get(id, 0) | len(audience) << AUDIENCE_SHIFT
-        body += audience
-        time_ns, kept = self.context.time_ns, self._state.events.kept
-        _native.put_event(self._slots, kept, position, actor_type, key, id, version, time_ns, body)
-
-    def _decode(self, target: Target, body: bytes) -> Any:
-        try:
-            return self._with_stack(target.decode, body)
-        except MemoryError:
-            raise
-        except Exception as error:
-            name = target.route.message.__qualname__
-            raise Undecodable(f"{name} was sent with a wrong value: {error}") from error
-
-    # Failures
-
-    def refuse_body(self, error: BaseException) -> Answer:
-        """The answer to a command or query whose body does not decode."""
-        return self._text(Status.BAD_REQUEST, describe_error(error))
-
-    def checked_reply(self, id: int, reply_id: int, body: bytes) -> Answer:
-        """The answer to the command with this id, which has taken effect."""
-        if len(body) > (limit := self._limits.reply_bytes_max):
-            problem = f"the reply has {len(body)} bytes"
-            text = self.context._with_remedy(problem, REPLY_REMEDY)
-            return Status.REPLY_TOO_LARGE, 0, text.encode()
-        if len(body) > limit // 2:
-            method = self._app.commands[id].method.function
-            near_size_limit("bytes in a reply", len(body), limit, REPLY_REMEDY, method)
-        return OK, reply_id, body
-
-    def wrong_reply(self, result: object) -> None:
-        """Raise the error for a handler's invalid return value."""
-        raise WrongReply(f"returned {type(result).__name__}, which it does not promise")
-
-    def _rejection(self, error: Rejected) -> Answer:
-        if type(error) is Rejected or not self._rules.typed_rejections:
-            return REJECTED, 0, encoded_text(reason_of(error), self._limits.reason_bytes_max)
-        bytes_max = min(self._limits.reply_bytes_max, OUTSIDE_BYTES_MAX)
-        return REJECTED, 0, encode_rejection(error, self._limits.reason_bytes_max, bytes_max)
-
-    def _text(self, status: Status, text: object) -> Answer:
-        return status, 0, encoded_text(text, self._limits.reason_bytes_max)
 
 
 def _reply_encoder(app: App, context: Context) -> Callable[[object], bytes]:

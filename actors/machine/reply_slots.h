@@ -36,7 +36,7 @@ static inline const uint8_t *put_reply(struct command_loop *self, const struct e
     return room;
 }
 
-/* An `Answer` of execution.py. */
+/* An `Answer` of answers.py. */
 static inline PyObject *answer_parts(enum status status, uint16_t id, const uint8_t *text, size_t text_bytes)
 {
     return Py_BuildValue("iHy#", (int)status, id, text, (Py_ssize_t)text_bytes);

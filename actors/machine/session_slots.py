@@ -7,8 +7,8 @@ objects.
 
 from ..machine_state.state import State
 from ..protocol.slot_layout import LAST_REQUEST, SlotType, Status, reply_slot
+from .answers import SKIPPED_TEXT
 from .cursor import Cursor
-from .execution import SKIPPED_TEXT
 from .program import Program
 
 NO_SESSION = bytes(16)

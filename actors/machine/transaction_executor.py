@@ -51,7 +51,8 @@ from ..table import Table
 from ..transaction import shapes
 from ..transaction.conversion import creation
 from ..transaction.hook_runs import HookRuns
-from .execution import CODES, FATAL, SKIPPED_TEXT, Answer, Executor
+from .answers import SKIPPED_TEXT, Answer
+from .execution import CODES, FATAL, Executor
 from .explanations import explanation_of
 from .failures import Failure, actors_reached, frames_of_the_app, stack_of
 from .simple_effects import describe_effects
@@ -260,7 +261,7 @@ class TransactionExecutor(Executor):
         if isinstance(outcome, FATAL):
             raise outcome
         if outcome is False or isinstance(outcome, Rejected):
-            return self._not_allowed(target)
+            return self.answers.not_allowed(target)
         # For a missing actor, these mean that it has read what only an existing one has.
         if key in target.instances or not isinstance(outcome, AttributeError | LookupError):
             warn(
@@ -271,7 +272,7 @@ class TransactionExecutor(Executor):
                 at=guard.allow,
                 about=type(outcome),
             )
-        return self._not_allowed(target)
+        return self.answers.not_allowed(target)
 
     # Commands
 
@@ -280,7 +281,7 @@ class TransactionExecutor(Executor):
             reply_id, body = self._transact(target, key, message)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self._end(error, target, key)
-        return self.checked_reply(target.route.message_id, reply_id, body)
+        return self.answers.checked_reply(target.route.message_id, reply_id, body)
 
     def _execute_without_reply(self, target: Target, key: bytes, message: Any) -> Failure | None:
         try:
@@ -316,14 +317,14 @@ class TransactionExecutor(Executor):
         """Keep a result whose method has raised in effect_calls.c."""
         target = self.dispatch.results[timer.actor_type, effect.message_id]
         effect.phase, effect.outcome = FINISHED, outcome
-        self.park_effect(timer, effect, self._end_without_reply(error, target, timer.key))
+        self.committer.park_effect(timer, effect, self._end_without_reply(error, target, timer.key))
 
     def run_plain_timers(self, due: list[Timer], ordinal: int) -> int:
         ordinal, error = self._transaction.fire(due, ordinal, self._timer_routes, self.commit)
         if error is None:
             return ordinal
         timer = due[ordinal]
-        self.park(
+        self.committer.park(
             timer, self._end_without_reply(error, self.dispatch.timers[timer.message_id], timer.key)
         )
         return ordinal + 1
@@ -437,14 +438,14 @@ class TransactionExecutor(Executor):
         if isinstance(error, FATAL):
             raise error
         if isinstance(error, Rejected):
-            return self._rejection(error)
+            return self.answers.rejection(error)
         if isinstance(error, NoTimersLeft | NoHoldsLeft):
             reason = f"{error}: try again later"
             if self._rules.limits_adjustable:
                 reason += f", or {TIMERS_REMEDY if type(error) is NoTimersLeft else HOLDS_REMEDY}"
-            return self._text(Status.REJECTED, reason)
+            return self.answers.text(Status.REJECTED, reason)
         failure = self._record(error, target, key, is_parked=False)
-        return self._text(Status.FAILED, failure.replicated)
+        return self.answers.text(Status.FAILED, failure.replicated)
 
     def _record(self, error: BaseException, target: Target, key: bytes, is_parked: bool) -> Failure:
         position, delivering = self.context.position, self._transaction.delivering()
@@ -497,7 +498,7 @@ class TransactionExecutor(Executor):
             reply_id, body = self._read(run, target.route.method.name)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self.end_query(error, target.route.message_id)
-        return self.checked_answer(target.route.message_id, reply_id, body)
+        return self.answers.checked_answer(target.route.message_id, reply_id, body)
 
     def read(self, function: Callable[[], T]) -> T:
         limit, self.context._scan_max = self.context._scan_max, sys.maxsize  # No client waits.

@@ -8,7 +8,7 @@ replicated_strings.txt lists the released ones. Each must occur somewhere in act
 it does not list may change. For a new release, print the candidates and add those that a reply
 or the state can hold:
 
-    python tests/released/test_replicated_strings.py actors/machine/execution.py
+    python tests/released/test_replicated_strings.py actors/machine/answers.py
 """
 
 import ast

@@ -23,7 +23,8 @@ from ...protocol.failure import encoded_text, reason_of, shortened
 from ...protocol.rules import Rules
 from ...protocol.slot_layout import Status
 from ...schema.routes import Route
-from ..execution import FATAL, SKIPPED_TEXT
+from ..answers import SKIPPED_TEXT
+from ..execution import FATAL
 from ..targets import Target
 from ..transaction_executor import TransactionExecutor
 from .waits import Waits
@@ -80,7 +81,7 @@ class Visits:
     _waits: Waits = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._waits = Waits(self.state, self.executor.timers_max)
+        self._waits = Waits(self.state, self.executor.committer.timers_max)
 
     def run(self, batch: Batch) -> Batch:
         """Take the steps of a batch, and return those that were taken. They may be fewer, since a job

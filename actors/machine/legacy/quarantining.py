@@ -26,7 +26,8 @@ from ...protocol.failure import Code, RefusedCall, WrongReply, describe_error, r
 from ...protocol.slot_layout import Status
 from ...schema.routes import ActorType, encode_body
 from .. import quarantines
-from ..execution import CODES, FATAL, OK, Answer, Executor
+from ..answers import OK, Answer
+from ..execution import CODES, FATAL, Executor
 from ..targets import Target
 from ..warnings import strict_mode
 from .context import Context
@@ -52,7 +53,7 @@ class QuarantiningExecutor(Executor):
         self._has_reserve = self._rules.shared_limits_refused
         posts = any(route.method.kind == "on_returned" for route in self._app.results.values())
         if posts and self._has_reserve:
-            self.holds = self._state.streams.holds
+            self.committer.holds = self._state.streams.holds
 
     def targets(self) -> dict[int, dict[str, Any]]:
         return {id: target.for_command_loop() for id, target in self.commands.items()}
@@ -73,8 +74,11 @@ class QuarantiningExecutor(Executor):
         self._reach(actor, key)
         before = strict_mode.encoded(actor, key, instance) if self._strict else b""
         created = instance is None
-        if len(self.timers) >= self.timers_max or len(self.holds or ()) >= self.holds_max:
-            self._saved = SavedActors(self._state, self.timers_max)
+        if (
+            len(self.committer.timers) >= self.committer.timers_max
+            or len(self.committer.holds or ()) >= self.committer.holds_max
+        ):
+            self._saved = SavedActors(self._state, self.committer.timers_max)
             self._save(actor, key, created)
         try:
             if created:
@@ -93,7 +97,7 @@ class QuarantiningExecutor(Executor):
             raise
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             if isinstance(error, NoTimersLeft | NoHoldsLeft) and self._undo():
-                return self._text(Status.REJECTED, f"{error}: try again later")
+                return self.answers.text(Status.REJECTED, f"{error}: try again later")
             return self._end(error, target, key, created, before)
         finally:
             self._saved, context._has_reserve = None, self._has_reserve
@@ -155,7 +159,7 @@ class QuarantiningExecutor(Executor):
             return self.end_query(error, target.route.message_id)
         finally:
             context._mode = "handler"
-        return self.checked_answer(target.route.message_id, reply_id, text)
+        return self.answers.checked_answer(target.route.message_id, reply_id, text)
 
     def read(self, function: Callable[[], T]) -> T:
         return function()
@@ -241,7 +245,7 @@ class QuarantiningExecutor(Executor):
         if created:
             del target.instances[key]
             self._state.actors_count -= 1
-        return self._text(Status.REJECTED, reason_of(error))
+        return self.answers.text(Status.REJECTED, reason_of(error))
 
     def _save(self, actor: ActorType, key: bytes, is_new: bool) -> None:
         """A shared limit is reached: ensure that the command can be undone, or may use the
@@ -290,4 +294,4 @@ class QuarantiningExecutor(Executor):
                     marked = quarantines.marked(quarantine, actor, instances[touched])
             self._state.quarantined.setdefault((actor.id, touched), marked)
         self._drop_outputs()
-        return self._text(Status.FAILED, self._state.quarantined[target.actor.id, key])
+        return self.answers.text(Status.FAILED, self._state.quarantined[target.actor.id, key])

@@ -16,7 +16,8 @@ from ...app import App
 from ...protocol.slot_layout import Status
 from ...schema.routes import ActorType
 from ...system_messages.web_requests import FindActor
-from ..execution import Answer, Executor
+from ..answers import Answer
+from ..execution import Executor
 
 _decode = msgspec.msgpack.Decoder(FindActor).decode
 

@@ -308,7 +308,7 @@ class Effects:
         if failure is not None:
             if effect.phase is not Phase.FINISHED:  # It was abandoned: no worker may take it.
                 effect = evolve(effect, phase=Phase.PAUSED)
-            self.executor.park_effect(timer, effect, failure)
+            self.executor.committer.park_effect(timer, effect, failure)
 
     def _page(self, keys: Collection[str], skip: int, count: int) -> requests.EffectRows:
         timers, names = self.state.timers, class_names(self.app)

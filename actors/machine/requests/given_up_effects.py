@@ -61,7 +61,7 @@ class GivenUpEffects:
             raise Rejected("its actor was deleted")
         if effect.key in timers.effects.by_key:
             raise Rejected("another effect with its key is pending")
-        if len(timers.by_id) >= self.executor.timers_max:
+        if len(timers.by_id) >= self.executor.committer.timers_max:
             raise Rejected("the limit of timers and pending effects is reached")
         try:
             message, _ = self.app.decode_effect(timer.actor_type, effect, self.executor.rules)

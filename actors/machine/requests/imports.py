@@ -214,7 +214,7 @@ class Imports:
             posted = post.stamp[1:3] if has_lifetimes else UNSET
             original = post.stamp if has_originals else UNSET
             returned = evolve(post, failure=shortened(failure), posted=posted, original=original)
-            self.executor.emit_post(returned, 1)
+            self.executor.committer.emit_post(returned, 1)
         return None
 
     def _misdirected(self, post: Post) -> str:
@@ -291,7 +291,7 @@ class Imports:
                 quarantine = state.quarantined.get(sender)
                 return None if quarantine is None else str(quarantine)
         is_dropped = failure is not None and failure.code is Code.DROPPED  # That takes no room.
-        if len(state.timers.by_id) >= self.executor.timers_max and not is_dropped:
+        if len(state.timers.by_id) >= self.executor.committer.timers_max and not is_dropped:
             if is_orphan:
                 return f"{ORPHANED}, and there is no room to park it"
             if failure is not None:
@@ -303,5 +303,5 @@ class Imports:
             state.timers.park(timer, ORPHANED)
         elif failure is None:
             state.timers.set(timer)
-        self.executor.park(timer, failure)
+        self.executor.committer.park(timer, failure)
         return None

@@ -19,7 +19,7 @@ from ...schema.routes import ActorType, decode_key, encode_key
 from ...snapshot.actor_codec import ActorCodec
 from .typed_keys import key_from_text
 
-# As in execution.py: status, id of the reply's message, body.
+# As in answers.py: status, id of the reply's message, body.
 Answer = tuple[int, int, bytes]
 
 

@@ -45,7 +45,7 @@ class JobRequests:
         recent = self.executor.observers.failures.recent.values()
         explained = {failure.replicated: shortened(str(failure)) for failure in recent}
         page = jobs[request.skip :][:ROWS_MAX]
-        waits = Waits(self.state, self.executor.timers_max)
+        waits = Waits(self.state, self.executor.committer.timers_max)
         running = [job for job in page if job.id in self.state.jobs.running]
         return requests.JobRows(
             rows=[self._row(job, explained) for job in page],

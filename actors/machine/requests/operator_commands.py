@@ -20,7 +20,8 @@ from ...protocol.slot_layout import Status
 from ...schema.routes import Route, encode_body
 from ...system_messages import operator_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
-from ..execution import OK, Answer, Executor
+from ..answers import OK, Answer
+from ..execution import Executor
 from ..transaction_executor import TransactionExecutor
 from . import places
 from .places import MISSING, Place
@@ -81,7 +82,7 @@ class OperatorCommands:
             return Status.NO_SUCH_ACTOR, 0, b"this actor does not exist"
         check_action(request.attribution, f"set {actor.name}")
         executor = cast(TransactionExecutor, self.executor)
-        if refusal := executor.refusal_for(actor, request.key):
+        if refusal := executor.answers.refusal_for(actor, request.key):
             return refusal
         instance = self.state.actors[actor.id][request.key]
         writes = [executor._with_stack(_checked, instance, each) for each in request.changes]

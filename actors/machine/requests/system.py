@@ -27,7 +27,8 @@ from ...schema.routes import encode_body
 from ...system_messages import effect_requests, job_requests, operator_requests, web_requests
 from ...system_messages import system_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
-from ..execution import OK, Answer, Executor
+from ..answers import OK, Answer
+from ..execution import Executor
 from .effects import Effects
 from .given_up_effects import GivenUpEffects
 from .imports import Imports, check_name

@@ -42,7 +42,8 @@ from ...schema.routes import NO_KEY, ActorType, Route, encode_key
 from ...schema.schema import Description, text_of
 from ...system_messages import operator_requests as requests
 from ...system_messages.operator_requests import Step
-from ..execution import Answer, Executor
+from ..answers import Answer
+from ..execution import Executor
 from . import places
 from .cell_values import cell_readings
 from .operator_commands import FORBIDDEN_BY_THE_APP, OperatorCommands

@@ -13,7 +13,8 @@ from ...protocol.rejection import without_details
 from ...protocol.slot_layout import Status
 from ...system_messages.system_requests import SYSTEM
 from ...system_messages.web_requests import Outcome, Tracked, TrackQuery, actor_hash
-from ..execution import Answer, Executor
+from ..answers import Answer
+from ..execution import Executor
 from ..recording.read_log import ContextReads, noting_reads
 from .access_verdicts import named_callers, verdict
 

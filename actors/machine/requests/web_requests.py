@@ -16,7 +16,8 @@ from ...protocol.slot_layout import REPLY, Status
 from ...system_messages import web_requests as requests
 from ...system_messages.system_requests import Done
 from ...system_messages.web_requests import DIGEST_BYTES, OWNER_BYTES, Outcome
-from ..execution import REJECTED, Answer, Executor
+from ..answers import REJECTED, Answer
+from ..execution import Executor
 from ..recording.creation_log import CreationLog
 from ..transaction_context import TransactionContext
 

@@ -493,10 +493,10 @@ def test_a_failed_constructor_leaks_nothing() -> None:
     bad: list[tuple[object, str, list[Any]]] = [
         (executor, "outputs", [None]),
         (executor, "is_slow", [None]),
-        (executor, "events", [None]),
-        (executor, "reply_bytes_max", [1 << 40, None]),
+        (executor.committer, "events", [None]),
+        (executor.answers, "reply_bytes_max", [1 << 40, None]),
         (executor, "targets_in_c", [None, {1: (1, 2)}, {1: None}, {-1: ()}]),
-        (executor, "versions", [{1: 256}, {1 << 16: 1}, {None: 1}]),
+        (executor.committer, "versions", [{1: 256}, {1 << 16: 1}, {None: 1}]),
         (cursor, "position", [memoryview(bytearray(16)), b"x" * 24, None]),
         (cursor, "slots", [None]),
         (sessions, "table", [None]),

@@ -1,0 +1,149 @@
+"""Words the refusals of commands and queries, and holds their keys and replies to the limits.
+
+Nothing here runs a handler or changes the state. The answer to a command is replicated, so its text
+changes only with a new rule. execution.py and execution.c both use this file.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from .. import _native
+from ..errors import Rejected
+from ..limit_warnings import (
+    ACTORS_REMEDY,
+    KEY_REMEDY,
+    REPLY_REMEDY,
+    REQUEST_REMEDY,
+    near_limit,
+    near_size_limit,
+)
+from ..limits import ANSWER_BYTES_MAX, OUTSIDE_BYTES_MAX
+from ..machine_state.state import State
+from ..protocol import wordings
+from ..protocol.failure import (
+    WrongReply,
+    describe_error,
+    encoded_text,
+    reason_of,
+)
+from ..protocol.slot_layout import Status
+from ..rejections import encode_rejection
+from ..schema.routes import ActorType, decode_key
+from .cursor import Cursor
+from .program import Program
+from .targets import Target
+
+OK = int(Status.OK)
+REJECTED = Status.REJECTED
+SKIPPED_TEXT = b"an operator had this command skipped"
+
+Answer = tuple[int, int, bytes]
+"""The status, the id of the reply's message, and the body."""
+
+
+class Answers:
+    """The answers under one program. What C uses (command_loop.c) is public."""
+
+    rejected = Rejected
+
+    def __init__(
+        self, program: Program, state: State, cursor: Cursor, with_remedy: Callable[[str, str], str]
+    ) -> None:
+        """`with_remedy` joins a problem and its remedy, as the context does for handlers."""
+        self._app, self._rules, self._limits = program.app, program.rules, program.limits
+        self._state, self._position = state, cursor.position
+        self._with_remedy = with_remedy
+        self.reason_bytes_max = program.limits.reason_bytes_max
+        self.reply_bytes_max = program.limits.reply_bytes_max
+
+    def text(self, status: Status, text: object) -> Answer:
+        """An answer with this text, cut to the limit."""
+        return status, 0, encoded_text(text, self._limits.reason_bytes_max)
+
+    def rejection(self, error: Rejected) -> Answer:
+        """The answer after a handler has raised `Rejected`."""
+        if type(error) is Rejected or not self._rules.typed_rejections:
+            return REJECTED, 0, encoded_text(reason_of(error), self._limits.reason_bytes_max)
+        bytes_max = min(self._limits.reply_bytes_max, OUTSIDE_BYTES_MAX)
+        return REJECTED, 0, encode_rejection(error, self._limits.reason_bytes_max, bytes_max)
+
+    def refuse_body(self, error: BaseException) -> Answer:
+        """The answer to a command or query whose body does not decode."""
+        return self.text(Status.BAD_REQUEST, describe_error(error))
+
+    def not_allowed(self, target: Target) -> Answer:
+        """The answer to a caller whom the guard does not admit."""
+        name = target.route.method.name
+        return self.text(Status.FORBIDDEN, f"this caller is not allowed to call {name} here")
+
+    def no_such_actor(self, actor: ActorType, key: bytes) -> Answer:
+        """The answer to a query for a missing actor."""
+        if issubclass(actor.cls, _native.ActorBase):  # The other style keeps its released message.
+            with suppress(ValueError):
+                name = f"{actor.name} {decode_key(actor.key, key)!r}"
+                return self.text(Status.NO_SUCH_ACTOR, f"there is no {name}")
+        return Status.NO_SUCH_ACTOR, 0, b"no command has reached this actor"
+
+    def nothing_to_leave(self, actor: ActorType) -> Answer:
+        """The answer to a command that leaves a missing actor."""
+        return self.text(REJECTED, wordings.NOTHING_TO_LEAVE.text(self._rules, actor=actor.name))
+
+    def refusal_for(self, actor: ActorType, key: bytes) -> Answer | None:
+        """Why a command may not reach this actor: it is quarantined, or cannot be created."""
+        state = self._state
+        if state.quarantined and (quarantine := state.quarantined.get((actor.id, key))):
+            return self.text(Status.QUARANTINED, quarantine)
+        if key in state.actors[actor.id]:
+            return None
+        if len(key) > (limit := 0 if actor.is_keyless else self._limits.key_bytes_max) // 2:
+            if len(key) > limit:
+                remedy = KEY_REMEDY if limit else "a function takes none"
+                text = self._with_remedy("the key is too long", remedy)
+                return self.text(Status.BAD_REQUEST, text)
+            route = self._app.commands.get(self._position[2])
+            at = route.method.function if route else actor.cls
+            near_limit("bytes in a key", len(key), limit, KEY_REMEDY, at=at)
+        try:
+            decode_key(actor.key, key)
+        except ValueError as error:
+            return self.text(Status.BAD_REQUEST, describe_error(error))
+        if state.actors_count >= self._limits.actors_max:
+            reason = self._with_remedy("there are too many actors", ACTORS_REMEDY)
+            return self.text(Status.TOO_MANY_ACTORS, reason)
+        return None
+
+    def measure_request(self, id: int, size: int, limit: int = 0) -> None:
+        """Warn if the arguments of this command or query have grown to half of their limit."""
+        limit = limit or self._limits.message_bytes_max
+        if size > limit // 2:
+            method = (self._app.commands.get(id) or self._app.queries[id]).method.function
+            near_size_limit("bytes in its arguments", size, limit, REQUEST_REMEDY, method)
+
+    def checked_reply(self, id: int, reply_id: int, body: bytes) -> Answer:
+        """The answer to the command with this id, which has taken effect."""
+        if len(body) > (limit := self._limits.reply_bytes_max):
+            problem = f"the reply has {len(body)} bytes"
+            text = self._with_remedy(problem, REPLY_REMEDY)
+            return Status.REPLY_TOO_LARGE, 0, text.encode()
+        if len(body) > limit // 2:
+            method = self._app.commands[id].method.function
+            near_size_limit("bytes in a reply", len(body), limit, REPLY_REMEDY, method)
+        return OK, reply_id, body
+
+    def checked_answer(self, id: int, reply_id: int, body: bytes) -> Answer:
+        """The answer to a query, unless it is too large. execution.c skips this for small ones."""
+        if len(body) <= ANSWER_BYTES_MAX:
+            if len(body) > ANSWER_BYTES_MAX // 2:
+                method, remedy = self._app.queries[id].method, "return one page at a time"
+                near_limit(
+                    "bytes in an answer", len(body), ANSWER_BYTES_MAX, remedy, at=method.function
+                )
+            return OK, reply_id, body
+        size = b"the answer has %d bytes" % len(body)
+        name = self._app.queries[id].method.name
+        remedy = f", and {ANSWER_BYTES_MAX} are allowed: let {name} return one page at a time"
+        return Status.REPLY_TOO_LARGE, 0, size + remedy.encode()
+
+    def wrong_reply(self, result: object) -> None:
+        """Raise the error for a handler's invalid return value."""
+        raise WrongReply(f"returned {type(result).__name__}, which it does not promise")

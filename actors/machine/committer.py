@@ -1,0 +1,134 @@
+"""Gives effect to what a handler leaves behind: its outputs, or the timer or result that it failed on.
+
+It runs when the outcome is settled, and nothing that it does can be rolled back. Outputs take effect
+in the order in which they were made. execution.c does the same for plain events and timers.
+"""
+
+import sys
+
+import attrs
+from msgspec import UNSET
+
+from .. import _native
+from ..context import CancelJob, CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
+from ..limits import HOLDS_MAX
+from ..machine_state.jobs import StoredJob
+from ..machine_state.pending_effects import EFFECT, PendingEffect
+from ..machine_state.state import State
+from ..machine_state.streams import Hold
+from ..machine_state.timers import Dropped, Timer
+from ..post import POST, Post, hold_name
+from ..protocol.failure import (
+    Code,
+)
+from ..protocol.slot_layout import AUDIENCE_SHIFT
+from ..schema.routes import encode_body
+from . import lifetimes
+from .cursor import Cursor
+from .failures import Failure
+from .program import Program
+from .recording.observers import Observers
+from .recording.witness import Witness
+from .warnings import strict_mode
+
+
+class Committer:
+    """Writes to the state's events, timers, jobs and holds. What C uses (command_loop.c) is public."""
+
+    def __init__(
+        self, program: Program, state: State, cursor: Cursor, observers: Observers, context: Context
+    ) -> None:
+        self._app, self._rules, self._strict = program.app, program.rules, program.is_strict
+        self._state, self._slots = state, cursor.slots
+        self._observers, self._context = observers, context
+        self.events, self.versions = state.events.kept, program.app.versions
+        self.timers = state.timers.by_id
+        self.timers_max = program.limits.timers_max if self._rules.timers_refused else sys.maxsize
+        self.holds: dict[str, Hold] | None = None
+        """None: execution.c need not care whether there is room for a hold."""
+        self.holds_max = HOLDS_MAX
+
+    def commit(self, outputs: list[Output]) -> None:
+        """Emit the events and posts of a command that has succeeded, and set its timers."""
+        state, witness = self._state, self._observers.witness
+        if type(witness) is not Witness:
+            witness.committing(self._context.position, outputs)
+        number = 0
+        for output in outputs:
+            if type(output) is Timer:
+                if output.key in state.actors[output.actor_type]:
+                    state.timers.restore(output)
+            elif type(output) is CancelTimer:
+                state.timers.cancel(output.id, output.actor_type, output.key)
+            elif type(output) is tuple:
+                number += 1
+                self._emit(*output, number)
+            elif type(output) is EmitTo:
+                number += 1
+                self._emit(*output.event, number, output.audience)
+            elif type(output) is Lifetime:
+                self._commit_lifetime(output)
+            elif type(output) is SetTimer:
+                output.commit(state)
+            elif type(output) is Post:
+                number += 1
+                self.emit_post(output, number)
+            elif type(output) is StoredJob:
+                state.jobs.add(output)
+            elif type(output) is CancelJob:
+                state.jobs.cancel(output.id, self._rules)
+        outputs.clear()
+
+    def _commit_lifetime(self, change: Lifetime) -> None:
+        state = self._state
+        if change.begins or state.creations.table or state.timers.by_id:
+            lifetimes.apply(state, change, self._context.position)
+        if change.begins:
+            return
+        owner = change.actor_type, change.key
+        has_dropped = state.timers.dropped or state.timers.dropped_timers or state.timers.given_up
+        if has_dropped and self._rules.dropped_orphans_refused:
+            state.timers.orphan_dropped(owner)
+        if owner in state.jobs.by_owner and self._rules.jobs_accounted:
+            lifetimes.orphan_jobs(self._app, state, owner)
+
+    def emit_post(self, post: Post, number: int) -> None:
+        """Emit a post. The first one to a cluster creates a hold, since its exporter may start
+        late."""
+        state, name = self._state, hold_name(post.to)
+        has_room = state.streams.has_room_for(name, with_reserve=self._rules.shared_limits_refused)
+        if name not in state.streams.holds and has_room:
+            before = (*self._context.position, number - 1)
+            state.streams.holds[name] = Hold(before, before, renewed_ns=state.clock_ns)
+            state.streams.protect(state.events)
+        stamp = (state.time_ns, *self._context.position, number)
+        self._emit(POST, b"", POST, encode_body(attrs.evolve(post, stamp=stamp)), number)
+
+    def _emit(
+        self, actor_type: int, key: bytes, id: int, body: bytes, number: int, audience: bytes = b""
+    ) -> None:
+        if self._strict and id != POST and not self._rules.outgoing_values_checked:
+            strict_mode.check_decodes(self._app, id, body)
+        position = (*self._context.position, number)
+        version = self.versions.get(id, 0) | len(audience) << AUDIENCE_SHIFT
+        body += audience
+        time_ns, kept = self._context.time_ns, self.events
+        _native.put_event(self._slots, kept, position, actor_type, key, id, version, time_ns, body)
+
+    def park(self, timer: Timer, failure: Failure | None) -> None:
+        """Keep a timer or an effect whose method has failed or rejected it, for a retry."""
+        timers = self._state.timers
+        if failure is not None and failure.code is Code.DROPPED:
+            is_result = timer.message_id == EFFECT
+            version = UNSET if is_result else self.versions.get(timer.message_id, 0)
+            timers.drop(Dropped(timer, failure.replicated, version))
+        elif failure is not None and timer.id in timers.schedules:
+            position = self._context.position
+            timers.park_run(timer, failure.replicated, position, self.timers_max, self._rules)
+        elif failure is not None:
+            timers.park(timer, failure.replicated)
+
+    def park_effect(self, timer: Timer, effect: PendingEffect, failure: Failure | None) -> None:
+        """The same for an effect that has ended, and is due from now on."""
+        due = attrs.evolve(timer, deadline_ns=self._state.time_ns, body=encode_body(effect))
+        self.park(due, failure)
