@@ -1,29 +1,40 @@
 """The asyncio client's interface in front of a `Folded`, for tests of a service.
 
 Replies, errors and events are those of a healthy cluster: test_folded_client.py compares them with a
-real client's. There is no session or connection, so no call times out, and no outcome is unknown.
+real client's. There is no session or connection, so no call times out unless the test asks for that.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterable, Coroutine, Generator, Iterable
+from collections.abc import AsyncGenerator, AsyncIterable, Iterable
 from typing import Any, Self
 
-from attrs import evolve
+from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.fields.text_keys import Key
 from ...actors.schema.routes import key_and_message
 from ...actors.testing import CLUSTER, CommandFailed, Folded
 from ...actors.testing import Event as FoldedEvent
-from ..protocol.client_frames import END_OF_INDEX, OLDEST_RETAINED, Position
+from ..protocol.client_frames import END_OF_INDEX, OLDEST_RETAINED, EventFrame, Position
 from .batch import Item
 from .codec import Event, EventFilter, call
-from .errors import ClientClosed, ClientError, UnknownMessage
-from .outcomes import attach
+from .errors import ClientClosed, ClientError, Unknown, UnknownMessage
 from .positions import ClusterPosition, position_in
+from .transport.asyncio_batch import Replies
 
 POLL_S = 0.005
 """Subscriptions poll, because a test often drives its `Folded` from outside the service's event loop."""
+
+
+@define
+class _Batch:
+    """The outcomes of one `ask_many`. No command is ever in flight."""
+
+    outcomes: list[Any] = field(factory=list[Any])
+    is_stopped: bool = False
+
+    def close(self) -> list[Any]:
+        return self.outcomes
 
 
 class FoldedClient:
@@ -34,8 +45,8 @@ class FoldedClient:
             await client.ask("alice", Account.deposit(100))
         assert fold.actor(Account, "alice").cents == 100
 
-    Its `ask`, `ask_many`, `query`, `query_with_position`, `subscribe` and `aclose` are those of a
-    client. Use the `Folded` to advance time and to finish effects.
+    Its `ask`, `ask_many`, `query`, `query_with_position`, `resolve`, `subscribe` and `aclose` are
+    those of a client. Use the `Folded` to advance time and to finish effects.
     """
 
     def __init__(self, fold: Folded, *, caller: str = "") -> None:
@@ -43,6 +54,14 @@ class FoldedClient:
         self.caller = caller
         self._fold = fold
         self._is_closed = False
+        self._loses_reply = False
+        self._last_request = 0
+        self._unresolved: dict[int, Any] = {}
+        """By request number, each lost reply or error."""
+
+    def lose_next_reply(self) -> None:
+        """Make the next command run but raise `Unknown`, so that only `resolve` gives its outcome."""
+        self._loses_reply = True
 
     async def __aenter__(self) -> Self:
         return self
@@ -61,7 +80,33 @@ class FoldedClient:
         deadline_s: float | None = None,
         caller: str | None = None,
     ) -> Any:
-        return await self._call(key, command, caller, is_query=False)
+        self._last_request = number = self._last_request + 1
+        is_lost, self._loses_reply = self._loses_reply, False
+        reply = self._call(key, command, caller, is_query=False)
+        if not is_lost:
+            return await reply
+        try:
+            self._unresolved[number] = await reply
+        except (Rejected, CommandFailed) as error:
+            self._unresolved[number] = error
+        raise Unknown(number)
+
+    async def resolve(
+        self,
+        request: int | Unknown,
+        key: Key | None = None,
+        command: Any = None,
+        *,
+        deadline_s: float | None = None,
+    ) -> Any:
+        self._check_open()
+        number = request.request if isinstance(request, Unknown) else request
+        if number not in self._unresolved:
+            raise ValueError(f"request {number} did not raise Unknown, or is already resolved")
+        outcome = self._unresolved.pop(number)
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
 
     async def query(
         self,
@@ -89,8 +134,9 @@ class FoldedClient:
         *,
         deadline_s: float | None = None,
         caller: str | None = None,
-    ) -> "_Replies":
-        return _Replies(self._outcomes(pairs, caller))
+    ) -> Replies[Any]:
+        batch = _Batch()
+        return Replies(batch, lambda _: self._send_all(batch, pairs, caller))
 
     def subscribe(
         self,
@@ -104,24 +150,22 @@ class FoldedClient:
         wanted = EventFilter.of(actor, key, message)
         start = self._position() if after is None else after
 
-        def is_wanted(event: FoldedEvent) -> bool:
-            if actor not in (None, event.actor):
+        def is_wanted(event: FoldedEvent, frame: EventFrame) -> bool:
+            actor_type = wanted.take_ids(self._fold.machine.state.ids)  # An upgrade may add ids.
+            if actor is not None and frame.actor_type != actor_type:
                 return False
-            if key is not None and self._encoded_key(event) != wanted.key:
+            if key is not None and frame.key != wanted.key:
                 return False
             is_new = start == OLDEST_RETAINED or event.position > start
             is_visible = all_private or event.to is None or self.caller in event.to
-            return is_new and is_visible and (not message or type(event.message) in wanted.classes)
+            return is_new and is_visible and wanted.wants(frame)
 
-        def as_decoded(event: FoldedEvent) -> FoldedEvent:
-            """A client can decode only what the subscription's classes describe."""
-            return evolve(
-                event,
-                key=event.key if actor else self._encoded_key(event),
-                message=event.message if wanted.classes else None,
-            )
+        async def events() -> AsyncGenerator[Event[Any], None]:
+            async for event in self._all_events():
+                if is_wanted(event, frame := _frame_of(event)):
+                    yield wanted.event(frame, CLUSTER)
 
-        return (as_decoded(event) async for event in self._all_events() if is_wanted(event))
+        return events()
 
     async def _call(self, key: Any, message: Any, caller: str | None, *, is_query: bool) -> Any:
         await asyncio.sleep(0)  # Other tasks run during a real call, and may race with this one.
@@ -135,16 +179,21 @@ class FoldedClient:
         call(key, message)  # Raises a client's own errors for what it could not send.
         return self._fold.ask(key, message, caller=self.caller if caller is None else caller)
 
-    async def _outcomes(
-        self, pairs: Iterable[Any] | AsyncIterable[Any], caller: str | None
-    ) -> AsyncGenerator[Any, None]:
+    async def _send_all(
+        self, batch: _Batch, pairs: Iterable[Any] | AsyncIterable[Any], caller: str | None
+    ) -> AsyncGenerator[None, None]:
+        if batch.is_stopped:
+            return
         async for item in pairs if isinstance(pairs, AsyncIterable) else _as_async(pairs):
             pair: Any = (item,) if hasattr(item, "__message_id__") else item
             try:
                 outcome = await self.ask(*pair, caller=caller)
             except (Rejected, ClientError, CommandFailed, TypeError) as error:
                 outcome = error
-            yield outcome
+            batch.outcomes.append(outcome)
+            yield
+            if batch.is_stopped:
+                return
 
     async def _all_events(self) -> AsyncGenerator[FoldedEvent, None]:
         taken = 0
@@ -156,9 +205,6 @@ class FoldedClient:
             else:
                 await asyncio.sleep(POLL_S)
 
-    def _encoded_key(self, event: FoldedEvent) -> bytes:
-        return self._fold.app.actor_types[event.actor_type].encode_key(event.key)
-
     def _position(self) -> ClusterPosition:
         return position_in(CLUSTER, (self._fold.machine.state.index, END_OF_INDEX, END_OF_INDEX))
 
@@ -167,43 +213,11 @@ class FoldedClient:
             raise ClientClosed("the client was closed")
 
 
-class _Replies(Coroutine[Any, Any, list[Any]]):
-    """Can be awaited, iterated or made a task, like those of transport/asyncio_batch.py."""
-
-    def __init__(self, stream: AsyncGenerator[Any, None]) -> None:
-        self._stream = stream
-        self._list = self._collect()
-
-    async def _collect(self) -> list[Any]:
-        outcomes: list[Any] = []
-        try:
-            async for outcome in self._stream:
-                outcomes.append(outcome)
-        except BaseException as error:
-            attach(error, outcomes)
-            raise
-        return outcomes
-
-    def __aiter__(self) -> AsyncGenerator[Any, None]:
-        self._list.close()
-        return self._stream
-
-    async def stop(self) -> list[Any]:
-        """No command is sent ahead of the reader, so no outcome is left."""
-        await self._stream.aclose()
-        return []
-
-    def __await__(self) -> Generator[Any, None, list[Any]]:
-        return self._list.__await__()
-
-    def send(self, value: Any, /) -> Any:
-        return self._list.send(value)
-
-    def throw(self, *error: Any) -> Any:  # pyright: ignore[reportIncompatibleMethodOverride]
-        return self._list.throw(*error)
-
-    def close(self) -> None:
-        self._list.close()
+def _frame_of(event: FoldedEvent) -> EventFrame:
+    """The event as a replica sends it, to be decoded with the subscriber's own classes."""
+    key = EventFilter.of(event.actor, event.key).key
+    header = event.message_id, event.position, event.actor_type, event.time_ns
+    return EventFrame(*header, key, event.body, event.version)
 
 
 async def _as_async(items: Iterable[Any]) -> AsyncGenerator[Any, None]:

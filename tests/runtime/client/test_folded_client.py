@@ -8,17 +8,50 @@ import pytest
 from chat_rooms import Room, Said, announce, app
 from processes.replica import DEADLINE_S, replica
 
-from leftfold import Client, Folded, outcomes_of
+from leftfold import Client, Folded, Rejected, Unknown, outcomes_of
 from leftfold.testing import FoldedClient
 
+METHODS = [
+    name for name, value in vars(Client).items() if name[0] != "_" and inspect.isfunction(value)
+]
 
-@pytest.mark.parametrize("name", [name for name in vars(FoldedClient) if name[0] != "_"])
+
+@pytest.mark.parametrize("name", METHODS)
 def test_a_method_has_the_parameters_of_the_clients(name):
     def parameters(cls):
         signature = inspect.signature(getattr(cls, name))
         return [(each.name, each.kind, each.default) for each in signature.parameters.values()]
 
     assert parameters(FoldedClient) == parameters(Client)
+
+
+def test_a_command_whose_reply_is_lost_runs_once_and_can_be_resolved():
+    async def lost(client, text):
+        client.lose_next_reply()
+        with pytest.raises(Unknown) as raised:
+            await client.ask("a", Room.say(text))
+        return raised.value
+
+    async def main(client):
+        accepted, rejected = await lost(client, "one"), await lost(client, "")
+        assert await client.ask("a", Room.say("two")) == 2
+        assert await client.resolve(accepted) == 1
+        with pytest.raises(Rejected):
+            await client.resolve(rejected.request)
+        with pytest.raises(ValueError, match="already resolved"):
+            await client.resolve(accepted)
+
+    asyncio.run(main(FoldedClient(Folded(app), caller="ann")))
+
+
+def test_a_stopped_stream_reads_no_more_of_its_input():
+    async def main(client):
+        replies = client.ask_many([("a", Room.say("again"))] * 3)
+        assert await anext(aiter(replies)) == 1
+        assert await replies.stop() == []
+        assert await client.query("a", Room.length()) == 1
+
+    asyncio.run(main(FoldedClient(Folded(app), caller="ann")))
 
 
 async def transcript(client):

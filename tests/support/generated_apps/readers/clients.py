@@ -1,7 +1,9 @@
-"""`Folded` and the two Python clients: queries, events and pending effects."""
+"""`Folded`, `FoldedClient` and the two Python clients: queries, events and pending effects."""
 
 import asyncio
 from itertools import islice
+
+from leftfold.testing import FoldedClient
 
 from ..findings import expect
 from ..programs import DEADLINE_S
@@ -28,6 +30,9 @@ def _folded(world):
         type_ = later_type(actor, actor.fields[call.field], call.route)
         pending.append(source(type_.of(call.value, call.ending)))
     expect("effects", sorted(map(source, scenario.effects)), sorted(pending))
+    if world.case.seed % 3 == 2:
+        with world.checking("FoldedClient"):
+            _check_folded_client(world)
 
 
 @reader("check_replay", in_process=0.5)
@@ -54,9 +59,9 @@ def _blocking(world):
     _check_subscriptions(world, world.blocking.caller, lambda cls, n: [*islice(events(cls), n)])
 
 
-@reader("asyncio client", replicas=1)
-def _asyncio(world):
-    query = lambda *request: world.in_asyncio(lambda client: client.query(*request))
+def _check_asyncio(world, run):
+    """`run` awaits a function of the client."""
+    query = lambda *request: run(lambda client: client.query(*request))
     world.check_queries(world.python_query(query))
 
     async def take(client, cls, count):
@@ -64,4 +69,15 @@ def _asyncio(world):
             events = aiter(client.subscribe(actor=cls))
             return [await anext(events) for _ in range(count)]
 
-    _check_subscriptions(world, None, lambda cls, n: world.in_asyncio(lambda c: take(c, cls, n)))
+    _check_subscriptions(world, None, lambda cls, n: run(lambda client: take(client, cls, n)))
+
+
+@reader("asyncio client", replicas=1)
+def _asyncio(world):
+    _check_asyncio(world, world.in_asyncio)
+
+
+def _check_folded_client(world):
+    client = FoldedClient(world.scenario)
+    with asyncio.Runner() as runner:
+        _check_asyncio(world, lambda use: runner.run(use(client)))
