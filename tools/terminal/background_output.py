@@ -4,8 +4,8 @@ A terminal may be paused with Ctrl-S, a pipe's reader may hang, and a log's disk
 EVENTS_MAX events are then queued. Later ones are dropped, and their number is reported once there
 is a reader again. A closed or full stream loses only the lines written in the meantime.
 
-A burst can also fill the queue before the thread has had a turn. So a full queue gets one short
-chance to drain before anything is dropped.
+A burst of log lines can arrive before the thread has had a turn, so the queue is long. Waiting for it
+instead would hold up the handler that logs.
 """
 
 import os
@@ -21,8 +21,9 @@ from attrs import define, field
 
 from ...runtime.replica.reporting import reporting
 
-EVENTS_MAX = 1024
-DRAIN_S = 0.25
+EVENTS_MAX = 16_384
+CHARACTERS_MAX = 16_000_000
+"""In the texts of all queued events."""
 CLOSE_TIMEOUT_S = 2.0
 """How long `close` waits for a reader."""
 
@@ -40,7 +41,7 @@ class BackgroundOutput:
     )
     _changed: threading.Condition = field(factory=threading.Condition, init=False)
     _dropped: int = field(default=0, init=False)
-    _keeps_up: bool = field(default=True, init=False)
+    _characters: int = field(default=0, init=False)
     _busy: bool = field(default=False, init=False)
     _closed: bool = field(default=False, init=False)
 
@@ -48,21 +49,16 @@ class BackgroundOutput:
         threading.Thread(target=self._run, name="output", daemon=True).start()
 
     def put(self, event: str, fields: dict[str, Any]) -> None:
-        """Queue an event. Blocks only briefly, and not again for a reader that was too slow."""
+        """Queue an event. Never blocks."""
         with self._changed:
-            if not self._events:
-                self._keeps_up = True
-            elif len(self._events) >= EVENTS_MAX and self._keeps_up:
-                self._keeps_up = self._changed.wait_for(
-                    lambda: len(self._events) <= EVENTS_MAX // 2, DRAIN_S
-                )
-            if len(self._events) >= EVENTS_MAX:
+            if len(self._events) >= EVENTS_MAX or self._characters >= CHARACTERS_MAX:
                 self._dropped += 1
                 return
             if self._dropped:
                 self._events.append(("lost", {"events": self._dropped}, time.time()))
                 self._dropped = 0
             self._events.append((event, fields, time.time()))
+            self._characters += _characters_in(fields)
             self._changed.notify_all()
 
     def close(self) -> None:
@@ -90,7 +86,12 @@ class BackgroundOutput:
                 if not self._events:
                     return
                 self._busy = True
-                event = self._events.popleft()
+                event, fields, at_s = self._events.popleft()
+                self._characters -= _characters_in(fields)
             # An OSError or a ValueError means closed or full. A later line may succeed.
             with reporting("A line of output"), suppress(OSError, ValueError):
-                self.show(*event)
+                self.show(event, fields, at_s)
+
+
+def _characters_in(fields: dict[str, Any]) -> int:
+    return sum(len(value) for value in fields.values() if isinstance(value, str))

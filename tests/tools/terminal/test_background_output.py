@@ -23,16 +23,18 @@ sys.exit(opened < 3)
 """
 
 
-def test_a_burst_loses_nothing_if_the_reader_keeps_up(monkeypatch) -> None:
-    for name in ("DRAIN_S", "CLOSE_TIMEOUT_S"):
-        monkeypatch.setattr(f"{BackgroundOutput.__module__}.{name}", 60)
+@pytest.mark.parametrize(("length", "kept"), [(80, {10_000}), (1_000_000, {16, 17})])
+def test_a_burst_is_kept_without_waiting_unless_it_is_huge(monkeypatch, length, kept) -> None:
+    monkeypatch.setattr(f"{BackgroundOutput.__module__}.CLOSE_TIMEOUT_S", 60)
     shown: list[str] = []
-    output = BackgroundOutput(lambda event, *_: shown.append(event))
-    for _ in range(10 * EVENTS_MAX):
-        output.put("said", {})
+    reads, fields = threading.Event(), {"text": "x" * length}
+    output = BackgroundOutput(lambda event, *_: reads.wait() and shown.append(event))
+    for _ in range(10_000):
+        output.put("said", fields)
+    reads.set()
     output.close()
 
-    assert shown == ["said"] * 10 * EVENTS_MAX
+    assert shown.count("said") in kept
 
 
 def test_events_are_queued_while_the_reader_blocks_and_dropped_ones_are_counted() -> None:
