@@ -36,16 +36,11 @@ static void move_recent_time(struct stopwatch *stopwatch, struct time_row *to)
     publish_word(&stopwatch->rows[stopwatch->running.row].running_since_ns, stopwatch->lap_began_ns + stopwatch->nested_ns);
 }
 
-PyObject *call_handler(struct handler_times *self, size_t row, PyObject *call, PyObject *const *arguments,
-                       size_t count, PyObject *names)
+/* Not inlined, so that other calls need not save its registers. */
+__attribute__((noinline)) static PyObject *call_nested(struct handler_times *self, struct time_row *totals, PyObject *call,
+                                                       PyObject *const *arguments, size_t count, PyObject *names)
 {
     struct stopwatch *stopwatch = self->stopwatch;
-    if (!stopwatch->rows)
-        return call_untimed(self, call, arguments, count, names);
-    struct time_row *totals = &stopwatch->rows[row];
-    publish_word(&totals->calls, totals->calls + 1);
-    if (row == stopwatch->running.row)
-        return call_untimed(self, call, arguments, count, names);
     if (is_quick(totals) && --self->until) {
         move_recent_time(stopwatch, totals);
         return call_untimed(self, call, arguments, count, names);
@@ -59,6 +54,19 @@ PyObject *call_handler(struct handler_times *self, size_t row, PyObject *call, P
         publish_word(&totals->max_ns, took_ns);
     move_recent_time(stopwatch, totals);
     return new_result;
+}
+
+PyObject *call_handler(struct handler_times *self, size_t row, PyObject *call, PyObject *const *arguments,
+                       size_t count, PyObject *names)
+{
+    struct stopwatch *stopwatch = self->stopwatch;
+    if (stopwatch->rows) {
+        struct time_row *totals = &stopwatch->rows[row];
+        publish_word(&totals->calls, totals->calls + 1);
+        if (row != stopwatch->running.row)
+            return call_nested(self, totals, call, arguments, count, names);
+    }
+    return call_untimed(self, call, arguments, count, names);
 }
 
 static PyObject *call_from_python(PyObject *object, PyObject *arguments)
