@@ -218,6 +218,8 @@ static inline struct stopwatch *stopwatch_of(const struct command_loop *self) { 
 
 static inline void begin_timing(const struct command_loop *self, const struct target *target, const struct execution *execution, int is_live)
 {
-    stopwatch_begin(stopwatch_of(self), target->row, execution->key, execution->command->key_length, execution->caller.text,
-                    execution->caller.length, is_live);
+    struct stopwatch *stopwatch = stopwatch_of(self);
+    if (stopwatch->rows)
+        stopwatch_begin(stopwatch, target->row, execution->key, execution->command->key_length, execution->caller.text,
+                        execution->caller.length, is_live);
 }

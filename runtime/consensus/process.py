@@ -221,7 +221,7 @@ class Consensus:
             self.member_addresses.poll(now_ns)
         self._leave_if_removed()
         self.admin_requests.answer_added()
-        publish_fill(self.counters, self.rings.consumers)
+        publish_fill(self.counters, self.rings.consumers, self.rings.producers)
 
     def ends(self) -> Ends:
         """The ring ends that wake this process: its outputs, and the inputs that there is room

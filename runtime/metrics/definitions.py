@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Mapping
 
 from ...actors.protocol.slot_layout import HANDLER_WORDS
-from ...shm import Consumer, Counters, Histogram, Schema
+from ...shm import Consumer, Counters, Histogram, Producer, Schema
 from ..protocol.kept_slots import KEPT_INDEXES_MAX
 from ..replica.recovery_costs import COST_WORDS
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, rings_of
@@ -47,6 +47,9 @@ PEER_COUNTERS = (
 )
 """The gateway's counters for its connections to other replicas."""
 
+BACKLOG_RINGS = ("apply", "persist")
+"""Consensus publishes the fill of these rings, which it writes: their readers cannot in a stall."""
+
 _SCHEMAS = {
     GATEWAY: Schema(
         counters=(
@@ -70,6 +73,7 @@ _SCHEMAS = {
             *("logic_lag_ms", "logic_stalled", "disk_stalled", "disk_full"),
             *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
             "memory_growth_bytes",
+            *(f"{ring}_used_bytes" for ring in BACKLOG_RINGS),
             *("forget_after_s", "oldest_copy_s", "oldest_copy_keeper"),
             *("election_timeout_ms", "snapshot_received_bytes", "snapshot_incoming_bytes"),
         ),
@@ -132,12 +136,12 @@ def schema() -> dict[str, Schema]:
     }
 
 
-def publish_fill(counters: Counters, consumers: Mapping[str, Consumer]) -> None:
-    """Publish how many bytes are in each ring that a process reads.
-
-    Each process calls this from time to time, and not for every slot.
-    """
-    for name, ring in consumers.items():
+def publish_fill(
+    counters: Counters, consumers: Mapping[str, Consumer], producers: Mapping[str, Producer]
+) -> None:
+    """Publish how many bytes are in the rings of consensus, which calls this from time to time."""
+    backlogs = {name: producers[name] for name in BACKLOG_RINGS}
+    for name, ring in {**consumers, **backlogs}.items():
         counters.counters[f"{name}_used_bytes"].set(ring.used())
 
 

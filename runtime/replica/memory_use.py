@@ -28,9 +28,10 @@ from .config import KIB, MIB
 from .memory_neighbors import Neighbors
 
 GIB = 1024 * MIB
-SMALL_LIMIT_BYTES, SHARING_REFRESHES = 4 * GIB, 30
+SMALL_LIMIT_BYTES = 4 * GIB
+SHARING_REFRESHES, ROOMY_SHARING_REFRESHES = 30, 600
 """The processes share the memory of their imports. Finding out how much takes milliseconds, so it is
-done rarely, and only under a limit for which it matters."""
+done rarely, and more rarely still under a large limit."""
 PRIVATE = re.compile(rb"^Private_Dirty: +(\d+) kB", re.MULTILINE)
 
 
@@ -104,7 +105,8 @@ class MemoryGauge:
         with contextlib.suppress(OSError):
             others |= {*Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split()}
         others = (others | {str(supervisor)}) - {str(logic)}
-        if self._resident_limit[0] < SMALL_LIMIT_BYTES and not self._refreshes % SHARING_REFRESHES:
+        is_small = self._resident_limit[0] < SMALL_LIMIT_BYTES
+        if not self._refreshes % (SHARING_REFRESHES if is_small else ROOMY_SHARING_REFRESHES):
             self._shared_bytes = _total(shared_bytes_of, others)
         self._refreshes += 1
         resident = _total(lambda pid: sizes_of(pid).resident, others)

@@ -16,11 +16,13 @@ from leftfold import BlockingClient, Client
 from leftfold.actors.machine.recording.activities import TimeRow
 from leftfold.actors.system_messages.web_requests import TrackQuery
 from leftfold.runtime.metrics.slow_events import slow_events
+from leftfold.runtime.replica.memory_use import SMALL_LIMIT_BYTES, sizes_of
 from leftfold.shm import Counters
 from leftfold.tools.cli import call
 from leftfold.tools.metrics.handler_times import measure_logic
 from leftfold.tools.metrics.sample import Window, take_reading
 from leftfold.tools.replicas.admin_client import AdminClient, address_of
+from leftfold.tools.replicas.status_file import read_counters, ring_used_bytes
 
 pytestmark = pytest.mark.campaign
 
@@ -64,6 +66,8 @@ async def stall(running, client, process):
             tasks[name].append(asyncio.create_task(timed(*kinds[name])))
             await asyncio.to_thread(wait_until, lambda n=written: writes() > n, "it is read")
         await asyncio.sleep(DELAY_S)
+        if ring := {"journal": "persist", "logic": "apply"}.get(process):
+            wait_until(lambda: ring_used_bytes(read_counters(running.directory), ring), "it fills")
     finally:
         os.kill(pid, signal.SIGCONT)
     sums_ns = {name: sum(await asyncio.gather(*each)) for name, each in tasks.items()}
@@ -149,6 +153,20 @@ def test_the_line_of_a_query_names_its_scan_and_its_large_reply(running):
 
     expected = 'reply of 300 KiB, scanning 2,500 actors (for Cart, declare Index("reminders")'
     assert expected in wait_until(lines, "its line")[0]
+
+
+def test_status_counts_neither_its_own_requests_nor_shared_memory_five_times(running, capsys):
+    wait_until(
+        lambda: take_reading(running.directory).counter("consensus", "memory_limit_bytes"),
+        "measured",
+    )
+    call(["status", str(running.directory), "--json"])
+    report = json.loads(capsys.readouterr().out)
+
+    assert report["rates_per_s"]["frames in"] == 0
+    if report["memory"]["limit_bytes"] >= SMALL_LIMIT_BYTES:  # Otherwise neighbors count too.
+        sizes = [sizes_of(each["pid"]).resident for each in report["processes"].values()]
+        assert max(sizes) < report["memory"]["in_use_bytes"] < sum(sizes)
 
 
 def test_the_rows_of_logic_add_up_to_the_time_that_has_passed(running):

@@ -28,7 +28,13 @@ from ...actors.machine.self_test import check_interpreter
 from ...runtime.errors import OperatorError
 from ...runtime.journal.direct_io import BlockBuffer
 from ...runtime.protocol.slots import CONTROL_STATUS
-from ...runtime.replica.cgroups import CGROUPS, held_bytes, memory_limits, own_membership
+from ...runtime.replica.cgroups import (
+    CGROUPS,
+    held_bytes,
+    memory_limits,
+    own_membership,
+    quota_cores,
+)
 from ...runtime.replica.config import MIB, TransportLimits
 from ...runtime.replica.topology import RINGS
 from ..replicas.admin_client import AdminClient, address_of
@@ -178,11 +184,11 @@ def _time_of_day(directory: Path) -> Iterator[Finding]:
         if notes:
             yield Finding("time of day", False, f"wrong for {record.parent}", " ".join(notes))
         else:
-            yield Finding("time of day", True, f"correct, according to {record.parent}")
+            yield Finding("time of day", True, f"no difference or jump seen by {record.parent}")
 
 
 def _cores() -> Finding:
-    cores = len(os.sched_getaffinity(0))
+    cores = min(len(os.sched_getaffinity(0)), quota_cores(own_membership(), CGROUPS))
     if cores >= 2:
         return Finding("cores", True, f"{cores} available")
     remedy = "The replica's four processes have to share one core: give it two or more."

@@ -44,7 +44,7 @@ from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.oldest_copies import forgetting_lines
 from ..replicas.own_credentials import use_credentials_of
 from ..replicas.servers import listening_servers, server_lines
-from ..replicas.status_file import FINAL_STATES, Sample, is_leftfold, take_sample
+from ..replicas.status_file import FINAL_STATES, Sample, is_leftfold, ring_used_bytes, take_sample
 from ..replicas.system_client import overview_fields, overview_lines
 from ..terminal.console import stdout_console
 from ..terminal.plurals import counted
@@ -94,12 +94,11 @@ def status(
         Also show every histogram, and how full each ring is. --json always includes them.
     """
     directory = find_cluster(directory).replica()
-    before = take_sample(directory)
-    report = make_report(directory, before, before)
-    if report["alive"]:
-        time.sleep(RATE_S)
-        after = take_sample(directory)
-        report, before = make_report(directory, before, after), after
+    if is_running(directory):
+        report = _observe(directory, RATE_S)
+    else:
+        last = take_sample(directory)
+        report = make_report(directory, last, last)
     if not watch:
         if json:
             print(json_module.dumps(report, indent=2))
@@ -112,13 +111,18 @@ def status(
         return (
             0 if health.is_serving else EXIT_NOT_SERVING if health.is_running else EXIT_NOT_RUNNING
         )
-    _watch(directory, before, report, as_json=json, verbose=verbose)
+    _watch(directory, report, as_json=json, verbose=verbose)
     return 0
 
 
-def _watch(
-    directory: Path, before: Sample, report: dict[str, Any], *, as_json: bool, verbose: bool
-) -> None:
+def _observe(directory: Path, seconds: float) -> dict[str, Any]:
+    """The replica is asked only afterwards, so that the rates leave out our own requests."""
+    before = take_sample(directory)
+    time.sleep(seconds)
+    return make_report(directory, before, take_sample(directory))
+
+
+def _watch(directory: Path, report: dict[str, Any], *, as_json: bool, verbose: bool) -> None:
     console = stdout_console()
     live = Live(show(report, verbose=verbose), console=console, auto_refresh=False)
     with live:
@@ -129,9 +133,7 @@ def _watch(
                 live.update(show(report, verbose=verbose), refresh=True)
             else:
                 console.print(show(report, verbose=verbose))
-            time.sleep(WATCH_S)
-            after = take_sample(directory)
-            report, before = make_report(directory, before, after), after
+            report = _observe(directory, WATCH_S)
 
 
 def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any]:
@@ -188,7 +190,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
                 "name": row.name,
                 "from": row.producer,
                 "to": row.consumer,
-                "used_bytes": _counter(after, row.consumer, f"{row.name}_used_bytes"),
+                "used_bytes": ring_used_bytes(after.roles, row.name) if after.roles else None,
                 "capacity_bytes": row.capacity_bytes(limits),
             }
             for row in RINGS
@@ -330,11 +332,7 @@ def _headline(report: dict[str, Any]) -> Text:
     else:
         verb = "runs" if report["alive"] else "ran"
         lines.append(f"{verb} {Release(report['release'], report['python'])}")
-    if report["build"]:
-        other = other_offer(report)
-        offers = f"; this replica offers build {other}" if other else ""
-        lines.append(f"build {report['build']} of the app is active{offers}")
-    lines.extend(_last_release_lines(report))
+    lines.extend(_build_lines(report))
     lines.extend(certificate_lines(report, time.time()))
     lines.extend(token_lines(report))
     if report["unanswered"]:
@@ -378,10 +376,16 @@ def _headline(report: dict[str, Any]) -> Text:
     return Text("\n".join([*lines, *slow_lines(report, report["directory"])]))
 
 
-def _last_release_lines(report: dict[str, Any]) -> list[str]:
-    if not (at_ms := report["counters"].get("logic", {}).get("build_activated_ms")):
-        return []
-    return [time.strftime("last release: %Y-%m-%d %H:%M:%S UTC", time.gmtime(at_ms / 1000))]
+def _build_lines(report: dict[str, Any]) -> list[str]:
+    lines: list[str] = []
+    if report["build"]:
+        other = other_offer(report)
+        offers = f"; this replica offers build {other}" if other else ""
+        lines.append(f"build {report['build']} of the app is active{offers}")
+    if at_ms := report["counters"].get("logic", {}).get("build_activated_ms"):
+        activated = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(at_ms / 1000))
+        lines.append(f"last release: {activated} UTC")
+    return lines
 
 
 def _processes_line(processes: dict[str, Any]) -> str:

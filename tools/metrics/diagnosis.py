@@ -55,7 +55,7 @@ def _slowest_requests(window: Window) -> str:
         return f"{took}: {cause}."
     # Paced work, such as timers, delays many requests, although no single batch is long.
     in_logic = _cause_in(window, LOGIC, delay_ns)
-    if process == JOURNAL and 2 * delay_ns >= longest_ns:
+    if measure_logic(window)[0].is_activity or (process == JOURNAL and 2 * delay_ns >= longest_ns):
         return f"{took}: {cause}; {in_logic}."
     return f"{took}: {in_logic}; {cause}."
 

@@ -9,12 +9,8 @@ NOTICEABLE_NS, SLOW_NS = 10_000_000, 100_000_000
 def format_ns(value: float) -> str:
     """A time with about three digits."""
     for factor, unit in ((1e9, "s"), (1e6, "ms"), (1e3, "µs")):
-        if value >= factor:
-            return (
-                f"{value / factor:.3g} {unit}"
-                if value < 1e3 * factor
-                else f"{value / factor:.0f} {unit}"
-            )
+        if (amount := value / factor) >= 1:
+            return f"{amount:.3g} {unit}" if amount < 100 else f"{amount:.0f} {unit}"
     return f"{value:.0f} ns"
 
 

@@ -26,6 +26,7 @@ from ..replicas.fix_record import COUNTERS as FIX_COUNTERS
 from ..replicas.fix_record import fix_status
 from ..replicas.health import LEADER
 from ..replicas.servers import listening_servers
+from ..replicas.status_file import ring_used_bytes
 from .backlogs import backlog_metrics
 from .handler_times import HandlerNames, busy_ns, handler_counts, time_rows
 from .sample import Reading, take_reading
@@ -75,7 +76,7 @@ HELP = {
         "query_latency_ns": "The same for the app's queries.",
     },
     CONSENSUS: {
-        "commands": "Commands appended to the log.",
+        "commands": "Commands appended to the log, including the openings of sessions.",
         "refused": "Commands refused because this replica is not the leader or lacks disk space or memory.",
         "entries": "Entries appended to the log.",
         "commit_index": "Index of the last entry that is durable on a quorum.",
@@ -399,7 +400,7 @@ def _rings(reading: Reading) -> "Iterator[Metric]":
     used = GaugeMetricFamily("leftfold_ring_used_bytes", RING_HELP["used_bytes"], labels=["ring"])
     size = GaugeMetricFamily("leftfold_ring_size_bytes", "Size of the ring.", labels=["ring"])
     for ring in RINGS:
-        used.add_metric([ring.name], reading.counter(ring.consumer, f"{ring.name}_used_bytes"))
+        used.add_metric([ring.name], ring_used_bytes(reading.roles, ring.name))
         size.add_metric([ring.name], ring.capacity_bytes(limits))
     yield used
     yield size

@@ -18,7 +18,7 @@ from ...runtime.replica.cpu_time import core_wait_ns
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot, Snapshot
-from ..replicas.status_file import FINAL_STATES, is_leftfold, read_counters
+from ..replicas.status_file import FINAL_STATES, is_leftfold, read_counters, ring_used_bytes
 
 PERCENTS = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p999", 99.9))
 EMPTY_HISTOGRAM = HistogramSnapshot(0, 0, 0, ())
@@ -173,7 +173,7 @@ class Window:
         return max(0, spent - before) / (self.after.at_ns - self.before.at_ns) * 100
 
     def awake_percent(self, process: str) -> float | None:
-        """The percentage of time that the process ran, or waited for the disk or a core."""
+        """The percentage of time that the process was not asleep. It includes waits for the disk."""
         if not self.seconds:
             return None
         # Only finished periods are recorded. Sleeps are short while awake periods may be long, so
@@ -227,7 +227,7 @@ def report_of(window: Window) -> dict[str, Any]:
                 "name": row.name,
                 "from": row.producer,
                 "to": row.consumer,
-                "used_bytes": after.counter(row.consumer, f"{row.name}_used_bytes"),
+                "used_bytes": ring_used_bytes(after.roles, row.name),
                 "capacity_bytes": row.capacity_bytes(limits),
                 "fill_bytes": _times(window, row.consumer, f"{row.name}_fill_bytes"),
                 "batch_bytes": _times(window, row.consumer, f"{row.name}_batch_bytes"),

@@ -19,6 +19,7 @@ from ...shm import HistogramSnapshot
 from ..replicas.backlog_lines import effect_lines
 from ..replicas.event_text import quarantine_lines
 from ..replicas.health import lag_line, memory_line, overload_line
+from ..replicas.status_file import ring_used_bytes
 from .diagnosis import UNSEEN, diagnosis, longest_request_ns
 from .durations import format_ns, highlighted, style_of
 from .handler_times import measure_logic
@@ -53,7 +54,8 @@ def headline(window: Window) -> Text:
         lines.append(str(status["error"]))
     lines.extend(failure_lines(status.get("failures")))
     lines.extend(job_lines(status.get("jobs")))
-    lines.extend(effect_lines(status.get("backlogs"), time.time()))
+    if after.alive:
+        lines.extend(effect_lines(status.get("backlogs"), time.time()))
     lines.extend(quarantine_lines(status.get("quarantined")))
     rates = [f"{window.rate(process, name):,.0f} {label}/s" for label, process, name in RATES]
     if window.seconds:
@@ -130,7 +132,7 @@ def rings_table(window: Window, *, wide: bool = True) -> Table:
         if not window.after.histogram(row.consumer, f"{row.name}_fill_bytes").count:
             continue
         capacity = row.capacity_bytes(limits)
-        used = window.after.counter(row.consumer, f"{row.name}_used_bytes")
+        used = ring_used_bytes(window.after.roles, row.name)
         table.add_row(
             row.name,
             *([f"{row.producer} → {row.consumer}"] if wide else []),

@@ -23,6 +23,13 @@ class Sample:
     roles: dict[str, Snapshot]
 
 
+def ring_used_bytes(roles: dict[str, Snapshot], ring: str) -> int:
+    """How full a ring is. If both of its ends say so, consensus is the one that does not stall."""
+    name = f"{ring}_used_bytes"
+    figures = {role: each.counters[name] for role, each in roles.items() if name in each.counters}
+    return figures.get("consensus", max(figures.values(), default=0))
+
+
 def read_counters(directory: Path) -> dict[str, Snapshot]:
     """The metrics of a replica, by process; empty if no process has written any yet."""
     try:

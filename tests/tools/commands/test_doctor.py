@@ -61,6 +61,16 @@ def test_a_directory_in_memory_is_warned_about() -> None:
     assert "power cut" in str(fsync.remedy)
 
 
+def test_a_quota_of_one_core_is_warned_about(tmp_path, monkeypatch) -> None:
+    (tmp_path / "cpu.max").write_text("50000 100000")
+    monkeypatch.setattr(doctor_module, "CGROUPS", tmp_path)
+    monkeypatch.setattr(doctor_module, "own_membership", lambda: "0::/")
+
+    finding = doctor_module._cores()
+
+    assert (finding.ok, finding.found) == (False, "1 available")
+
+
 def test_scarce_memory_is_warned_about(monkeypatch: pytest.MonkeyPatch) -> None:
     """The requirement follows from the limits: with larger rings, the same machine is too small."""
     huge = attrs.evolve(doctor_module.TransportLimits(), egress_bytes=1 << 60)
