@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from delayed import DELAY_S, Cart
+from processes.command import leftfold
 from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, Client
@@ -139,8 +140,10 @@ def test_each_slow_call_is_counted_once_and_leaves_one_line(running, capsys):
 
     call(["status", str(running.directory), "--json"])
     assert {*slow} <= {each.get("method") for each in json.loads(capsys.readouterr().out)["slow"]}
-    assert call(["log", "stat", str(running.directory)]) == 0
-    assert "guarded" in capsys.readouterr().out, "it was sent for a caller"
+    # In this process, loading the log's build would unload the other tests' apps.
+    counted = leftfold("log", "stat", running.directory)
+    assert counted.returncode == 0, counted.stderr
+    assert "guarded" in counted.stdout, "it was sent for a caller"
 
 
 def test_the_line_of_a_query_names_its_scan_and_its_large_reply(running):
