@@ -77,8 +77,6 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 INT64_MAX = (1 << 63) - 1
 EMPTY_HASH = blake2b(digest_size=16)
-VARIANTS = dict(zip("0123456789abcdef", 4 * "89ab", strict=True))
-"""What a hexadecimal digit becomes where a UUID names its variant."""
 WRONG_TIME = "a timer's time is an integer of nanoseconds, 0 or more"
 
 
@@ -830,9 +828,6 @@ def effect_key(state: State, origin: object) -> str:
     """A key for an effect with this origin that no pending effect uses. It is a UUID, since some
     services accept no other idempotency keys."""
     while True:
-        # The text of a version 4 UUID with these bytes, in a third of the time that `UUID` takes.
-        text = hash_of(origin).hex()
-        variant = VARIANTS[text[16]]
-        origin = key = f"{text[:8]}-{text[8:12]}-4{text[13:16]}-{variant}{text[17:20]}-{text[20:]}"
+        origin = key = _native.uuid4_text(hash_of(origin))
         if key not in state.timers.effects.by_key:
             return key

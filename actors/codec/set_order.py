@@ -9,7 +9,6 @@ code in the process, are not affected.
 import builtins
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from datetime import date, datetime, timedelta
 from enum import Enum
 from functools import cache
@@ -22,6 +21,7 @@ from ..table import Table
 from .records import field_names, is_record
 
 SELF_ORDERED = frozenset((int, str, bytes, date, timedelta, UUID))
+_iterate_unsorted = set[Any].__iter__
 
 
 def holds_sets(classes: Iterable[type], *, in_aliases: bool = True) -> bool:
@@ -47,9 +47,10 @@ def install() -> None:
 
 def in_order(members: list[Any]) -> list[Any]:
     """Sorted. Members that no field could hold have no order, and stay as they are."""
-    with suppress(TypeError):
+    try:
         return strictly_in_order(members)
-    return members
+    except TypeError:
+        return members
 
 
 def strictly_in_order(members: list[Any]) -> list[Any]:
@@ -107,12 +108,12 @@ def convert_sorted(convert: Callable[[Any], Any], value: Any) -> Any:
 
 def iterate(self: set[Any]) -> Iterator[Any]:
     """`__iter__` for the sets that are sorted in any mode."""
-    return iter(in_order(list(set[Any].__iter__(self))))
+    return iter(in_order(list(_iterate_unsorted(self))))
 
 
 def least(members: set[Any]) -> Any:
     """The first in sorted order of a set that is not empty."""
-    listed = [*set[Any].__iter__(members)]
+    listed = [*_iterate_unsorted(members)]
     kinds = set(map(type, listed))
     return min(listed) if len(kinds) == 1 and kinds <= SELF_ORDERED else in_order(listed)[0]
 

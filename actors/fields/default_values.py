@@ -15,6 +15,7 @@ from collections import Counter, OrderedDict, deque
 from collections.abc import Callable
 from copy import deepcopy
 from decimal import Decimal
+from functools import partial
 from types import NoneType
 from typing import Any, cast
 
@@ -42,20 +43,20 @@ class DefaultValue:
     def __call__(self) -> object:
         if not RUNNING_ENTRY.rules.defaults_copied:
             return self._shared
-        return self._copy(self.original)
+        return self._copy()
 
 
-def _copier(value: Any) -> Callable[[Any], object]:
+def _copier(value: Any) -> Callable[[], object]:
     """The fastest function that does for this value what `deepcopy` does."""
     cls = value.__class__
     if _is_flat(value):
-        return cls.copy
+        return value.copy
     if not _is_tree(value, {}):
-        return deepcopy
+        return partial(deepcopy, value)
     has_own_state = hasattr(cls, "__setstate__") or cls.__getstate__ is not object.__getstate__
     if is_record(cls) and not has_own_state and _is_flat(value.__getstate__()):
-        return _copy_flat_record
-    return _copy_tree
+        return partial(_new_record, cls, value.__getstate__())
+    return partial(_copy_tree, value)
 
 
 def _is_flat(value: Any) -> bool:
@@ -67,10 +68,10 @@ def _is_flat(value: Any) -> bool:
     return value.__class__ is list and all(item.__class__ in ATOMS for item in value)
 
 
-def _copy_flat_record(record: Any) -> object:
-    copy: Any = object.__new__(record.__class__)
-    copy.__dict__.update(record.__getstate__())
-    return copy
+def _new_record(cls: type[object], fields: dict[str, object]) -> object:
+    record = object.__new__(cls)
+    record.__dict__.update(fields)
+    return record
 
 
 def _is_tree(value: Any, seen: dict[int, object]) -> bool:

@@ -69,9 +69,9 @@ timer_calls.c      sets, cancels and fires timers
                    repeats `set_timer` and `cancel_timer` in actors/context.py, and due_timers.py
                    test_context_shortcuts.py
 lifetime_calls.c   deletes an actor, and creates every one
-                   repeats `delete` in transaction_context.py
+                   repeats `delete` in transaction_context.py, `refusal_for` in answers.py
                    test_context_shortcuts.py
-first_uuid.c       the first UUID of a command, without a generator
+first_uuid.c       the first UUID of a command, without a generator; and an effect's key as text
                    repeats `uuid` in actors/context.py
                    test_context_shortcuts.py
 effect_calls.c     starts, leases and finishes an effect that goes well

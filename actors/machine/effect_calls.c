@@ -14,10 +14,11 @@ enum { BODY_BYTES = 4096, ENVELOPE_BYTES = 256, PENDING_BYTES = BODY_BYTES + ENV
 /* The fields of a `PendingEffect`, and then the other names that this file uses. */
 enum { KEY, MESSAGE_ID, VERSION, BODY, STARTED_NS, GIVE_UP_NS, PHASE, ATTEMPTS, LAST_ERROR, OUTCOME, PENDING_FIELDS,
        IS_ALONE = PENDING_FIELDS, VALUE, KEY_OF_EFFECT, NOTE_ACTOR, END_RESULT, ADD, REMOVE, GIVEN_UP,
-       FORGET_GIVEN_UP, NAMES };
+       FORGET_GIVEN_UP, REMOVE_READY, NAMES };
 static const char *strings[NAMES] = {"key", "message_id", "version", "body", "started_ns", "give_up_ns", "phase",
                                      "attempts", "last_error", "outcome", "is_alone", "value", "_key_of_effect",
-                                     "note_actor", "end_result", "add", "remove", "given_up", "forget_given_up"};
+                                     "note_actor", "end_result", "add", "remove", "given_up", "forget_given_up",
+                                     "remove_ready"};
 static PyObject *names[NAMES];
 
 /* One class of effects, as one actor type starts it. */
@@ -229,16 +230,23 @@ static int is_up_to_date(const struct step *step)
     return (Py_ssize_t)length == Py_SIZE(stored) && memcmp(body, PyBytes_AsString(stored), length) == 0;
 }
 
+static int index_lease(const struct step *step)
+{
+    PyObject *index = step->transaction->effects.index, *pending = step->new_pending;
+    if (natural_number(field_of(pending, ATTEMPTS)) == 1)
+        return has_succeeded(PyObject_CallMethodObjArgs(index, names[REMOVE_READY], pending, NULL));
+    return has_succeeded(PyObject_CallMethodObjArgs(index, names[ADD], of_timer(step, TIMER_ID), pending, NULL));
+}
+
 /* `Effects._keep` */
 static int keep_effect(const struct step *step, int64_t deadline_ns, const uint8_t *body, size_t length)
 {
-    PyObject *id = of_timer(step, TIMER_ID), *index = step->transaction->effects.index;
+    PyObject *id = of_timer(step, TIMER_ID);
     PyObject *new_values[] = {Py_NewRef(id), PyLong_FromLongLong(deadline_ns),
                               Py_NewRef(of_timer(step, TIMER_ACTOR_TYPE)), Py_NewRef(of_timer(step, TIMER_KEY)),
                               PyLong_FromLong(EFFECT), bytes_from(body, length), Py_NewRef(timers_of(step)->no_cause)};
     PyObject *new_timer = make_output(&step->transaction->timers.timer, new_values);
-    int done = new_timer && put_timer(timers_of(step), new_timer) &&
-               has_succeeded(PyObject_CallMethodObjArgs(index, names[ADD], id, step->new_pending, NULL));
+    int done = new_timer && put_timer(timers_of(step), new_timer) && index_lease(step);
     Py_XDECREF(new_timer);
     return done;
 }

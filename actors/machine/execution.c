@@ -457,9 +457,9 @@ static int run_creation(struct command_loop *self, const struct execution *execu
     /* Python hides the fields without a default from the guard. */
     if (target->guard == ALLOWS_LISTED_BY_ACTOR && target->route->actors->is_created_explicitly)
         return run_slowly(self, execution);
-    static PyObject *name;
-    name = name ? name : PyUnicode_InternFromString("refusal_for");
-    PyObject *new_refusal = name ? PyObject_CallMethodObjArgs(self->answers, name, target->actor, self->context_key, NULL) : NULL;
+    if (!target->is_function && can_surely_create((struct transaction *)self->transaction, target->route->actors, self->context_key))
+        return run_guarded(self, execution, target, NULL);
+    PyObject *new_refusal = PyObject_CallMethod(self->answers, "refusal_for", "OO", target->actor, self->context_key);
     if (!new_refusal)
         return 0;
     int may_be_created = new_refusal == Py_None;

@@ -3,6 +3,8 @@
  * Most commands that use `context.rng` only draw one UUID, and nearly all of its cost is the seeding of the Mersenne
  * Twister. That is one long chain of dependent multiplications, so the CPU can work on those of the next ordinals in the
  * same time. Their results are kept for the commands that follow. A test compares this file with `random`.
+ *
+ * It also writes the text of a UUID, which each effect needs for its key.
  */
 #include "transaction.h"
 
@@ -101,4 +103,21 @@ PyObject *first_uuid(PyObject *module, PyObject *const *arguments, Py_ssize_t co
     for (int at = 0; at < DIGITS; at++)
         text[DIGITS - 1 - at] = "0123456789abcdef"[words[at / 8] >> at % 8 * 4 & 15];
     return PyLong_FromString(text, NULL, 16);
+}
+
+PyObject *uuid4_text(PyObject *Py_UNUSED(module), PyObject *given)
+{
+    uint8_t bytes[16];
+    if (!PyBytes_Check(given) || Py_SIZE(given) != sizeof bytes)
+        return PyErr_Format(PyExc_TypeError, "it takes 16 bytes");
+    memcpy(bytes, PyBytes_AsString(given), sizeof bytes);
+    bytes[6] = (bytes[6] & 0x0f) | 0x40; /* the version */
+    bytes[8] = (bytes[8] & 0x3f) | 0x80; /* the variant */
+    char text[] = "00000000-0000-0000-0000-000000000000", *next = text;
+    for (size_t at = 0; at < sizeof bytes; at++) {
+        next += *next == '-';
+        *next++ = "0123456789abcdef"[bytes[at] >> 4];
+        *next++ = "0123456789abcdef"[bytes[at] & 15];
+    }
+    return PyUnicode_FromString(text);
 }

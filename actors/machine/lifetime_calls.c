@@ -6,6 +6,7 @@
 #include "plain.h"
 #include "tracked.h"
 
+enum { UUID_BYTES = 16 };
 enum { ACTOR, CALLER, CHECK_CREATION, NOTE_CREATION, NAMES };
 static PyObject *names[NAMES];
 
@@ -79,6 +80,28 @@ static int may_be_malformed(const struct actors *actors, PyObject *key)
     PyObject *new_tuple = decode_tuple_key(actors, key);
     Py_XDECREF(new_tuple);
     return !new_tuple;
+}
+
+static int is_ascii(PyObject *key)
+{
+    const uint8_t *bytes = (uint8_t *)PyBytes_AsString(key);
+    for (Py_ssize_t at = 0; at < Py_SIZE(key); at++)
+        if (bytes[at] >= 0x80)
+            return 0;
+    return 1;
+}
+
+int can_surely_create(const struct transaction *self, const struct actors *actors, PyObject *key)
+{
+    if (count_actors(self) >= self->lifetimes.actors_max || PyDict_Size(self->quarantined) || Py_SIZE(key) > self->key_bytes_max)
+        return 0;
+    if (actors->has_text_keys)
+        return !may_be_malformed(actors, key);
+    if (actors->key_type == &PyUnicode_Type)
+        return is_ascii(key);
+    if (actors->key_type == &PyLong_Type)
+        return Py_SIZE(key) == sizeof(int64_t);
+    return actors->key_type == &PyBytes_Type || Py_SIZE(key) == UUID_BYTES;
 }
 
 int create_actor(struct transaction *self, const struct actors *actors, PyObject *key)

@@ -288,6 +288,8 @@ PyObject *set_witnessed(PyObject *self, PyObject *is_witnessed);
 
 int read_lifetime_calls(struct lifetime_calls *self, PyObject *described, PyTypeObject *context_type);
 int create_actor(struct transaction *self, const struct actors *actors, PyObject *key);
+/* Whether `refusal_for` in answers.py would neither refuse nor warn of a new actor with this key. It may say no to any. */
+int can_surely_create(const struct transaction *self, const struct actors *actors, PyObject *key);
 PyObject *create_from_python(PyObject *module, PyObject *arguments);
 PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
 
@@ -299,6 +301,7 @@ PyObject *mark_changes(PyObject *self, PyObject *marks);
 int add_build_change(PyObject *module);
 
 /* first_uuid.c */
+PyObject *uuid4_text(PyObject *module, PyObject *bytes);
 PyObject *first_uuid(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
 
 /* context_calls.c */

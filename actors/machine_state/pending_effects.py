@@ -121,7 +121,7 @@ class EffectIndex:
         if effect.attempts > 1:
             self.retried[effect.key] = None
         if effect.phase is not READY:
-            self._remove_ready(effect)
+            self.remove_ready(effect)
         elif effect.key not in self._hosts:
             host = self._hosts[effect.key] = host_of(effect)
             hosts = self.ready.setdefault(effect.message_id, {})
@@ -135,13 +135,14 @@ class EffectIndex:
         if self.retried:
             self.retried.pop(effect.key, None)
         self._remove_from_class(effect)
-        self._remove_ready(effect)
+        self.remove_ready(effect)
 
     def _remove_from_class(self, effect: PendingEffect) -> None:
         if keys := self.by_class.get(effect.message_id):
             keys.pop(effect.key, None)
 
-    def _remove_ready(self, effect: PendingEffect) -> None:
+    def remove_ready(self, effect: PendingEffect) -> None:
+        """Record that it no longer waits for a worker, which is all that a first lease changes."""
         if (host := self._hosts.pop(effect.key, None)) is not None:
             hosts = self.ready[effect.message_id]
             keys = hosts.pop(host)

@@ -24,17 +24,24 @@ NEWEST = 12
 """This release knows the versions from FIRST to NEWEST."""
 
 
-@frozen
 class Rule:
     """A property of `Rules` that is true from one cluster version on."""
 
-    since: int
+    def __init__(self, since: int) -> None:
+        self.since = since
+
+    def __set_name__(self, _: type, name: str) -> None:
+        self._name = name
 
     def __get__(self, rules: "Rules | None", _: type) -> bool:
-        return rules is None or rules.version >= self.since
+        if rules is None:
+            return True
+        # Hot paths read rules, so the instance keeps the answer, as for a `cached_property`.
+        applies = vars(rules)[self._name] = rules.version >= self.since
+        return applies
 
 
-@frozen
+@frozen(slots=False)
 class Rules:
     """The behavior of one cluster version."""
 

@@ -5,7 +5,7 @@ does not know. It may name an actor that has not changed, but never leaves one o
 """
 
 from collections import deque
-from itertools import takewhile
+from itertools import starmap, takewhile
 
 from attrs import define, field, frozen
 
@@ -86,7 +86,7 @@ class ChangeLog:
             self._batches.clear()
         elif changed:
             is_small = len(changed) <= REPORTED_MAX
-            actors = frozenset(actor_hash(*actor) for actor in changed) if is_small else None
+            actors = frozenset(starmap(actor_hash, changed)) if is_small else None
             self._batches.append(Batch(index, actors, frozenset(id for id, _ in changed), entries))
             if len(self._batches) > BATCHES_MAX:
                 self._known_after = self._batches.popleft().last_index
@@ -126,7 +126,7 @@ def _bounded(entries: Entries) -> Entries:
     bounded: Entries = dict.fromkeys(entries)
     room_bytes = ENTRIES_BYTES_MAX
     for number, changed in entries.items():
-        size_bytes = sum(len(entry) + ENTRY_OVERHEAD_BYTES for entry in changed or ())
+        size_bytes = sum(map(len, changed)) + ENTRY_OVERHEAD_BYTES * len(changed) if changed else 0
         if size_bytes <= room_bytes:
             bounded[number] = changed
             room_bytes -= size_bytes

@@ -24,7 +24,7 @@ class Record:
     position: tuple[int, int]
     caller: str
     message_id: int
-    count: int = 0
+    count: int
 
 
 @define(eq=False)
@@ -40,9 +40,10 @@ class CreationLog:
 
     def add(self, position: tuple[int, int], caller: str, message_id: int) -> None:
         """Count an actor that the running command has created."""
-        if not self._records or self._records[-1].position != position:
-            self._records.append(Record(position, caller, message_id))
-        self._records[-1].count += 1
+        if self._records and self._records[-1].position == position:
+            self._records[-1].count += 1
+        else:
+            self._records.append(Record(position, caller, message_id, 1))
 
     def undo(self) -> None:
         """Roll back the last `add`."""

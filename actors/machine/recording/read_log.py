@@ -9,7 +9,7 @@ from functools import cache
 from typing import Any
 from zlib import crc32
 
-from attrs import define
+from attrs import define, field
 
 from ... import _native
 from ...codec.integers import encode_64_bits
@@ -41,6 +41,8 @@ class ReadLog:
     change_log: ChangeLog
     indexes: dict[int, dict[str, _native.Index]]
     actor_types: Collection[int]
+    _numbers: dict[_native.Index, int] = field(factory=dict[_native.Index, int], init=False)
+    """Those of the indexes that the change log already follows."""
 
     def types(self) -> set[int]:
         """Return the types of all that was read."""
@@ -58,7 +60,10 @@ class ReadLog:
     def follow(self, read: ReadRange) -> IndexRange:
         """Have the changes of a range's index recorded from now on."""
         actor_type, name, start, end = read
-        return self.change_log.follow(actor_type, name, self.indexes[actor_type][name]), start, end
+        index = self.indexes[actor_type][name]
+        if index not in self._numbers:
+            self._numbers[index] = self.change_log.follow(actor_type, name, index)
+        return self._numbers[index], start, end
 
     def describe(self, context: Context) -> dict[str, Any]:
         """A `struct live_calls`."""

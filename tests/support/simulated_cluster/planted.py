@@ -112,7 +112,7 @@ def effect_keys_depend_on_the_job():
 
 def timers_forget_their_causes():
     """A timer that a migration has replaced gives its effects new keys."""
-    return mock.patch.object(Rules, "timer_causes_kept", False)
+    return mock.patch.object(Rules, "timer_causes_kept", property(lambda _: False))
 
 
 def timers_inherit_no_causes():

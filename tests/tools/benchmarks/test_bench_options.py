@@ -11,10 +11,7 @@ from leftfold.runtime.client.codec import Codec
 from leftfold.tools.benchmarks import options
 
 CALLS_MAX = {
-    "a new actor": 2,
-    "a new actor, allow=function": 2,
-    "a new actor with mutable defaults": 20,
-    "a new actor without defaults": 2,
+    "a new actor with mutable defaults": 15,
     "a new actor through at()": 10,
     "exists": 1,
     "an idempotency key": 18,
