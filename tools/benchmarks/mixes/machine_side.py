@@ -22,7 +22,15 @@ from ....actors.message import message_version
 from ....actors.post import EncodedCommand, by_name
 from ....actors.protocol.build_record import BuildRecord
 from ....actors.protocol.rules import NEWEST
-from ....actors.protocol.slot_layout import REPLY, EntryKind, SlotType, Status, pack_command, padded
+from ....actors.protocol.slot_layout import (
+    HANDLER_WORDS,
+    REPLY,
+    EntryKind,
+    SlotType,
+    Status,
+    pack_command,
+    padded,
+)
 from ....actors.schema.routes import encode_body, reply_types
 from ....actors.system_messages.operator_requests import AskAs, QueryAs
 from ....actors.system_messages.system_requests import (
@@ -34,6 +42,7 @@ from ....actors.system_messages.system_requests import (
 from ....actors.system_messages.web_requests import ReadChanges, Tracked, TrackQuery
 from ....actors.testing import slots_of
 from ....runtime.logic.query_guard import QueryGuard
+from ....runtime.metrics.definitions import HANDLERS_MAX
 from .side import DAY, START, Call, Partners, Side
 
 COLLECTION_BYTES = 1 << 20
@@ -50,7 +59,7 @@ class MachineSide(Side):
 
     def __init__(self, name: str) -> None:
         super().__init__(import_module(f"{__package__}.{name}"))
-        self._machine = Machine(self.app.app, None, 1, figures=_words(4096))
+        self._machine = Machine(self.app.app, None, 1, figures=_words(HANDLERS_MAX * HANDLER_WORDS))
         running = SimpleNamespace(words=_words(32), query=memoryview(bytearray(1 << 20)))
         self._guard = QueryGuard(cast(Any, running))
         self._time_ns = int(START.timestamp()) * SECOND_NS
