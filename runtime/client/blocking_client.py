@@ -117,7 +117,7 @@ class BlockingClient(ClusterClient):
         except BaseException:
             self._since_draw = None
             self._drop()
-            self._lookout.recall()
+            self._lookout.end_scouts()
             self._stop_recording()
             raise
         return self
@@ -154,7 +154,7 @@ class BlockingClient(ClusterClient):
             if self._may_close_session:
                 self._close_session()
             self._drop()
-        self._lookout.recall()
+        self._lookout.end_scouts()
         if self.session.dead is None:
             self.session.expire(ClientClosed("the client was closed"))
 
@@ -483,7 +483,7 @@ class BlockingClient(ClusterClient):
     def _leave_parent(self) -> None:
         self._turns = Turns()  # A thread of the parent may hold the inherited lock.
         self._drop()
-        self._lookout.recall()
+        self._lookout.end_scouts()
         self._waiting.clear()
         self._closing = False
         super()._leave_parent()

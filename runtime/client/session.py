@@ -185,7 +185,7 @@ class Session(ThrottledPipeline):
             self.last_request = self.answered = reply.last_request
             self._start_serving(Trigger.OPENED)
         else:
-            self._recall(self.resumption, reply.last_request)
+            self._fetch_replies(self.resumption, reply.last_request)
 
     def _start_serving(self, trigger: Trigger) -> None:
         self._advance(trigger)
@@ -297,7 +297,7 @@ class Session(ThrottledPipeline):
 
     # Resuming
 
-    def _recall(self, resumption: Resumption, last: int) -> None:
+    def _fetch_replies(self, resumption: Resumption, last: int) -> None:
         self._renumber([])  # An interrupted attempt may have left its requests.
         resumption.opened(last)
         self.last_request, self.answered = last, max(0, last - self.window)
@@ -306,7 +306,7 @@ class Session(ThrottledPipeline):
         self._continue_resuming()
 
     def _continue_resuming(self) -> None:
-        """After the answers to the recall, send the fence. After those to the fence, open the
+        """After the answers to the fetch, send the fence. After those to the fence, open the
         session."""
         if self.resumption is None or self.state is not State.RESUMING or self._commands:
             return
@@ -321,11 +321,11 @@ class Session(ThrottledPipeline):
         requests: dict[int, Request] = {}
         for number in numbers:
             body, version = self.resumption.content(number, self.window)
-            requests[number] = own_request(number, self._recalled, body, version)
+            requests[number] = own_request(number, self._take_own_reply, body, version)
         self._commands.update(requests)  # All at once, so that no interrupt leaves half a fence.
         self._unsent.extend(requests)
 
-    def _recalled(
+    def _take_own_reply(
         self, reply: frames.Reply | frames.Answer | None, error: Exception | None
     ) -> None:
         if isinstance(reply, frames.Reply) and self.resumption is not None:

@@ -7,7 +7,7 @@ any other request:
    exists, and SESSION_EXPIRED that it is gone, which is an error. OPEN alone would silently create a
    new one.
 2. Open: the answer says which request was applied last.
-3. Recall: the last requests, up to the window, are sent again, with any content. They were applied,
+3. Fetch: the last requests, up to the window, are sent again, with any content. They were applied,
    so the cluster returns the replies that it kept. `resolve` answers from these.
 4. Fence: as many new requests as the window holds, which no actor takes. What the earlier process
    had sent may still be in a socket, in a ring, or in the log of a deposed leader, and it has one
@@ -16,7 +16,7 @@ any other request:
    requests were applied, and the numbers after it are free.
 
 A process that resumed the session may have been killed too. Its fence is then part of what is
-recalled, and is recognized by the same answers. That fence has pushed the earlier replies out of
+fetched, and is recognized by the same answers. That fence has pushed the earlier replies out of
 the session, so its first and its last request carry a memo of them, which the cluster keeps as
 their reply.
 
@@ -74,7 +74,7 @@ class Resumption:
         return number
 
     def take(self, reply: frames.Reply) -> None:
-        """The answer to a recall or to a fence."""
+        """The answer to a fetch or to a fence."""
         number = reply.request
         self.fenced = max(self.fenced, number)
         if reply.status in FENCED:
@@ -88,7 +88,7 @@ class Resumption:
             self._replies[number] = reply
 
     def content(self, number: int, window: int) -> tuple[bytes, int]:
-        """The body and version of a recall or a fence. Of the two that carry the memo, the first
+        """The body and version of a fetch or a fence. Of the two that carry the memo, the first
         takes effect in the step that drops the replies, and the last if the earlier process has
         taken the first one's number."""
         if number not in (self.last + 1, self.last + window):

@@ -24,7 +24,7 @@ class State(Enum):
     REOPENING = auto()
     """It does, and OPEN asks for its last request."""
     RESUMING = auto()
-    """The earlier process's requests are being recalled and fenced."""
+    """The earlier process's replies are being fetched, and its numbers fenced."""
     OPEN = auto()
     """Commands may be sent."""
     QUIET = auto()

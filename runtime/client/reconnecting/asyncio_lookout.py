@@ -120,7 +120,7 @@ class Watcher:
 
     def close(self, lookout: Lookout) -> None:
         """End all scouts."""
-        lookout.recall()
+        lookout.end_scouts()
         for task in self._tasks:
             task.cancel()
 

@@ -144,7 +144,7 @@ class Lookout:
         """There is a new connection, to the current address."""
         assert self.addresses.current is not None
         if welcome.cluster_id != self.addresses.cluster_id:
-            self.recall()
+            self.end_scouts()
         self.addresses.greeted(self.addresses.current, welcome)
         self._replica_id, self.roster, self._orphaned_s = welcome.replica_id, None, inf
         self.liveness.doubt_s, self.liveness.vouched_s = inf, -inf
@@ -187,19 +187,19 @@ class Lookout:
     def depart(self, departure: Departure, now_s: float) -> None:
         """The connection has ended, or could not be made."""
         self.roster, self.is_scouting = None, False
-        self._recall_second()
+        self._end_second()
         depart(self.addresses, departure, now_s)
         if isinstance(departure, TryNext):
             self._send_scouts(self.addresses.spare, now_s)
 
-    def recall(self) -> None:
+    def end_scouts(self) -> None:
         """End all scouts."""
         for scout in self._scouts.values():
             scout.end()
         self._scouts = {}
-        self._recall_second()
+        self._end_second()
 
-    def _recall_second(self) -> None:
+    def _end_second(self) -> None:
         if self._second is not None:
             self._second.end()
             self._second = None
@@ -207,7 +207,7 @@ class Lookout:
     def _is_dropped(self, now_s: float) -> bool:
         """Whether the address greets a second connection, while this one stays silent."""
         if not self.liveness.is_suspect(now_s):
-            self._recall_second()
+            self._end_second()
             return False
         if self._second is None:
             assert self.addresses.current is not None
