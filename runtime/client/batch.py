@@ -18,7 +18,7 @@ from ...actors.errors import Rejected
 from ...actors.fields.text_keys import Key
 from ...actors.message import Command
 from . import tracing
-from .errors import ClientError, SessionExpired, overloaded
+from .errors import ClientError, Overloaded, SessionExpired, overloaded
 from .request import Request
 from .session import Session
 from .session_renewal import IN_DOUBT
@@ -67,6 +67,8 @@ class Batch:
     """The session's `gaps` when they were last looked at."""
     _has_gap: bool = field(default=False, init=False)
     """A command of this call has expired with the session, and no later one may overtake it."""
+    _is_given_up: bool = field(default=False, init=False)
+    """A command of this list has failed with Overloaded, so the rest of its input does too."""
 
     @contextmanager
     def traced(self) -> Generator[None]:
@@ -99,7 +101,7 @@ class Batch:
 
     @property
     def _is_too_late(self) -> bool:
-        return self.deadline_s <= self.session.missed_deadline_s
+        return self._is_given_up or self.deadline_s <= self.session.missed_deadline_s
 
     def add(self, pairs: Iterable[Item[Any]], count: int) -> list[Request]:
         """Submit up to `count` commands. One that cannot be encoded has the error as its outcome.
@@ -149,6 +151,8 @@ class Batch:
             self._taking = request, len(outcomes)
             try:
                 outcome = request.outcome() if request.is_ready else self.outcome(request)
+            except Overloaded as error:
+                outcome, self._is_given_up = error, self.deadline_s < inf
             except (Rejected, ClientError) as error:
                 outcome = error
             except Exception as error:

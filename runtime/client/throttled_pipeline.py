@@ -19,7 +19,7 @@ from .errors import overloaded
 from .pipeline import Pipeline, filler
 from .refusals import OVERLOADED, why
 from .request import Request
-from .throttle import PACE_S, Throttle
+from .throttle import PACE_S, UNLIMITED, Throttle
 
 EXCESS_FACTOR = 4
 """Requests beyond this many times the limit are recalled. The leader keeps a session's order, so a
@@ -51,6 +51,8 @@ class ThrottledPipeline(Pipeline):
     def disconnected(self) -> None:
         """The connection is lost. The next replica may be of an older release."""
         self._may_recall = False
+        if not self.throttle.is_active:  # An interrupt may have cut the last `pace` short.
+            self.limit = UNLIMITED
         super().disconnected()
 
     def forget_query(self, number: int) -> None:
@@ -99,12 +101,20 @@ class ThrottledPipeline(Pipeline):
     def _fail_late_commands(self, now_s: float) -> None:
         cutoff_s = self._cutoff_s(now_s, self._commands, self._backlog)
         cutoff_s = max(cutoff_s, self.missed_deadline_s)
-        late = self._late_numbered(cutoff_s)
-        for request in late + self._late_in(self._backlog, 0 if late else self.room, cutoff_s):
-            self.missed_deadline_s = max(self.missed_deadline_s, request.deadline_s)
-            if request.number:  # First, so that no interrupt lets a failed command be sent.
-                self._commands[request.number] = filler(request.number)
+        numbered = self._late_numbered(cutoff_s)
+        late = numbered + self._late_in(self._backlog, 0 if numbered else self.room, cutoff_s)
+        if not late:
+            return
+        missed_s = max(self.missed_deadline_s, *(request.deadline_s for request in late))
+        self.missed_deadline_s = missed_s
+        for request in numbered:
+            # First, so that no interrupt lets a failed command be sent.
+            self._commands[request.number] = filler(request.number)
             request.settle(None, overloaded(is_query=False))
+        # The whole backlog, since any part of it may find room before the next `pace`.
+        for request in self._backlog.copy():
+            if request.deadline_s <= missed_s and not (request.number or request.settled):
+                request.settle(None, overloaded(is_query=False))
 
     def _late_numbered(self, cutoff_s: float) -> list[Request]:
         """The late commands that are held back, in order. Those of one `ask_many` share a deadline,

@@ -1,10 +1,14 @@
 """What a session may give up after a recall, and what that leaves behind. No sockets."""
 
 from leftfold import Overloaded
+from leftfold.actors.ledger import Deposit
 from leftfold.actors.protocol.slot_layout import SlotType
+from leftfold.runtime.client.batch import Batch
+from leftfold.runtime.client.errors import overloaded
 from leftfold.runtime.client.refusals import OVERLOADED
 from leftfold.runtime.client.request import Request
 from leftfold.runtime.client.session import Session
+from leftfold.runtime.client.throttle import QUIET_S
 from leftfold.runtime.protocol import client_frames as frames
 
 WELCOME = frames.Welcome(1, bytes(16), 65536, 16, 1)
@@ -47,3 +51,39 @@ def test_a_session_can_be_closed_as_soon_as_its_commands_are_given_up():
     client.refuse(2)
     assert client.errors == [Overloaded, Overloaded]
     assert client.session.is_settled
+
+
+def test_a_lists_command_far_back_in_the_backlog_fails_with_the_earlier_ones():
+    client = Recalled()
+    *patient, last = [Request(7, b"k", b"") for _ in range(3 * WELCOME.window)]
+    last.deadline_s = 1.1
+    for command in (*patient, last):
+        client.session.submit(command)
+    client.refuse(1)
+    client.refuse(2)
+
+    assert client.errors == [Overloaded, Overloaded]
+    assert last.settled and not any(command.settled for command in patient)
+
+
+def test_a_list_submits_no_more_once_a_command_has_timed_out_in_the_backlog():
+    def overdue(request):
+        raise overloaded(is_query=False)
+
+    batch = Batch(Session(), lambda *_: Request(7, b"k", b""), overdue, None, {})
+    batch.deadline_s, pairs = 1.1, [("bank", Deposit("a", 1))]
+    batch.add(pairs, 1)[0].time_out()
+    batch.take()
+    batch.add(pairs, 1)
+    batch.take()
+
+    assert [*map(type, batch.outcomes)] == [Overloaded, Overloaded]
+
+
+def test_an_interrupt_as_the_throttle_ends_leaves_no_limit():
+    session = Recalled().session
+    session.limit = 1
+    session.throttle.update(1 + QUIET_S, 0)  # The first step of `pace`.
+    session.disconnected()
+
+    assert session.room == WELCOME.window - 2
