@@ -15,6 +15,7 @@ throttle.py             how much to send to an overloaded leader; no I/O
 throttled_pipeline.py   holds back, recalls or fails requests accordingly; no I/O
 request.py              one of these requests
 refusals.py             why a replica refuses a request
+unserved.py             why a client has no session or no connection
 batch.py                the commands of one `ask_many`
 key_checks.py           asks the replica whether a key has the right type
 session_resume.py       how a process resumes an earlier process's session

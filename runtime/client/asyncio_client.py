@@ -24,7 +24,7 @@ from collections.abc import AsyncGenerator, AsyncIterable, Iterable
 from functools import partial
 from math import inf
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 from attrs import define, field
 
@@ -41,10 +41,11 @@ from .positions import ClusterPosition
 from .reconnecting import failover
 from .reconnecting.asyncio_lookout import Watcher
 from .request import Request
-from .subscriptions import Subscription
 from .transport.asyncio_batch import Replies, send_all
 from .transport.asyncio_connection import Connection, set_done
+from .transport.asyncio_events import stream_events
 from .transport.deadlines import Deadlines
+from .unserved import unopened
 
 Reply = TypeVar("Reply")
 
@@ -72,6 +73,9 @@ class Client(ClusterClient):
     _watcher: Watcher = field(init=False, repr=False)
     _closing: bool = field(default=False, init=False)
     _flushing: bool = field(default=False, init=False)
+    _has_new_commands: bool = field(default=False, init=False)
+    """Whether `ask` was called since the last write. The client looks for idleness before the first
+    of these commands and before their write, which saves the others a reading of the clock."""
     _in_step: bool = field(default=False, init=False)
     _retrying: bool = field(default=False, init=False)
 
@@ -94,9 +98,9 @@ class Client(ClusterClient):
             await self.aclose()
             raise failure
         if not done:
-            unopened = self._unopened()
+            failure = unopened(self.session, self._addresses)
             await self.aclose()
-            raise unopened
+            raise failure
         return self
 
     async def __aexit__(
@@ -289,14 +293,15 @@ class Client(ClusterClient):
         loop = asyncio.get_running_loop()
         if loop is not self._loop or not self._flushing:  # It looks for a fork once per write.
             self._running_loop()
-        if not is_query:
-            self._notice_idleness()
         if caller == self.caller:
             caller = None
         routes = self._codec.routes if caller is None else self._codec.routes_for_callers
         request = (  # The common case of `_request`, without the cost of two calls.
             not self._is_observed and encode_request(routes, key, message, is_query, caller)
         ) or self._request(key, message, is_query, True, caller)
+        if not (self._has_new_commands or is_query):
+            self._notice_idleness()
+            self._has_new_commands = True
         due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
         self.session.submit_timed(request, loop, due_s)
         if due_s < self._deadlines.due_s or not self._flushing:
@@ -403,37 +408,7 @@ class Client(ClusterClient):
         """
         self._running_loop()
         wanted = EventFilter.of(actor, key, message)
-        arrived = asyncio.Event()
-        subscription = self.session.subscribe(
-            wanted.actor_type, wanted.key, after, arrived.set, all_private=all_private, named=wanted
-        )
-        self._flush_soon()
-        events = self._events(wanted, subscription, arrived)
-        with contextlib.suppress(StopIteration):
-            events.__anext__().__await__().send(None)
-        return events
-
-    async def _events(
-        self, wanted: EventFilter, subscription: Subscription, arrived: asyncio.Event
-    ) -> AsyncGenerator[Event[Any], None]:
-        subscriptions = self.session.subscriptions
-        try:
-            # Consumed by `subscribe`, so that even an unread subscription is cleaned up.
-            yield cast(Any, None)
-            while True:
-                received = subscriptions.next_events(subscription)
-                if subscriptions.out:  # It has asked for more.
-                    self._flush_soon()
-                    if received:
-                        await asyncio.sleep(0)
-                if not received:
-                    arrived.clear()
-                    await arrived.wait()
-                for event in wanted.events(received, subscriptions.cluster_id):
-                    yield event
-        finally:
-            subscriptions.unsubscribe(subscription)
-            self._flush_soon()
+        return stream_events(self.session, wanted, after, self._flush_soon, all_private=all_private)
 
     # Recovery from interrupts and forks
 
@@ -530,13 +505,14 @@ class Client(ClusterClient):
         self._in_step = False
         if session.woken and not self._flushing:
             # Resume the tasks now: their next requests leave one loop iteration earlier.
-            loop.call_soon(self._flush_again)
-            self._flushing = True
             try:
+                self._flushing = True
                 self._flush()
             except (KeyboardInterrupt, SystemExit) as error:
                 # It must stop the event loop, but uvloop would only log it and close the transport.
                 loop.call_soon(_raise, error)
+            finally:
+                self._flush_again()
         else:
             self._flush_soon()
 
@@ -559,6 +535,9 @@ class Client(ClusterClient):
         while True:
             wake(woken, WAKE_CHUNK)
             self._begin_step()
+            if self._has_new_commands:
+                self._notice_idleness()
+                self._has_new_commands = False
             if self.session.throttle.is_active and self.session.dead is None:
                 self._deadlines.call_after_pace(self._flush_soon)
                 self.session.pace(asyncio.get_running_loop().time())

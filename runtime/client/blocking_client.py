@@ -45,6 +45,7 @@ from .subscriptions import Subscription, Subscriptions
 from .throttle import PACE_S
 from .transport.blocking_socket import ScoutThreads, Wait, open_socket, waiter
 from .transport.turns import HOLD_S, Turns
+from .unserved import unopened
 
 Reply = TypeVar("Reply")
 
@@ -111,7 +112,7 @@ class BlockingClient(ClusterClient):
             while not self.session.opened:
                 self._check_alive()
                 if not self._pump(deadline):
-                    raise self._unopened()
+                    raise unopened(self.session, self._addresses)
             if self.session.open_failure is not None:
                 raise self.session.open_failure
         except BaseException:

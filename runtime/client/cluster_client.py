@@ -26,7 +26,6 @@ from .errors import (
     ClientClosed,
     ClientError,
     Disconnected,
-    DiskFull,
     SessionExpired,
     TimedOut,
     Unknown,
@@ -52,7 +51,7 @@ from .reconnecting.liveness import PATIENCE_S, Liveness
 from .reconnecting.lookout import Lookout
 from .reconnecting.outage_log import OutageLog
 from .reconnecting.reconnect import Address, Addresses
-from .refusals import DISK_FULL, why
+from .refusals import why
 from .request import Request
 from .restores import RESTORED, end_session
 from .session import Session
@@ -61,6 +60,7 @@ from .session_resume import Resumption
 from .transport.blocking_socket import ScoutThreads
 from .transport.credentials import ClientTls, Credentials, accepts_older_members
 from .transport.greeting import Greeting, Trust
+from .unserved import why_unserved
 
 NOT_SENT = "earlier requests kept the client busy until the deadline: the command was not sent"
 RECEIVE_BYTES = 64 * 1024
@@ -500,17 +500,9 @@ class ClusterClient:
         else:
             attach(error, [self._withdraw(request)])
 
-    def _unopened(self) -> ClientError:
-        """No session was opened in time."""
-        refusal = self.session.open_refusal
-        if refusal is None:
-            return Disconnected(f"No replica answers at {self._addresses.report()}")
-        failure = DiskFull if refusal.reason == DISK_FULL else Disconnected
-        return failure(f"No session was opened at {self._addresses.report()}: {why(refusal)}")
-
     def _overdue(self, request: Request) -> ClientError:
         """The deadline of a call has passed."""
-        cause = self._why_unserved()
+        cause = why_unserved(self.session, self._addresses)
         if request.is_query and self.session.throttle.is_active and not cause:
             return overloaded(is_query=True)
         if request.is_query:
@@ -526,20 +518,10 @@ class ClusterClient:
 
     def _unsent_error(self) -> ClientError:
         """The deadline of a command has passed before it was sent."""
-        cause = self._why_unserved()
+        cause = why_unserved(self.session, self._addresses)
         if self.session.throttle.is_active and not cause:
             return overloaded(is_query=False)
         return Disconnected(f"the command was not sent. {cause}" if cause else NOT_SENT)
-
-    def _why_unserved(self) -> str:
-        """Why the client has no session or no connection; empty if it has both."""
-        if not self.session.opened:
-            return str(self._unopened())
-        if not self.session.connected_now:
-            return f"No replica answers at {self._addresses.report()}"
-        if self.session.is_renewing:
-            return f"No leader has renewed the session at {self._addresses.report()}"
-        return ""
 
     def _take_unresolved(self, request: "int | Unknown") -> tuple[int, Request | None]:
         """The number that `resolve` was given, and the command if this client has sent it."""
@@ -570,7 +552,7 @@ class ClusterClient:
         if self.session.resumption is None:
             raise _not_unresolved(number)
         if not self.session.opened:
-            unknown = Unknown(number, self._why_unserved())
+            unknown = Unknown(number, why_unserved(self.session, self._addresses))
             unknown.session_id = self.session.id
             raise self.session.dead or unknown
         reply = self.session.resumption.outcome(number)

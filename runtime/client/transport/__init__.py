@@ -2,6 +2,7 @@
 
 asyncio_connection.py  one connection of `Client`
 asyncio_batch.py       `ask_many` of `Client`
+asyncio_events.py      `subscribe` of `Client`
 deadlines.py           the deadlines of its calls, on one timer
 blocking_socket.py     the socket of `BlockingClient`
 turns.py               how its threads take turns

@@ -4,12 +4,15 @@ import asyncio
 import time
 
 import pytest
+from harnesses.either_client import EitherClient
 from harnesses.scripted_replicas import ScriptedCluster
 
+from leftfold import Client, Disconnected
 from leftfold.actors.ledger import BalanceOf, Deposit, app
 from leftfold.actors.system_messages.system_requests import ReadIds, ReadOverview
 from leftfold.runtime.client import service_client
 from leftfold.runtime.client.codec import DEADLINE_S
+from leftfold.runtime.client.errors import overloaded
 from leftfold.runtime.client.reconnecting.liveness import PING_S, SILENCE_S, Liveness
 from leftfold.runtime.client.refusals import DISK_FULL
 from leftfold.runtime.client.service_client import ServiceClient
@@ -96,6 +99,41 @@ def test_a_query_that_a_full_disk_answers_does_not_end_the_wait_for_space():
     reported = []
     with ScriptedCluster(app, 1) as cluster:
         asyncio.run(run(cluster))
+
+
+@pytest.mark.usefixtures("asking_the_bank")
+@pytest.mark.parametrize("method", ["ask", "query"])
+def test_a_worker_takes_an_overload_for_no_outage_and_tries_again(monkeypatch, method):
+    async def fail_at_first(client, *arguments):
+        if failures:
+            raise failures.pop()
+        return await send(client, *arguments)
+
+    async def run(cluster):
+        async with ServiceClient(cluster.text, lambda *line: reported.append(line)) as worker:
+            return [await worker.ask(Deposit("a", 1)), await worker.query(BalanceOf("a"))]
+
+    send, reported = getattr(Client, method), []
+    failures = [overloaded(is_query=method == "query") for _ in range(2)]
+    monkeypatch.setattr(Client, method, fail_at_first)
+    monkeypatch.setattr(service_client, "RETRY_S", 0)
+    with ScriptedCluster(app, 1) as cluster:
+        assert [balance.cents for balance in asyncio.run(run(cluster))] == [1, 1]
+
+    assert (failures, reported, cluster.leader.accepted) == ([], [], 1)
+
+
+@pytest.mark.parametrize("kind", ["asyncio", "blocking"])
+@pytest.mark.parametrize("first", [0, 1], ids=["directly", "redirected"])
+def test_a_leader_that_greets_but_opens_no_session_is_not_called_absent(kind, first):
+    with ScriptedCluster(app, 2) as cluster:
+        cluster.leader.handles_requests, connect_s = False, 0.1
+        while not cluster.leader.asked:  # A busy machine may need longer to get this far.
+            with pytest.raises(Disconnected) as raised:
+                EitherClient(kind, cluster.replicas[first].text, connect_s=connect_s, patience_s=60)
+            connect_s *= 2
+
+    assert f"{cluster.leader.text}: the replica is reachable" in str(raised.value)
 
 
 def gives_up(liveness, began_s, deadline_s):

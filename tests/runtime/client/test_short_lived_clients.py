@@ -256,6 +256,20 @@ def test_a_session_that_can_be_resumed_outlasts_a_pause(served, kind, pause):
     asyncio.run(main())
 
 
+def test_a_pause_between_the_commands_of_one_write_makes_them_wait_for_a_probe(served, pause):
+    async def ask_after_pause(client):
+        pause()
+        return await client.ask("a", Visits.add())
+
+    async def main():
+        async with Client.connect(served.address) as client:
+            await client.ask("a", Visits.add())
+            replies = await asyncio.gather(client.ask("a", Visits.add()), ask_after_pause(client))
+            assert (replies, client.session.confirmations) == ([2, 3], 1)
+
+    asyncio.run(main())
+
+
 def lose_reply_to_open(monkeypatch, then=lambda: None):
     """The connection breaks as the first reply arrives, which is that to OPEN."""
     take = cluster_client.ClusterClient._take
