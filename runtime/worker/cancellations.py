@@ -4,8 +4,6 @@ It asks with a query, and only while attempts are running, so it writes nothing 
 """
 
 import asyncio
-from collections.abc import Generator
-from contextlib import contextmanager
 
 from attrs import define, field
 
@@ -24,23 +22,14 @@ class Cancellations:
     """The attempts of one worker."""
 
     cluster: ServiceClient
-    _running: set[Attempt] = field(factory=set[Attempt], init=False)
-
-    @contextmanager
-    def of(self, key: str) -> Generator[Attempt]:
-        """An attempt that is kept informed until the block ends."""
-        attempt = Attempt(key)
-        self._running.add(attempt)
-        try:
-            yield attempt
-        finally:
-            self._running.remove(attempt)
+    running: set[Attempt] = field(factory=set[Attempt], init=False)
+    """The attempts that are kept informed."""
 
     async def watch(self) -> None:
         """Poll until the task is cancelled."""
         while True:
             await asyncio.sleep(POLL_S)
-            waiting = [attempt for attempt in self._running if not attempt.is_cancelled]
+            waiting = [attempt for attempt in self.running if not attempt.is_cancelled]
             for start in range(0, len(waiting), KEYS_MAX):
                 await self._update(waiting[start : start + KEYS_MAX])
 

@@ -94,8 +94,9 @@ class Worker:
     )
     """Those of them whose function has not ended."""
     _watching: asyncio.Task[None] = field(init=False)
-    _leasing: asyncio.Task[None] | None = field(default=None, init=False)
-    """The last request for leases."""
+    _is_leasing: bool = field(default=False, init=False)
+    """Whether a request for leases awaits its reply."""
+    _is_stopping: bool = field(default=False, init=False)
     _waiting: tuple[ReadyEffects, asyncio.Timeout] | None = field(default=None, init=False)
     """The effects that it is waiting for, and the means to end that wait."""
     _failure: BaseException | None = field(default=None, init=False)
@@ -159,23 +160,30 @@ class Worker:
         attempts that have begun, unless it is cancelled again."""
         asyncio.get_running_loop().set_task_factory(_new_task)
         self._watching = asyncio.create_task(self._cancellations.watch())
+        self._is_leasing = self._is_stopping = False
+        leasing = asyncio.create_task(self._lease_effects())
         try:
-            await self._lease_effects()
+            await asyncio.shield(leasing)
         except (asyncio.CancelledError, WorkerHangs):
             if self._failure is not None:
                 raise self._failure from None
+            await self._stop_leasing(leasing)
             await self._finish_attempts()
             raise
         finally:
             self._watching.cancel()
-            if self._leasing is not None:
-                self._leasing.cancel()
+            leasing.cancel()
             self._threads.retire()
 
+    async def _stop_leasing(self, leasing: asyncio.Task[None]) -> None:
+        """The cluster grants the leases that were asked for even if the worker stops meanwhile, and
+        no other worker could take their effects until they expire."""
+        self._is_stopping = True
+        if self._is_leasing:
+            await asyncio.wait([leasing], timeout=LEASING_S)
+        leasing.cancel()
+
     async def _finish_attempts(self) -> None:
-        if self._leasing is not None:
-            await asyncio.wait([self._leasing], timeout=LEASING_S)
-            self._leasing.cancel()
         if self._attempts:
             notice = f"Waiting for {len(self._attempts)} effects; Ctrl-C again stops immediately."
             self.cluster.report("info", notice)
@@ -189,7 +197,7 @@ class Worker:
 
     async def _lease_effects(self) -> None:
         poll, refresh_s = Poll(), time.monotonic()
-        while True:
+        while not self._is_stopping:
             if time.monotonic() >= refresh_s:
                 await self._refresh_ids()
                 refresh_s = time.monotonic() + IDS_S
@@ -200,14 +208,14 @@ class Worker:
                 continue
             taken, is_alone = self._take(ready)
             if taken:
-                # The cluster grants these leases even if the worker is stopped meanwhile, and no
-                # other worker could take their effects until they expire.
-                self._leasing = asyncio.create_task(self._begin_attempts(taken, is_alone))
-                await asyncio.shield(self._leasing)
+                await self._begin_attempts(taken, is_alone)
+                await asyncio.sleep(0)  # The functions start before the next query is made.
             await poll.wait(found_work=bool(taken))
 
     async def _begin_attempts(self, taken: list[Slot], is_alone: bool) -> None:
+        self._is_leasing = True
         leases = await self.cluster.ask_each([LeaseEffect(slot.key, is_alone) for slot in taken])
+        self._is_leasing = False
         for slot, lease in zip(taken, leases, strict=True):
             if lease.effect is None:
                 self._release(slot)
@@ -303,6 +311,7 @@ class Worker:
         """What the effect's function returns or raises, whatever that is."""
         lease_s = options_of(self.app.messages[pending.message_id]).lease_s
         lease = LeaseTimer(task, lease_s, partial(self._note_overdue, pending, attempt, task))
+        self._cancellations.running.add(attempt)
         try:
             # Tasks and threads inherit the same mutable context, which a function may change.
             with decimal.localcontext():
@@ -312,13 +321,14 @@ class Worker:
                 raise
             return _cause_of(error)
         finally:
+            self._cancellations.running.remove(attempt)
             lease.stop()
             if follower := self._overdue.pop(attempt, None):
                 follower.cancel()
 
     async def _run_and_report(self, pending: PendingEffect, task: asyncio.Task[None]) -> None:
-        with self._cancellations.of(pending.key) as attempt:
-            outcome = await self._run(pending, attempt, task)
+        attempt = Attempt(pending.key)
+        outcome = await self._run(pending, attempt, task)
         # The next lease is answered after this report, so reports cannot pile up.
         self._free_slot(task)
         if isinstance(outcome, BaseException) and attempt.is_cancelled:

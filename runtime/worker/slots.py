@@ -64,6 +64,8 @@ class Slots:
         """Occupy a slot for as many ready effects as may begin. The least busy hosts come first."""
         ranked = sorted(groups, key=lambda group: self._by_host[group.host] if group.host else 0)
         for keys in zip_longest(*(group.keys for group in ranked)):
+            if self.used >= self.total:
+                return
             for group, key in zip(ranked, keys, strict=True):
                 if key is None or self.by_key.get(key, 0) >= SAME_EFFECT_MAX:
                     continue
@@ -82,13 +84,11 @@ class Slots:
             return self.total - self.used
         if self._by_class[id] + self.hung.get(id, 0) >= self.limits[id]:
             return 0
-        reserve = self.total // (2 * len(self.limits))
-        others = (
-            min(reserve, limit) - self._by_class[other]
-            for other, limit in self.limits.items()
-            if other != id
-        )
-        return self.total - self.used - sum(max(0, unused) for unused in others)
+        free, reserve = self.total - self.used, self.total // (2 * len(self.limits))
+        for other, limit in self.limits.items():
+            if other != id and (running := self._by_class[other]) < reserve:
+                free -= max(0, min(reserve, limit) - running)
+        return free
 
     def _admits(self, host: str, free: int) -> bool:
         return not host or self._by_host[host] < (self.per_host or free)
