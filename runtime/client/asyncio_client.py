@@ -293,9 +293,10 @@ class Client(ClusterClient):
         loop = asyncio.get_running_loop()
         if loop is not self._loop or not self._flushing:  # It looks for a fork once per write.
             self._running_loop()
-        if caller == self.caller:
-            caller = None
-        routes = self._codec.routes if caller is None else self._codec.routes_for_callers
+        if caller is None or caller == self.caller:
+            caller, routes = None, self._codec.routes
+        else:
+            routes = self._codec.routes_for_callers
         request = (  # The common case of `_request`, without the cost of two calls.
             not self._is_observed and encode_request(routes, key, message, is_query, caller)
         ) or self._request(key, message, is_query, True, caller)
