@@ -14,6 +14,8 @@ from processes.replica import DEADLINE_S, read_metric, wait_until
 from processes.resp_client import encoded
 
 from leftfold import BlockingClient, NoSuchActor
+from leftfold.actors.system_messages.system_requests import NO_KEY, ReadOverview
+from leftfold.runtime.streams.stream import short_name
 
 USES = []
 
@@ -132,9 +134,18 @@ def exporter(deployment, number):
         lines = path.read_text().rpartition("\n")[0].splitlines()
         return [json.loads(line)["fields"]["number"] for line in lines if '"Rang"' in line]
 
+    def held_from():
+        with BlockingClient.connect(deployment.address("east")) as client:
+            return client.query(NO_KEY, ReadOverview()).holds[short_name(str(path))].position[0]
+
     path = deployment.exported
     wait_until(lambda: path.exists() and number in rung(), "the event is exported")
     expect(rung(), [number])
+    # If a file vanishes during a write, the exporter rightly repeats that write.
+    index, *_ = json.loads(path.read_text().rpartition("\n")[0].splitlines()[-1])["position"].split(
+        "."
+    )
+    wait_until(lambda: held_from() >= int(index), "the exporter has finished its write")
     deployment.rotate_export()
 
 
