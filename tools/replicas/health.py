@@ -110,11 +110,10 @@ def overload_line(consensus: Mapping[str, int]) -> str:
     """How long the leader has been overloaded, by the counters of consensus; empty if it is not."""
     if not (seconds := consensus.get("overloaded_s")):
         return ""
-    queued = counted(consensus["requests_queued"], "request")
-    return (
-        f"overloaded for {seconds:,} s: logic is not keeping up, with {queued} waiting here "
-        "and perhaps more in the clients"
-    )
+    line = f"overloaded for {seconds:,} s: logic is not keeping up"
+    if queued := consensus["requests_queued"]:
+        line += f", with {counted(queued, 'request')} waiting here and perhaps more in the clients"
+    return line
 
 
 def lag_line(consensus: Mapping[str, int]) -> str:

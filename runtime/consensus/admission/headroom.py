@@ -19,7 +19,8 @@ SHARE = 0.75
 LAGGING_NS = 1_200 * NS_PER_MS
 LEVEL_NS = 600 * NS_PER_MS
 """Headroom begins when a follower lacks what was committed LAGGING_NS ago, and ends at LEVEL_NS."""
-RATION_NS = 120 * NS_PER_S
+RATION_NS = 300 * NS_PER_S
+"""Catching up takes about five times the downtime, and a release restarts each replica in turn."""
 REFILL_RATE = 0.1
 """The ration grows back at this rate."""
 BURST_NS = 50 * NS_PER_MS
