@@ -97,11 +97,12 @@ class Display:
             self._progress(event, fields)
             return
         self.bar.remove()
+        self.last_plain = ""
         if event == "ready":
             self._ready(fields)
             return
         if event == "starting":
-            self.recovery_began_s, self.last_plain = None, ""
+            self.recovery_began_s = None
         for message, level in messages_of(event, fields, self.directory):
             self._print(message, level)
 
