@@ -7,11 +7,14 @@ as they end. So a single burst, and the backlog of a single pause, are served in
 
 Turning a crowd away can saturate the web server itself. Its event loop then lags, so it keeps more requests
 in flight, or the leader would run out of work, and lets fewer wait, or they would be served too late.
+
+With cheap handlers, the web server reaches its capacity before the leader does. The excess then piles up as
+connections that it has not accepted, and it is *swamped*. That is a sustained overload too.
 """
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Hashable, Mapping
+from collections.abc import AsyncGenerator, Callable, Hashable, Mapping
 from contextlib import asynccontextmanager
 from math import inf
 from statistics import fmean
@@ -20,7 +23,7 @@ from typing import TYPE_CHECKING
 from attrs import define, field
 
 from ..protocol import client_frames as frames
-from .cluster_calls import ClusterCalls, TurnedAway
+from .cluster_calls import ANSWER_S_MAX, ClusterCalls, TurnedAway
 from .live_queries import LiveQueries
 from .waiting_room import Ticket, WaitingRoom
 
@@ -44,6 +47,9 @@ LAGS_PER_TRIP = 3
 LAG_TICKS, LAG_S_MAX = 5, 0.25
 """The loop's lag is the mean delay of this many ticks, up to this limit."""
 SATURATED_LAG_S = 0.05
+CEILING_MIN, CEILING_STEP = 100, 4
+"""The requests in flight once the web server itself is the bottleneck, and how many more it tries in
+each tick in which it is not saturated."""
 LOST_AFTER_S = 2.0
 """A page's requests stop counting as in flight once none has been answered for this long."""
 
@@ -67,8 +73,29 @@ class Period:
 
 
 @define(eq=False)
+class BacklogWatch:
+    """Reports a port's backlog that does not shrink, as that of a single burst would."""
+
+    on_swamped: Callable[[], None]
+    _length: int = field(default=0, init=False)
+    """At the start of this period."""
+    _began_s: float = field(default=0.0, init=False)
+    _overloaded_periods: int = field(default=0, init=False)
+
+    def observe(self, length: int, now_s: float) -> None:
+        """This many connections are left after a batch has been accepted."""
+        if length and self._length and now_s < self._began_s + PERIOD_S:
+            return
+        has_lasted = 0 < self._length <= length
+        self._overloaded_periods = self._overloaded_periods + 1 if has_lasted else 0
+        self._length, self._began_s = length, now_s
+        if self._overloaded_periods >= SUSTAINED_PERIODS:
+            self.on_swamped()
+
+
+@define(eq=False)
 class Overload:
-    """It has nothing to do until the leader sends a notice."""
+    """It has nothing to do until the leader sends a notice, or the web server is swamped."""
 
     calls: ClusterCalls
     live: LiveQueries
@@ -93,15 +120,26 @@ class Overload:
         """The leader says that a session's requests are waiting."""
         assert isinstance(notice, frames.Queued)
         now_s = self._noticed_s = asyncio.get_running_loop().time()
-        if not self.http.is_limited:
-            self._period = Period(now_s)
-            self._tick_later()
+        self._begin(now_s)
         self.calls.may_recall = self._period.was_queueing = True
         self._period.was_paused |= notice.is_paused
         for room in (self.pages, self.http):
             room.limit(now_s - notice.service_ms / 1e3 - QUEUED_S - LAGS_PER_TRIP * self._lag_s)
         if notice.waited_ms >= 1e3 * WAIT_S_MAX and (page := self.browsers.get(notice.session)):
             self._note_late(page, now_s)
+
+    def swamped(self) -> None:
+        """Connections keep arriving faster than the web server can serve them."""
+        now_s = asyncio.get_running_loop().time()
+        self._begin(now_s)
+        if not self._period.was_paused:
+            self._waited_s, self._overloaded_periods = now_s, SUSTAINED_PERIODS
+
+    def _begin(self, now_s: float) -> None:
+        if not self.http.is_limited:
+            self.http.limit(now_s)
+            self._period, self._ticked_s = Period(now_s), now_s
+            self._tick_later()
 
     def closed(self, page: "BrowserConnection") -> None:
         """A page is gone."""
@@ -176,6 +214,7 @@ class Overload:
             self._find_outdated_pages(now_s)
         self._update_late_pages(now_s)
         self.http.forget_expected()
+        self._adjust_ceiling(now_s)
         if self._is_sustained:
             self.http.turn_away(now_s - WAIT_S_MAX)
             if self.http.in_flight > 2 * self.http.in_flight_max:  # They came before the limit.
@@ -188,6 +227,16 @@ class Overload:
         self.http.lift_limit()
         self._overloaded_periods = 0
         self._outdated.clear()
+
+    def _adjust_ceiling(self, now_s: float) -> None:
+        """If the leader has time to spare, more requests in flight would only slow the event loop."""
+        if not self._is_sustained or now_s < self._noticed_s + CALM_S:
+            self.http.ceiling = inf
+        elif self._is_saturated:
+            self.http.ceiling = CEILING_MIN
+        else:
+            self.http.ceiling += CEILING_STEP
+        self.http.limit(now_s - ANSWER_S_MAX)  # Without notices, nothing else forgets old answers.
 
     def _end_period(self, now_s: float) -> None:
         """Turning requests away shrinks the backlog too, so that goes on until none has to wait."""

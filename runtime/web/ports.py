@@ -8,28 +8,32 @@ import ssl
 from collections.abc import AsyncGenerator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from functools import partial
+from struct import Struct
 
 from aiohttp import web
 from attrs import define, field
 
 from ..errors import OperatorError
 from .config import WebConfig
+from .overload import BacklogWatch
 from .routes import Routes
 from .shedding import ResponseCounter, Shedder
 
-BACKLOG = 4_096
-"""Linux's default limit. A client that finds the backlog full tries again only after a second."""
-ACCEPTS_MAX = 128
-"""In one iteration of the event loop."""
-SLOW_ITERATION_S, SLOW_ACCEPTS_MAX = 0.1, 8
+BACKLOG = 1_024
+"""With a longer one, a busy server would accept only connections whose clients have given up."""
+ACCEPTS_MIN, ACCEPTS_MAX = 2, 128
+"""In one iteration of the event loop. The number doubles, and starts over after a slow iteration."""
+SLOW_ITERATION_S = 0.15
 """A request takes about ten iterations. If more connections slowed them further, none would be in time."""
 PAUSE_S = 0.1
 """After a failure to accept, such as for lack of file descriptors."""
+BACKLOG_LENGTH = Struct("24xI")
+"""tcpi_unacked, in the kernel's struct tcp_info of a listening socket."""
 
 
 @asynccontextmanager
 async def listening(
-    routes: Routes, config: WebConfig, tls: ssl.SSLContext | None
+    routes: Routes, config: WebConfig, tls: ssl.SSLContext | None, on_swamped: Callable[[], None]
 ) -> AsyncGenerator[int]:
     """Serve during the block. Yields the main port, and sets `api_port`. Raises OperatorError."""
     # aiohttp logs a traceback for each malformed request; routes.py reports our own errors.
@@ -53,7 +57,7 @@ async def listening(
             else:
                 sockets = [socket.socket(fileno=inherited_fd)]
             for bound in sockets:
-                listener = Listener(bound, protocol, tls)
+                listener = Listener(bound, protocol, tls, BacklogWatch(on_swamped))
                 cleanup.callback(listener.close)
                 listener.start()
         except OSError as error:
@@ -85,9 +89,11 @@ class Listener:
     bound: socket.socket
     protocol: Callable[[], asyncio.Protocol]
     tls: ssl.SSLContext | None
+    backlog: BacklogWatch
     _loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
     _handshakes: "set[asyncio.Task[None]]" = field(factory=set, init=False)
     _accepted_s: float = field(default=0.0, init=False)
+    _batch_size: int = field(default=ACCEPTS_MIN, init=False)
     _pause: asyncio.TimerHandle | None = field(default=None, init=False)
 
     def start(self) -> None:
@@ -109,11 +115,12 @@ class Listener:
         now_s = self._loop.time()
         is_slow = now_s - self._accepted_s > SLOW_ITERATION_S
         self._accepted_s = now_s
-        for _ in range(SLOW_ACCEPTS_MAX if is_slow else ACCEPTS_MAX):
+        self._batch_size = ACCEPTS_MIN if is_slow else min(2 * self._batch_size, ACCEPTS_MAX)
+        for _ in range(self._batch_size):
             try:
                 connection, _ = self.bound.accept()
             except (BlockingIOError, ConnectionAbortedError):
-                return
+                break
             except OSError:
                 self._loop.remove_reader(self.bound.fileno())
                 self._pause = self._loop.call_later(PAUSE_S, self.start)
@@ -121,6 +128,9 @@ class Listener:
             handshake = self._loop.create_task(self._establish(connection))
             self._handshakes.add(handshake)
             handshake.add_done_callback(self._handshakes.discard)
+        info = self.bound.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, BACKLOG_LENGTH.size)
+        (length,) = BACKLOG_LENGTH.unpack(info)
+        self.backlog.observe(length, now_s)
 
     async def _establish(self, connection: socket.socket) -> None:
         with suppress(

@@ -481,7 +481,7 @@ class WebServer:
             work.append(certificate.follow)
         tasks: list[asyncio.Task[None]] = []
         try:
-            async with listening(self._routes, config, tls) as port:
+            async with listening(self._routes, config, tls, self.overload.swamped) as port:
                 try:
                     tasks += (asyncio.create_task(function()) for function in work)
                     ready(config.host, port, self._routes.api_port or 0)

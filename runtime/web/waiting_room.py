@@ -10,6 +10,7 @@ it starts, is withdrawn, or is turned away.
 
 from collections import OrderedDict, deque
 from collections.abc import Callable, Hashable
+from math import inf
 
 from attrs import define, field
 
@@ -36,6 +37,8 @@ class WaitingRoom:
     """Each ticket that has started is in flight until `finish` counts it."""
 
     is_limited: bool = field(default=False, init=False)
+    ceiling: float = field(default=inf, init=False)
+    """The most in flight while it is limited, however fast the leader answers."""
     waiting: int = field(default=0, init=False)
     in_flight: int = field(default=0, init=False)
     _lines: OrderedDict[Hashable, OrderedDict[Ticket, None]] = field(
@@ -52,7 +55,7 @@ class WaitingRoom:
     @property
     def in_flight_max(self) -> int:
         """It applies only while the room `is_limited`."""
-        return IN_FLIGHT_MIN + len(self._answers_s)
+        return int(min(IN_FLIGHT_MIN + len(self._answers_s), self.ceiling))
 
     def is_crowded_for(self, user: Hashable, *, is_hurried: bool = False) -> bool:
         """Whether this user's next request would probably wait long."""
@@ -98,7 +101,7 @@ class WaitingRoom:
     def lift_limit(self) -> None:
         """Let each request start at once again."""
         assert not self.waiting
-        self.is_limited = False
+        self.is_limited, self.ceiling = False, inf
         self._answers_s.clear()
 
     def enter(self, ticket: Ticket) -> None:

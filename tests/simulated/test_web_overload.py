@@ -283,3 +283,10 @@ def test_the_welcome_after_a_failover_has_a_log_index(web):
     web.cluster.restart(web.cluster.leader())
     web.cluster.run_until(lambda: page.welcome_indexes)
     assert page.welcome_indexes[0] > before
+
+
+def test_a_swamped_web_server_turns_requests_away_until_it_is_calm(web):
+    web.cluster.loop.call_soon(web.server.overload.swamped)
+    assert 0 < len(served(web.cluster.complete(crowd(web, 10**4, 100)))) < 50
+    assert_calms_down(web)
+    assert len(served(web.cluster.complete(crowd(web, 10**4, 100)))) == 100

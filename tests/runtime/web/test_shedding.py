@@ -5,12 +5,13 @@ import errno
 import socket
 from contextlib import closing
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import uvloop
 from whispers import app
 
-from leftfold.runtime.web import overload
+from leftfold.runtime.web import overload, ports
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.ports import Listener, listening
 from leftfold.runtime.web.process import WebServer
@@ -63,7 +64,7 @@ async def overloaded(talk, **options):
     server.overload.http.limit(0)
     for _ in range(100):
         server.overload.http.enter(Ticket("127.0.0.1", 0, lambda: None))
-    async with listening(Routes(server), config, None) as port:
+    async with listening(Routes(server), config, None, server.overload.swamped) as port:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         with closing(writer):
             await talk(Connection(reader, writer))
@@ -178,9 +179,10 @@ def test_requests_that_are_still_being_parsed_count_against_their_own_address():
     assert not is_crowded("ann")
 
 
-def test_a_backlog_is_accepted_in_batches_even_after_a_failure(run):
+def test_a_backlog_is_accepted_in_batches_even_after_a_failure(run, monkeypatch):
+    monkeypatch.setattr(ports, "SLOW_ITERATION_S", 60)
     failures = [OSError(errno.EMFILE, "Too many open files")]
-    accepted = []
+    accepted, lengths = [], []
 
     class Failing(socket.socket):
         def accept(self):
@@ -196,7 +198,8 @@ def test_a_backlog_is_accepted_in_batches_even_after_a_failure(run):
     async def counts_by_iteration():
         bound, counts = Failing(), set()
         bound.bind(("127.0.0.1", 0))
-        with closing(Listener(bound, Counted, None)) as listener:
+        watch = SimpleNamespace(observe=lambda length, now_s: lengths.append(length))
+        with closing(Listener(bound, Counted, None, watch)) as listener:
             listener.start()
             for _ in range(40):
                 socket.create_connection(bound.getsockname()).close()
@@ -206,3 +209,21 @@ def test_a_backlog_is_accepted_in_batches_even_after_a_failure(run):
         return counts
 
     assert len(run(counts_by_iteration())) < 10
+    assert lengths[0] > 0 == lengths[-1]
+
+
+@pytest.mark.parametrize(
+    ("lengths", "is_swamped"),
+    [
+        (range(10, 200, 10), True),
+        ([4000] * 20, True),
+        (range(4000, 0, -100), False),
+        ([10, 20, 30, 40, 50, 0] * 5, False),
+    ],
+)
+def test_only_a_backlog_that_does_not_shrink_swamps_the_server(lengths, is_swamped):
+    reports = []
+    watch = overload.BacklogWatch(lambda: reports.append(True))
+    for step, length in enumerate(lengths):
+        watch.observe(length, 0.1 * step)
+    assert bool(reports) == is_swamped
