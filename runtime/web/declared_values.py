@@ -62,7 +62,7 @@ def _reduced(value: Any, info: inspect.Type) -> Any:
     for member in members:
         if isinstance(member, inspect.DictType) and issubclass(cls, dict):
             return _reduced_dict(value, member)
-    return _reduced_record(value, _record_for(cls, members))
+    return _reduced_record(value, _record_for(value.__class__, members))
 
 
 def _reduced_items(value: Any, members: list[inspect.Type]) -> Any:
