@@ -41,7 +41,6 @@ Py_ssize_t count_in(struct index *self, struct span span, Py_ssize_t enough);
 PyObject *new_item_rows(PyObject *value, Py_ssize_t fields_count, Py_ssize_t collection_at, PyObject *get_items);
 
 /* frozen_buffers.c. Both functions return 0 with an exception set. */
-extern const struct change_kind buffer_frozen;
 /* If the field that was written holds a buffer, replace that with its bytes. `write` must not point into the log. */
 int freeze_buffer(struct undo_log *log, const struct change *write);
 /* For a change of the kind `buffer_frozen`: raise if its field has missed a write to the buffer. */

@@ -96,7 +96,8 @@ class IndexedField:
             if encoded := self.constants.get(id(value)):
                 return encoded
             can_change = is_stored and not isinstance(value, IMMUTABLE)
-            if can_change and RUNNING_ENTRY.rules.indexed_buffers_frozen:
+            # No log from before that rule has an index on a collection.
+            if can_change and (self.collection or RUNNING_ENTRY.rules.indexed_buffers_frozen):
                 raise self._needs(self.kind, value)
             value = self.convert(value)
         try:
@@ -154,8 +155,8 @@ class IndexedField:
 
     def _needs(self, cls: type, value: object) -> WrongValue:
         return WrongValue(
-            f"{self.where} has an index, so it needs a {cls.__name__}, and does not convert "
-            f"a value of type {value.__class__.__name__}"
+            f"{self.where} has an index, so it needs the type {cls.__name__}, and does not "
+            f"convert a value of type {value.__class__.__name__}"
         )
 
 

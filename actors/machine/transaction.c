@@ -325,7 +325,9 @@ static PyObject *list_written(const struct undo_log *log, size_t mark)
     for (size_t at = mark; new_list && at < log->count; at++) {
         const struct change *change = &log->changes[at];
         int is_read = change->kind == &field_read || change->kind == &dict_exposed;
-        if (!is_read && change->owner != last && PyList_Append(new_list, last = change->owner) < 0)
+        if (change->kind == &buffer_frozen)
+            at++; /* no handler made the write that follows */
+        else if (!is_read && change->owner != last && PyList_Append(new_list, last = change->owner) < 0)
             Py_CLEAR(new_list);
     }
     return new_list;

@@ -261,6 +261,8 @@ PyObject *call_route(struct transaction *self, const struct route *route, PyObje
 int prepare_indexes(struct transaction *self);
 /* The slots that a tuple of indexes reads, as a set of bits. */
 uint64_t indexed_slots(PyObject *indexes);
+/* indexes/frozen_buffers.c: the next change is an index's own write, which replaces a buffer with its bytes. */
+extern const struct change_kind buffer_frozen;
 
 /* timer_calls.c */
 

@@ -328,7 +328,7 @@ def test_a_release_that_turns_a_pair_into_a_collection_indexes_its_items():
 def test_a_value_that_could_change_in_place_is_refused(name):
     cls = articles(Index("tags"), Index("author"))
     fold = filled(cls)
-    with pytest.raises(ActorFailed, match=f"{name} has an index, so it needs a tuple"):
+    with pytest.raises(ActorFailed, match=f"{name} has an index, so it needs the type tuple"):
         fold.at(cls, 1).put_list(name)
 
     assert keys(fold, cls, tags__contains="only 1") == [1]

@@ -30,6 +30,8 @@ class File(Actor[int], indexes=[Index("folder", "digest")]):
                 case "find and roll back":
                     with suppress(Rejected):
                         self.context.ask(2, File.find_and_reject())
+                case "query":
+                    assert self.context.query(1, File.indexed()) == [buffer]
                 case "change":
                     buffer[:] = b"new"
                 case "assign":
@@ -85,6 +87,26 @@ def test_no_use_of_a_buffer_leaves_a_wrong_entry_or_loses_a_write(view):
 def test_a_buffer_that_an_index_has_read_must_still_fit_its_field():
     with pytest.raises(ActorFailed, match="length"):
         new_file().put("bytearray", ["assign too much"])
+
+
+@pytest.mark.filterwarnings("error:W203")
+def test_a_query_whose_lookup_reads_a_buffer_has_written_nothing():
+    file = new_file()
+    file.put("bytearray", ["query", "change"])
+
+    assert file.indexed() == [b"new"]
+
+
+def test_a_mutable_item_is_refused_before_the_cluster_version_rises():
+    class Folder(Actor[int]):
+        digests: tuple[bytes, ...] = index(())
+
+        @command
+        def put(self) -> None:
+            self.digests = (bytearray(b"old"),)
+
+    with pytest.raises(ActorFailed, match="does not convert a value of type bytearray"):
+        Folded(App(actors=[Folder]), strict=False, rules=11).at(Folder, 1).put()
 
 
 def test_any_other_mutable_value_is_refused():
