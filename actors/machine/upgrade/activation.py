@@ -50,6 +50,7 @@ from .judging.build_pair import BuildPair
 from .judging.message_rewrites import MessageRewrites
 from .judging.refusals import fitting
 from .predicting.refusal_reasons import RefusalReasons
+from .predicting.skipped_hooks import skipped_hook_warnings
 from .report import ReleaseReport, counted
 from .transfer import Transfer
 
@@ -315,6 +316,7 @@ class Activation:
             )
             self.rewrites = MessageRewrites(builds)
             self.rewrites.plan(self.old_state)
+            self.machine.release.warnings += skipped_hook_warnings(builds, self.old_state)
 
     def _finish_preparation(self, app: App) -> Prepared:
         """End this replica's preparation. Its result is empty unless it was for this build."""
