@@ -69,6 +69,7 @@ from .post import (
 from .protocol import wordings
 from .protocol.failure import Undecodable, WrongValue
 from .protocol.rules import FIRST, Rules
+from .schema.declared_values import as_declared
 from .schema.routes import ActorType, Route, encode_body, encode_key
 
 if TYPE_CHECKING:
@@ -765,7 +766,12 @@ class Context:
         return self._encode_decoded(decoded) if converts else body
 
     def _encode_decoded(self, message: object) -> bytes:
-        """Decoding has run the hooks, which may have set attributes that are not fields."""
+        """Decoding has run the hooks, which may have added fields or other attributes."""
+        try:
+            message = as_declared(message, type(message))
+        except (TypeError, AttributeError) as error:
+            name = type(message).__qualname__
+            raise Undecodable(f"{name} has a wrong value from a hook or a default") from error
         if may_hold_open_records(type(message)):
             return encode_only_fields(message)
         return self._encode_body(message)

@@ -47,6 +47,7 @@ from ..plain.missing_actor import MissingActor
 from ..protocol.error_texts import is_nested_too_deeply
 from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
 from ..protocol.plain_text import shown
+from ..schema.declared_values import may_gain_fields
 from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
 from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
@@ -113,6 +114,9 @@ class TransactionContext(Context):
             classes = (cls for cls in _outgoing_classes(self._app) if _may_need_python(cls))
             self._message_shapes = {cls: message_shape(cls) for cls in classes}
         actors, results = self._app.actor_types, self._app.results
+        if self._rules.outgoing_values_declared:
+            for cls in (*self._message_shapes, *(route.message for route in results.values())):
+                may_gain_fields(cls)  # It is cached, so that no handler has to inspect the class.
         self._indexes = self._indexes or {
             id: indexes.build(actor, self._state, self._rules) for id, actor in actors.items()
         }

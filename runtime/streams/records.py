@@ -38,6 +38,7 @@ from ...actors.post import KEY_TYPES, POST, EncodedCommand, Post, by_name, decod
 from ...actors.protocol.failure import describe_error, shortened
 from ...actors.protocol.slot_layout import RawEvent
 from ...actors.protocol.slot_layout import events_of as events_of  # noqa: PLC0414 (released here)
+from ...actors.schema.declared_values import as_declared
 from ...actors.schema.routes import Route, decode_key, encode_body, encode_key
 from ...actors.system_messages.system_requests import NO_KEY, FormerClasses
 from ..client.codec import Event
@@ -177,7 +178,8 @@ class EventRecords:
                 plain = renamer.renamed(plain, all_names)
             return encode_json(plain, is_untyped=True)
         except NEEDS_CLASS:
-            return encode_for_clients(app.decode(id, body), app.messages[id])
+            cls = app.messages[id]
+            return encode_for_clients(as_declared(app.decode(id, body), cls), cls)
 
     def _record(self, event: RawEvent) -> Record | None:
         position, time_ns, actor_type, _, id, version, body, audience = event
@@ -192,7 +194,7 @@ class EventRecords:
         else:
             name = app.messages[id].__name__
             try:
-                message = app.decode(id, body, version)
+                message = as_declared(app.decode(id, body, version), app.messages[id])
             except msgspec.ValidationError as error:
                 raise _WrongValue(f"{name} holds a wrong value: {error}") from error
             located = position_in(self.ids.cluster_id, position)

@@ -28,7 +28,6 @@ cluster_link.py        the connection to the leader, which all browsers share
 cluster_calls.py       the web server's own requests on it
 active_build.py        follows the cluster to a new build of the app
 exposure.py            the part of a build that browsers may use; web_schema.py describes it
-declared_values.py     removes the undeclared fields that hooks and defaults add
 event_feed.py          the subscriptions to the cluster; event_stream.py keeps their events
 live_queries.py        reruns the queries of each page together, and equal ones once
 live_costs.py          how long the cluster takes for each

@@ -23,11 +23,11 @@ from ...actors.protocol.rejection import details_in, without_details
 from ...actors.protocol.slot_layout import EVENT, HEADER, SlotType, Status
 from ...actors.rejections import boxes_of, read_fields
 from ...actors.schema.access_rules import has_rule_for_events
+from ...actors.schema.declared_values import as_declared
 from ...actors.schema.routes import Route
 from ...actors.system_messages.web_requests import Outcome
 from ..protocol.client_frames import EventFrame
 from .browser_protocol import REJECTION
-from .declared_values import as_declared
 from .web_schema import web_schema
 
 LOGIN_NEEDED = "These events are for users who are logged in."

@@ -3,10 +3,12 @@
 Decoding drops the fields that a class lacks. But it also runs hooks and fills in defaults, and these
 may put anything in a field, such as an instance of a subclass with a secret.
 
-Guarantees: the value itself is never changed, and no hook runs again.
+Guarantees: the value itself is never changed, and no hook runs again. Events, timers, effects and
+posts are stored in this form, so a change to it needs a rule.
 """
 
 from collections import deque
+from enum import Enum
 from functools import lru_cache
 from operator import is_
 from typing import Any, get_origin
@@ -14,27 +16,31 @@ from typing import Any, get_origin
 import msgspec
 from msgspec import inspect
 
-from ...actors.codec.containers import NamedTupleType, TypedDictType
-from ...actors.codec.json_input import alternatives, item_types, type_info
-from ...actors.codec.message_codec import CLASSES_MAX
-from ...actors.codec.records import is_record
-from ...actors.codec.unions import UNTOUCHED
-from ...actors.fields.constraints import all_members
-from ...actors.fields.constructors import EMPTY_FACTORIES, needs_constructors
-from ...actors.message import is_boxed
+from ..codec.containers import NamedTupleType, TypedDictType
+from ..codec.field_types import has_only_scalars
+from ..codec.json_input import alternatives, item_types, type_info
+from ..codec.message_codec import CLASSES_MAX
+from ..codec.records import is_record
+from ..codec.unions import UNTOUCHED
+from ..fields.constraints import all_members
+from ..fields.constructors import EMPTY_FACTORIES, needs_constructors
+from ..message import is_boxed
 
 
 def as_declared(value: object, message: type) -> Any:
     """A message of this class, or the value that this box carries. Raises if a record does not fit."""
-    if not _may_gain_fields(message):
+    if not may_gain_fields(message):
         return value
     info: Any = type_info(message)
     return _reduced(value, info.fields[0].type if is_boxed(message) else info)
 
 
 @lru_cache(CLASSES_MAX)
-def _may_gain_fields(message: type) -> bool:
-    return needs_constructors(message) or any(
+def may_gain_fields(message: type) -> bool:
+    """Whether decoding a message of this class may put something undeclared into it."""
+    if needs_constructors(message):
+        return True
+    return not has_only_scalars(message) and any(
         _has_nested_default(field)
         for info, _ in all_members(type_info(message))
         if isinstance(info, inspect.DataclassType | NamedTupleType)
@@ -52,7 +58,7 @@ def _has_nested_default(field: inspect.Field) -> bool:
 def _reduced(value: Any, info: inspect.Type) -> Any:
     """Returns the value itself if it has nothing to lose."""
     cls = value.__class__
-    if cls in UNTOUCHED or isinstance(info, inspect.AnyType):
+    if cls in UNTOUCHED or issubclass(cls, Enum) or isinstance(info, inspect.AnyType):
         return value
     if issubclass(cls, list | tuple | set | frozenset | deque):
         return _reduced_items(value, alternatives(info))
