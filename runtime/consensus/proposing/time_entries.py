@@ -85,7 +85,7 @@ class TimeEntries:
         """Once the log is idle, add an entry that records the digest of the last replies. No replay
         needs the entries up to `covered`."""
         proposer, feed = self.proposer, self.feed
-        may_record = proposer.is_open() and proposer.records_outputs and proposer.has_room_for(0)
+        may_record = self._is_open(now_ns) and proposer.records_outputs and proposer.has_room_for(0)
         if may_record and self.idle_digest.is_due(now_ns, feed.applied_index, feed.digest, covered):
             self.propose(now_ns)
 
