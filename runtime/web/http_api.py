@@ -12,6 +12,7 @@ and the reply (actors/machine_state/receipts.py), so any web server may get the 
 import asyncio
 import contextlib
 import re
+from collections.abc import Hashable
 from hashlib import blake2b
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
@@ -162,17 +163,23 @@ class HttpApi:
 
     # Commands and queries
 
+    def sender(self, address: str | None, credentials: bytes) -> Hashable:
+        """Stands for a user whose login is not checked yet. Behind a proxy, all have one address."""
+        return (address, credentials) if self._server.config.caller_of else address
+
     async def call(self, request: web.Request, verb: str, names: list[str]) -> web.Response:
         """A command if the verb is "ask", else a query."""
         server = self._server
         if (request.content_length or 0) > server.limits.body_bytes_max:
             problem = f"A request has at most {server.limits.body_bytes_max} bytes"
             raise _too_large(f"{problem}: {REQUEST_REMEDY}.")
-        client = await self._client(request)
+        try:
+            client = await self._client(request)
+        finally:
+            server.overload.http.arrive(self.sender(request.remote, _credentials(request)))
         if verb == "ask" and not client.login.may_write:
             raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", READ_ONLY)
         user = client.account or request.remote
-        server.overload.http.arrive(request.remote)
         if server.overload.turns_away(user):
             return overloaded()
         body = await request.read() or b"{}"
@@ -487,6 +494,12 @@ def _digest(data: bytes) -> bytes:
 def _unauthorized() -> Problem:
     detail, headers = "Send Authorization: Bearer TOKEN.", {"WWW-Authenticate": "Bearer"}
     return Problem(HTTPStatus.UNAUTHORIZED, "Unauthorized", detail, headers)
+
+
+def _credentials(request: web.Request) -> bytes:
+    """The same as shedding.py has read."""
+    header = request.headers.get("Authorization", request.headers.get("Cookie", ""))
+    return header.encode(errors="surrogateescape").strip().lower()
 
 
 def _busy(detail: str) -> Problem:

@@ -42,6 +42,8 @@ PERIOD_S, SUSTAINED_PERIODS = 0.35, 2
 """An overload is sustained after so many periods in a row in which the backlog has not shrunk."""
 SHRINKING_SHARE = 0.95
 """It shrinks if the arrivals are below this share of the requests that end."""
+BACKLOG_MIN = 100
+"""Fewer unaccepted connections are no crowd: they also gather while the process waits for a core."""
 LAGS_PER_TRIP = 3
 """A request in flight waits for the event loop to send it, to read its answer, and to pass that on."""
 LAG_TICKS, LAG_S_MAX = 5, 0.25
@@ -84,9 +86,9 @@ class BacklogWatch:
 
     def observe(self, length: int, now_s: float) -> None:
         """This many connections are left after a batch has been accepted."""
-        if length and self._length and now_s < self._began_s + PERIOD_S:
+        if min(length, self._length) >= BACKLOG_MIN and now_s < self._began_s + PERIOD_S:
             return
-        has_lasted = 0 < self._length <= length
+        has_lasted = BACKLOG_MIN <= self._length <= length
         self._overloaded_periods = self._overloaded_periods + 1 if has_lasted else 0
         self._length, self._began_s = length, now_s
         if self._overloaded_periods >= SUSTAINED_PERIODS:
@@ -153,15 +155,15 @@ class Overload:
         for page in self.browsers.values():
             page.requests.leave()
 
-    def let_in(self, address: str) -> bool:
+    def let_in(self, sender: Hashable) -> bool:
         """Decide whether an HTTP request is worth parsing. Its login is not checked yet, so where users
         have names, it counts as the first request of a new one."""
         if not self._is_sustained:
             return True
-        if self.http.will_be_crowded_for(address, is_hurried=self._is_saturated):
+        if self.http.will_be_crowded_for(sender, is_hurried=self._is_saturated):
             self._waited_s = self._ticked_s
             return False
-        self.http.expect(address)
+        self.http.expect(sender)
         return True
 
     def turns_away(self, user: Hashable) -> bool:

@@ -133,7 +133,6 @@ class Listener:
         self.backlog.observe(length, now_s)
 
     async def _establish(self, connection: socket.socket) -> None:
-        with suppress(
-            OSError
-        ):  # The client has left, or speaks no TLS. The loop closes the socket.
+        # If the client has left, or speaks no TLS, the loop closes the socket.
+        with suppress(OSError):
             await self._loop.connect_accepted_socket(self.protocol, connection, ssl=self.tls)

@@ -74,7 +74,7 @@ class Routes:
             and (request.method, call[1]) in CALLS
             and call[2].decode() in server.exposure.actors
             and request.body_bytes <= server.limits.body_bytes_max
-            and not server.overload.let_in(address)
+            and not server.overload.let_in(self._api.sender(address, request.credentials))
         ):
             return self._refusal(request.origin, request.is_last)
         return None

@@ -20,7 +20,8 @@ HEAD = re.compile(
     rb"(GET|HEAD|OPTIONS|POST) (/[!-~]*+) HTTP/1\.([01])\r\n(?:[\w-]++:[\t -~\x80-\xff]*+\r\n)*+\r\n"
 )
 NOTABLE_HEADERS = re.compile(
-    rb"\n(connection|content-length|expect|origin|transfer-encoding|upgrade):([^\r]*)"
+    rb"\n(authorization|connection|content-length|cookie|expect|origin|transfer-encoding|upgrade):"
+    rb"([^\r]*)"
 )
 HEAD_BYTES_MAX = 16 * 1024
 LENGTH_DIGITS_MAX = 9
@@ -34,6 +35,8 @@ class PlainRequest(NamedTuple):
     method: bytes
     target: bytes
     origin: bytes
+    credentials: bytes
+    """Its Authorization header, or else its cookies, in lower case."""
     head_bytes: int
     body_bytes: int
     is_last: bool
@@ -51,13 +54,15 @@ def plain_request(data: bytes) -> PlainRequest | None:
     if len(headers) < len(found):
         return None
     origin = headers.pop(b"origin", b"").strip()
+    cookies = headers.pop(b"cookie", b"")
+    credentials = headers.pop(b"authorization", cookies).strip()
     length = headers.pop(b"content-length", b"0").strip()
     is_last = b"close" in headers.pop(b"connection", b"") or minor_version == b"0"
     if headers or not length.isdigit() or len(length) > LENGTH_DIGITS_MAX:
         return None
     if method != b"POST" and length != b"0":
         return None
-    return PlainRequest(method, target, origin, head.end(), int(length), is_last)
+    return PlainRequest(method, target, origin, credentials, head.end(), int(length), is_last)
 
 
 def encoded(response: web.Response, *, is_last: bool) -> bytes:
@@ -84,6 +89,7 @@ class Shedder(asyncio.Protocol):
     _handler: asyncio.Protocol | None = field(default=None, init=False)
     _attach_timer: asyncio.TimerHandle | None = field(default=None, init=False)
     _address: str = field(default="", init=False)
+    _is_paused: bool = field(default=False, init=False)
     # The request that is arriving.
     _missing_bytes: int = field(default=0, init=False)
     _refusal: bytes | None = field(default=None, init=False)
@@ -117,7 +123,7 @@ class Shedder(asyncio.Protocol):
         self._missing_bytes = request.head_bytes + request.body_bytes
         self._is_last = request.is_last
         # A refusal must not overtake a response, or pile up for a client that does not read.
-        is_busy = self.unanswered or self._transport.get_write_buffer_size()
+        is_busy = self.unanswered or self._is_paused
         self._refusal = None if is_busy else self.refusal_of(request, self._address)
         if self._refusal is None:
             self.unanswered += 1
@@ -148,10 +154,12 @@ class Shedder(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         """Tell aiohttp."""
+        self._is_paused = True
         self._attach().pause_writing()
 
     def resume_writing(self) -> None:
         """Tell aiohttp."""
+        self._is_paused = False
         self._attach().resume_writing()
 
 

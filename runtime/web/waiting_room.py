@@ -49,7 +49,7 @@ class WaitingRoom:
     """When the recent requests were answered. Only `limit` forgets them, so while the leader reports no
     queue, the number in flight doubles with each round trip."""
     _expected: dict[Hashable, int] = field(factory=dict[Hashable, int], init=False)
-    """How many requests are being parsed or logged in, by address."""
+    """How many requests are being parsed or logged in, by sender."""
     _expected_count: int = field(default=0, init=False)
 
     @property
@@ -62,12 +62,12 @@ class WaitingRoom:
         turns = 1 + len(self._lines.get(user, ()))
         return self._are_many(min(self.waiting, turns * len(self._lines)), is_hurried)
 
-    def will_be_crowded_for(self, address: Hashable, *, is_hurried: bool) -> bool:
+    def will_be_crowded_for(self, sender: Hashable, *, is_hurried: bool) -> bool:
         """The same, once the expected requests have arrived. Thousands may be read before the first of
         them gets here."""
-        turns = 1 + len(self._lines.get(address, ()))
+        turns = 1 + len(self._lines.get(sender, ()))
         waiting = min(self.waiting, turns * len(self._lines))
-        turns += self._expected.get(address, 0)
+        turns += self._expected.get(sender, 0)
         expected = min(self._expected_count, turns * len(self._expected))
         free = max(0, self.in_flight_max - self.in_flight)
         return self._are_many(waiting + expected - free, is_hurried)
@@ -75,20 +75,20 @@ class WaitingRoom:
     def _are_many(self, ahead: int, is_hurried: bool) -> bool:
         return ahead > (HURRIED_FACTOR if is_hurried else CROWDED_FACTOR) * self.in_flight_max
 
-    def expect(self, address: Hashable) -> None:
+    def expect(self, sender: Hashable) -> None:
         """Count a request that is on its way here, until `arrive` or `forget_expected`."""
-        self._expected[address] = self._expected.get(address, 0) + 1
+        self._expected[sender] = self._expected.get(sender, 0) + 1
         self._expected_count += 1
 
-    def arrive(self, address: Hashable) -> None:
-        """A request that may have been expected is here."""
-        if count := self._expected.pop(address, 0):
+    def arrive(self, sender: Hashable) -> None:
+        """A request that may have been expected is here, or its login has failed."""
+        if count := self._expected.pop(sender, 0):
             self._expected_count -= 1
             if count > 1:
-                self._expected[address] = count - 1
+                self._expected[sender] = count - 1
 
     def forget_expected(self) -> None:
-        """Call this often: some requests never arrive, such as those with a wrong token."""
+        """Call this often: some requests never arrive, such as those of a foreign origin."""
         self._expected.clear()
         self._expected_count = 0
 

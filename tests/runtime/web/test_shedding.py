@@ -3,12 +3,14 @@
 import asyncio
 import errno
 import socket
+import ssl
 from contextlib import closing
 from functools import partial
 from types import SimpleNamespace
 
 import pytest
 import uvloop
+from services.certificates import Authority
 from whispers import app
 
 from leftfold.runtime.web import overload, ports
@@ -55,17 +57,17 @@ def run(request):
     return lambda coroutine: request.param(asyncio.wait_for(coroutine, 60))
 
 
-async def overloaded(talk, **options):
+async def overloaded(talk, *, waiting=100, tls=(None, None), **options):
     config = WebConfig(
         app="whispers:app", port=0, tokens=("secret",), origins=(ORIGIN,), prefix="/shop", **options
     )
     server = WebServer(config, app)
     server.overload._overloaded_periods = overload.SUSTAINED_PERIODS
     server.overload.http.limit(0)
-    for _ in range(100):
+    for _ in range(waiting):
         server.overload.http.enter(Ticket("127.0.0.1", 0, lambda: None))
-    async with listening(Routes(server), config, None, server.overload.swamped) as port:
-        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    async with listening(Routes(server), config, tls[0], server.overload.swamped) as port:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls[1])
         with closing(writer):
             await talk(Connection(reader, writer))
 
@@ -116,6 +118,49 @@ def test_pipelined_requests_are_each_answered(run):
         assert [await connection.status() for _ in range(3)] == [503, 200, 401]
 
     run(overloaded(talk))
+
+
+def test_a_connection_with_tls_is_refused_and_then_becomes_a_websocket(run, tmp_path):
+    authority = Authority(tmp_path, "authority")
+    files, server = authority.issue("web", "127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(files.certificate, files.key)
+    client = ssl.create_default_context(cafile=authority.certificate)
+    upgrade = "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13"
+    key = f"Sec-WebSocket-Key: {'A' * 22}=="
+    ping, pong = b"\x89\x80mask", b"\x8a\x00"
+
+    async def talk(connection):
+        assert await connection.status(request(body=" " * 20_000)) == 503
+        assert await connection.status(request("GET /leftfold.js")) == 200
+        assert await connection.status(request()) == 503
+        await connection.send(request("GET /leftfold", f"Origin: {ORIGIN}", *upgrade, key))
+        assert b" 101 " in await connection.reader.readuntil(b"\r\n\r\n")
+        await connection.send(ping)
+        assert await connection.reader.readexactly(2) == pong
+
+    run(overloaded(talk, tls=(server, client)))
+
+
+@pytest.mark.parametrize("caller_of", [None, lambda token: None])
+@pytest.mark.parametrize("header", ["Authorization: Bearer Expired", "Cookie: user=Zoë"])
+def test_failed_logins_take_no_room(run, caller_of, header):
+    async def talk(connection):
+        assert {await connection.status(request(SAY, header)) for _ in range(20)} == {401}
+
+    run(overloaded(talk, waiting=0, caller_of=caller_of))
+
+
+@pytest.mark.parametrize("header", ["Authorization: Bearer ", "Cookie: user="])
+def test_one_users_flood_does_not_shut_out_the_others_behind_its_proxy(header):
+    server = WebServer(WebConfig(app="whispers:app", caller_of=lambda token: token), app)
+    server.overload._overloaded_periods = overload.SUSTAINED_PERIODS
+    routes = Routes(server)
+
+    def is_refused(user):
+        return routes.early_refusal(plain_request(request(SAY, header + user)), "proxy") is not None
+
+    assert any(is_refused("flood") for _ in range(100))
+    assert not is_refused("ann")
 
 
 def test_a_refusal_does_not_overtake_a_slow_response(run):
@@ -215,10 +260,11 @@ def test_a_backlog_is_accepted_in_batches_even_after_a_failure(run, monkeypatch)
 @pytest.mark.parametrize(
     ("lengths", "is_swamped"),
     [
-        (range(10, 200, 10), True),
+        (range(100, 2000, 100), True),
+        ([30] * 20, False),
         ([4000] * 20, True),
         (range(4000, 0, -100), False),
-        ([10, 20, 30, 40, 50, 0] * 5, False),
+        ([100, 200, 300, 400, 500, 0] * 5, False),
     ],
 )
 def test_only_a_backlog_that_does_not_shrink_swamps_the_server(lengths, is_swamped):
