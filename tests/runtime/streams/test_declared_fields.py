@@ -74,8 +74,9 @@ class Account(Actor[str]):
 )
 def test_what_a_hook_puts_into_an_event_is_exported_as_declared(release, tmp_path, hint, value):
     module = release(SOURCE.format(hint=hint, value=value))
-    cluster, exposure = FoldedCluster(module.app), Exposure(module.app)
+    cluster = FoldedCluster(module.app)
     cluster.fold.at(module.Account, "a").take()
+    exposure = Exposure(module.app)
     shown = [
         json.loads(exposure.json_of(event.message_id, event.version, event.body))
         for event in cluster.fold.events
