@@ -7,6 +7,7 @@ from itertools import islice
 from types import UnionType
 from typing import Annotated, Any, TypeVar, Union, cast, get_args, get_origin
 
+import attrs
 from msgspec import inspect
 
 from ... import _native
@@ -14,6 +15,7 @@ from ...app import App
 from ...app_warnings import Listener, warn
 from ...class_scope import evaluated, signature_of
 from ...codec.message_codec import CLASSES_MAX
+from ...codec.records import HOOKS, is_record
 from ...effect import GaveUp
 from ...fields.aliases import without_alias
 from ...fields.constraints import all_members, checker
@@ -51,8 +53,8 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
             written |= dict.fromkeys((route.message, *route.replies), route.method.function)
     requests = _requests(app)
     for cls, at in written.items():
-        for code, problem, remedy in _findings(cls, cls in requests):
-            warn(code, problem, remedy, at=at, about=problem)
+        for code, problem, remedy, hook in _findings(cls, cls in requests):
+            warn(code, problem, remedy, at=hook or at, about=problem)
     for method in (route.method for route in app.results.values()):
         if method.kind == "on_result" and _excludes_giving_up(method.function):
             problem = f"{method.name} also gets GaveUp, which the type of its result leaves out"
@@ -107,11 +109,12 @@ def _admits_giving_up(hint: Any) -> bool:
 
 
 @lru_cache(CLASSES_MAX)
-def _findings(cls: type, is_request: bool) -> list[tuple[str, str, str]]:
+def _findings(cls: type, is_request: bool) -> list[tuple[str, str, str, object]]:
+    """The code, problem and remedy of each warning, and the hook that it is about, if any."""
     info = inspect.type_info(cls)
     fields: Any = getattr(info, "fields", ())
     method = cls.__qualname__.removesuffix(":reply")
-    return [*_in_defaults(info)] + [
+    in_fields = [*_in_defaults(info)] + [
         finding
         for field in fields
         for finding in _in_field(
@@ -120,6 +123,21 @@ def _findings(cls: type, is_request: bool) -> list[tuple[str, str, str]]:
             is_request,
         )
     ]
+    return [*((*finding, None) for finding in in_fields), *_misnamed_hooks(info)]
+
+
+def _misnamed_hooks(info: inspect.Type) -> Iterator[tuple[str, str, str, object]]:
+    """The hooks, in this class and those that it holds, whose name is that of the other library:
+    attrs and dataclasses each call only their own. An actor's hook runs under either name."""
+    for member in all_members(info):
+        cls = class_of(member.info)
+        if cls is None or not is_record(cls) or _native.ActorBase in cls.__mro__:
+            continue
+        name = cls.__qualname__
+        called, other = HOOKS if attrs.has(cls) else reversed(HOOKS)
+        if (hook := getattr(cls, other, None)) and not hasattr(cls, called):
+            problem = f"{name}.{other} does not run when an instance is created or decoded"
+            yield "W111", problem, f"Rename it to {called}", getattr(hook, "written", hook)
 
 
 def _in_defaults(info: inspect.Type) -> Iterator[tuple[str, str, str]]:

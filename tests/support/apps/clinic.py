@@ -33,7 +33,7 @@ class Bill:
     count: int = 1
     total: int = field(init=False, default=0)
 
-    def __post_init__(self):
+    def __attrs_post_init__(self):
         self.total = self.cents * self.count
 
 
