@@ -106,6 +106,7 @@ class Batch:
     def add(self, pairs: Iterable[Item[Any]], count: int) -> list[Request]:
         """Submit up to `count` commands. One that cannot be encoded has the error as its outcome.
         An error of the input ends it, and is kept in `input_error`."""
+        self.session.open_batches.add(self)
         self.notice_idleness()
         self._notice_gap()
         submit = _fail_behind_gap if self._has_gap else self.session.submit
@@ -162,6 +163,8 @@ class Batch:
             outcomes.append(outcome)
             requests.popleft()
             take_replies(requests, outcomes)
+        if not requests:
+            self.session.open_batches.discard(self)
 
     def close(self) -> list[Any]:
         """The call has ended: return all outcomes that the client has not removed. Commands that were
@@ -171,6 +174,7 @@ class Batch:
             self.requests.popleft()  # A signal interrupted `take` between its last two steps.
         self.outcomes += map(self.withdraw, self.requests)
         self.requests.clear()
+        self.session.open_batches.discard(self)
         return self.outcomes
 
 

@@ -7,6 +7,7 @@ enough to use its share. The rest waits in the client, where it can fail without
 Without such a notice, nothing is limited. A pause of the leader's logic lowers no limit either.
 """
 
+from collections import deque
 from math import inf
 
 from attrs import define, field
@@ -23,6 +24,7 @@ WAIT_S_MAX = 0.6
 SLACK_S = 0.08
 """For the network, and for a client or a leader that is late for its turn."""
 SAFETY_FACTOR = 1.5
+RATE_SAMPLES = 4
 QUIET_S = 3.0
 """The throttle ends this long after the last notice, so it outlasts a failover."""
 
@@ -37,15 +39,18 @@ class Throttle:
     _service_s: float = field(default=0.0, init=False)
     _others_s: float = field(default=0.0, init=False)
     _waited_s: float = field(default=0.0, init=False)
+    _overloaded_s: float = field(default=0.0, init=False)
     _noticed_s: float = field(default=-inf, init=False)
     _period_began_s: float = field(default=0.0, init=False)
+    _rates: deque[float] = field(factory=lambda: deque([inf], RATE_SAMPLES), init=False)
     _replies_before: int = field(default=0, init=False)
 
     def take(self, notice: Queued, now_s: float, replies: int) -> None:
         """Take a notice. `replies` counts all that the client has ever received."""
         self._service_s = notice.service_ms / 1000
         self._others_s = notice.others_ms / 1000
-        self._waited_s = min(max(notice.waited_ms / 1000, QUEUE_S), notice.overloaded_ms / 1000)
+        self._overloaded_s = notice.overloaded_ms / 1000
+        self._waited_s = min(max(notice.waited_ms / 1000, QUEUE_S), self._overloaded_s)
         self._noticed_s = now_s
         if notice.is_paused or not self.is_active:
             self._period_began_s, self._replies_before = now_s, replies
@@ -60,13 +65,27 @@ class Throttle:
         if elapsed_s < period_s:
             return
         # After another session's dear request, this one has a turn of the same length to fill.
-        ahead_s = period_s + self._others_s
-        answered = round((replies - self._replies_before) * ahead_s / elapsed_s)
+        answered = round((replies - self._replies_before) * self.round_s / elapsed_s)
+        self._rates.append(max(answered, 1) / self.round_s)
         if now_s - self._noticed_s < QUEUE_S:
             self.limit = max(answered, 1)
         elif answered:
             self.limit = min(max(answered, 2 * self.limit), UNLIMITED)
         self._period_began_s, self._replies_before = now_s, replies
+
+    @property
+    def round_s(self) -> float:
+        """About how long it takes until `limit` requests are answered."""
+        return self._service_s + QUEUE_S + self._others_s
+
+    @property
+    def replies_per_s(self) -> float:
+        """The best recent rate, so that one stall does not make every call look hopeless."""
+        return max(self._rates)
+
+    def horizon_s(self, now_s: float) -> float:
+        """For how long that rate is expected to hold: as long as the overload has lasted so far."""
+        return self._overloaded_s if now_s - self._noticed_s < QUEUE_S else 0.0
 
     @property
     def recall_s(self) -> float:

@@ -1,17 +1,21 @@
 """What a session does with its requests while the leader is overloaded. No I/O.
 
-It sends no more than the throttle allows (throttle.py), in order, and gives up on a request only
+It sends no more than the throttle allows (throttle.py), in order, and gives up on a request
 when its deadline is near:
 
 - One that still waits here fails with Overloaded. If it has a number, an empty command uses that up.
 - One that waits at the leader is recalled first, along with the commands after it. Only the leader's
   refusal shows that it is in no log.
 - A command that was sent on an earlier connection may have run, so it never fails this way.
+
+Once that happens, an asyncio call that is too far back in line fails at once. If it waited out its
+deadline, its caller's retries would prolong the overload by several deadlines.
 """
 
 from bisect import insort
 from itertools import islice
 from math import inf
+from weakref import WeakSet
 
 from ...actors.protocol.slot_layout import SlotType
 from ..protocol import client_frames as frames
@@ -27,6 +31,9 @@ burst of commands would otherwise hold up its queries, and the reverse."""
 FRESH_SHARE = 0.75
 """A request that may be late makes way only for much fresher ones: it must have less than this share
 of the newest request's time. So calls with one deadline go on until the last moment."""
+SHED_EVERY_S = 0.04
+SHED_FOR_S = 1.0
+"""Calls fail early until none has failed for this long."""
 
 
 class ThrottledPipeline(Pipeline):
@@ -38,8 +45,12 @@ class ThrottledPipeline(Pipeline):
         self.missed_deadline_s = -inf
         """The latest deadline of a command that was given up. No other command that is due by then
         is sent, so those of one `ask_many` never overtake one that has failed."""
+        self.open_batches = WeakSet[object]()
+        """The calls of `ask_many` that await outcomes. Beside one, no command fails early, since a
+        later command of its list might still run."""
         self._may_recall = False
-        self._next_pace_s = 0.0
+        self._next_pace_s = self._next_shed_s = 0.0
+        self._failed_s = -inf
         self._filler_replies = 0
 
     def take_queued(self, notice: frames.Queued, now_s: float) -> None:
@@ -74,6 +85,11 @@ class ThrottledPipeline(Pipeline):
             return
         self._fail_late_commands(now_s)
         self._fail_late_queries(now_s)
+        if self._next_shed_s <= now_s < self._failed_s + SHED_FOR_S:
+            self._next_shed_s = now_s + SHED_EVERY_S
+            self._shed(self._query_backlog, now_s)
+            if not self.open_batches:
+                self._shed(self._backlog, now_s)
         if self._may_recall:
             self._recall_commands(now_s + throttle.recall_s)
             self._recall_queries(now_s + throttle.recall_s)
@@ -106,7 +122,7 @@ class ThrottledPipeline(Pipeline):
         if not late:
             return
         missed_s = max(self.missed_deadline_s, *(request.deadline_s for request in late))
-        self.missed_deadline_s = missed_s
+        self.missed_deadline_s, self._failed_s = missed_s, now_s
         for request in numbered:
             # First, so that no interrupt lets a failed command be sent.
             self._commands[request.number] = filler(request.number)
@@ -142,6 +158,24 @@ class ThrottledPipeline(Pipeline):
         for query in late + self._late_in(self._query_backlog, self.query_room, cutoff_s):
             query.settle(None, overloaded(is_query=True))
             self._queries.pop(query.number, None)
+            self._failed_s = now_s
+
+    def _shed(self, backlog: list[Request], now_s: float) -> None:
+        """Fail the requests whose turn would come too late. The next round's always stay."""
+        if not any(request.loop for request in backlog[-1:]):
+            return  # A blocking client's threads change the backlog at any time.
+        throttle = self.throttle
+        horizon_s = now_s + throttle.horizon_s(now_s)
+        answered_s = now_s + throttle.round_s + throttle.send_s
+        each_s = 1 / throttle.replies_per_s
+        waiting = [request for request in backlog if not (request.settled or request.number)]
+        for request in waiting[self.limit :]:
+            if request.deadline_s < min(answered_s, horizon_s):
+                request.settle(None, overloaded(is_query=request.is_query))
+                self._failed_s = now_s
+            else:
+                answered_s += each_s
+        backlog[:] = [request for request in backlog if not request.settled]
 
     # Recalling
 

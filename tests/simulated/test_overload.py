@@ -4,6 +4,7 @@ import asyncio
 import random
 from collections import Counter
 from itertools import combinations
+from statistics import median
 from unittest import mock
 
 import pytest
@@ -71,6 +72,19 @@ def test_a_peak_is_served_at_capacity_and_leaves_no_trace(
     assert set(crowd.outcomes(ended_s + 2)) == {SERVED}
     assert set(crowd.outcomes()) == {SERVED, OVERLOADED}
     assert alone[1].counter("overloaded_s") == 0
+    crowd.check()
+
+
+@pytest.mark.parametrize("query_share", [0, 1])
+def test_in_a_lasting_peak_the_excess_fails_early_and_a_patient_call_waits(alone, query_share):
+    crowd = Crowd(alone, 10 * MS, clients=1, query_share=query_share)
+    arriving = alone.spawn(crowd.arrive(3, 7))
+    alone.run(4)
+    since_s = alone.now_s
+    assert alone.complete(crowd.clients[0].ask(0, Desk.greet(), deadline_s=3)) is None
+    alone.complete(arriving)
+    refused = [call for call in crowd.calls if call.ended_s > since_s and call.outcome != SERVED]
+    assert median(call.ended_s - call.began_s for call in refused) < 0.1
     crowd.check()
 
 
