@@ -56,7 +56,7 @@ def changed_conversions(old: Conversions, new: Conversions) -> Iterator[Incompat
             yield _warning(
                 step,
                 f"The migration {now.name} has changed, and a cluster that has run it will not run "
-                "it again. If its result is different now, add a migration for those clusters.",
+                "it again. If it now has another result, add a migration for those clusters.",
             )
         elif was.code:
             later = [new[each] for each in new if each[:2] == step[:2] and each not in old]
