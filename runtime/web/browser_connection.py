@@ -55,6 +55,7 @@ from .browser_protocol import (
     frames_of,
     hello_of,
     key_of,
+    rejection_frame,
     reply_frame,
     session_of,
     text_of,
@@ -353,7 +354,7 @@ class BrowserConnection:
 
     def _failure(self, outcome: Outcome) -> tuple[int, str, bytes]:
         status, body = outcome.status, outcome.body
-        details = self.server.exposure.rejection_frame(status, body)
+        details = rejection_frame(self.server.exposure.rejection(status, body))
         return status, self.server.reason(status, body).decode(), details
 
     def _command(self, frame: Frame, denied: set[Sent]) -> bytes:

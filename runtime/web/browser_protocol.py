@@ -34,6 +34,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
+from ...actors.codec.integers import encode_only_fields
 from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SessionKind, SlotType
 from .._native import lib
 from ..protocol.client_frames import Position
@@ -305,6 +306,14 @@ def key_of(digits: str) -> bytes:
         return bytes.fromhex(digits)
     except ValueError:
         raise Violation("The key of a subscription must be hexadecimal.") from None
+
+
+def rejection_frame(rejection: tuple[str, dict[str, Any]] | None) -> bytes:
+    """What follows a page's reply if its error has a name and fields; else nothing."""
+    if rejection is None:
+        return b""
+    details = b"".join(map(encode_only_fields, rejection))
+    return HEADER.pack(HEADER.size + len(details), REJECTION, 0) + details
 
 
 def reply_frame(

@@ -20,14 +20,13 @@ from ...actors.codec.message_codec import codec_for
 from ...actors.codec.records import may_hold_open_records
 from ...actors.message import is_boxed
 from ...actors.protocol.rejection import details_in, without_details
-from ...actors.protocol.slot_layout import EVENT, HEADER, SlotType, Status
+from ...actors.protocol.slot_layout import EVENT, SlotType, Status
 from ...actors.rejections import boxes_of, read_fields
 from ...actors.schema.access_rules import has_rule_for_events
 from ...actors.schema.declared_values import as_declared
 from ...actors.schema.routes import Route
 from ...actors.system_messages.web_requests import Outcome
 from ..protocol.client_frames import EventFrame
-from .browser_protocol import REJECTION
 from .web_schema import web_schema
 
 LOGIN_NEEDED = "These events are for users who are logged in."
@@ -206,13 +205,6 @@ class Exposure:
             with suppress(KeyError, TypeError, AttributeError):  # It is missing, or does not fit.
                 fields[field_name] = as_declared(values[field_name], box)
         return name, fields
-
-    def rejection_frame(self, status: int, body: bytes) -> bytes:
-        """What follows a page's reply if its error is a subclass of `Rejected`; else nothing."""
-        if (rejection := self.rejection(status, body)) is None:
-            return b""
-        details = b"".join(map(encode_only_fields, rejection))
-        return HEADER.pack(HEADER.size + len(details), REJECTION, 0) + details
 
     def event_frame(self, event: EventFrame) -> bytes:
         """An event as pages get it. Raises Unreadable."""

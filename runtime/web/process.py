@@ -30,7 +30,7 @@ from ..serving.token_bucket import Bucket
 from .active_build import ActiveBuild
 from .actor_quota import ActorQuota
 from .browser_connection import SESSION, BrowserConnection
-from .browser_protocol import LIVE, Build, Lost, Welcome, reply_frame
+from .browser_protocol import LIVE, Build, Lost, Welcome, rejection_frame, reply_frame
 from .cluster_calls import ClusterCalls
 from .cluster_link import ClusterLink
 from .config import WebConfig
@@ -240,7 +240,7 @@ class WebServer:
             status, id, body = Status.ANSWER_FORGOTTEN, 0, UNREADABLE
         version = self.exposure.app.versions.get(id, 0)
         frame = reply_frame(kind, number, position, status, id, version, body)
-        return frame + self.exposure.rejection_frame(status, outcome.body) if status else frame
+        return frame + rejection_frame(self.exposure.rejection(status, outcome.body))
 
     def _send_live(
         self, connection: BrowserConnection, outcomes: dict[int, Outcome], index: int

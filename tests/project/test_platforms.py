@@ -38,6 +38,7 @@ NEED_LINUX = {
     "fields/test_compiled_constraints.py": "needs pydantic too",
     "test_app_warnings.py::test_the_reference_lists": "walks symbolic links",
     "test_everyday_types.py": "imports the web server",
+    "indexes/test_items_and_prefixes.py": "imports the web server",
     "codec/test_former_names.py": "imports the web server",
     "determinism/test_handler_calls.py::test_tracers_signals": "needs POSIX signals",
     "determinism/test_handler_calls.py::test_intercepted_functions_are_still": "needs dir_fd",

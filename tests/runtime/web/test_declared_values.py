@@ -14,7 +14,7 @@ from leftfold.actors.schema.routes import reply_types
 from leftfold.actors.testing import slots_of
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.config import ReplicaConfig
-from leftfold.runtime.web.browser_protocol import Frame
+from leftfold.runtime.web.browser_protocol import Frame, rejection_frame
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.exposure import Exposure, is_internal
 from leftfold.runtime.web.json_requests import message_of_body
@@ -310,7 +310,7 @@ def test_what_a_hook_or_a_default_fills_in_is_shown_as_declared(release, hint, v
     shown = [exposure.current(*reply), exposure.json_of(*reply)]
     if by_hook and "Robot" not in hint:
         body = rejected(module.Taken(value=module.Value())).body
-        shown.append(exposure.rejection_frame(Status.REJECTED, body))
+        shown.append(rejection_frame(exposure.rejection(Status.REJECTED, body)))
 
     for each in shown:
         assert b"ann" in each and b"SECRET" not in each
