@@ -619,6 +619,8 @@ class JournalProcess:
             self.counters.words["room_for_interim"][0] = has_room
             self.counters.counters["disk_bytes"].set(self._use().used_bytes)
             self.counters.counters["snapshot_written_bytes"].set(self.snapshot_writer.written_bytes)
+            self.counters.counters["snapshot_used_bytes"].set(self.snapshot.used())
+            self.counters.counters["restore_used_bytes"].set(self.restore.used())
         self._publish_oldest_files()
         if self.kept_states:
             # Room for another segment and another snapshot.

@@ -93,6 +93,7 @@ _SCHEMAS = {
             *("disk_bytes", "snapshot_written_bytes"),
             *("oldest_snapshot_index", "log_begin_ms"),
             *("kept_bytes", "kept_begin_ms", "history_bytes", "history_begin_ms"),
+            "restore_used_bytes",  # Logic, which reads that ring, publishes nothing as it loads.
         ),
         histograms=("write_ns", "fsync_ns", "batch_bytes"),
         words={"kept": KEPT_INDEXES_MAX, "keeping_obstacle": 1, "room_for_interim": 1},

@@ -84,7 +84,8 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
         else:
             text = f"{self.kind} took {took} in {self.process}"
         if self.omitted:
-            text += f" ({self.omitted:,} earlier lines omitted)"
+            lines = "line" if self.omitted == 1 else "lines"
+            text += f" ({self.omitted:,} earlier {lines} omitted)"
         return one_line(text)
 
     def _call(self) -> str:

@@ -7,7 +7,7 @@ from ...runtime.metrics.slow_events import LARGE_ANSWER_BYTES
 from ...runtime.replica.config import KIB, MIB
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
 from .durations import NOTICEABLE_NS, format_ns
-from .handler_times import measure_logic
+from .handler_times import HandlerTime, measure_logic
 from .sample import HOPS, Window
 
 UNSEEN = "Time in clients, the network and unread sockets is not included."
@@ -126,8 +126,14 @@ def _logic(window: Window) -> str:
     times = measure_logic(window)
     if not times or busy_share(window) < 0.01:
         return "logic was nearly idle"
-    most = f"{100 * times[0].share:.0f} %"
-    name = times[0].message if times[0].is_activity else times[0].label
+    first, *others = times
     if not window.seconds:
-        return f"{most} of logic's work was in {name}"
-    return f"logic was {100 * busy_share(window):.0f} % busy, {most} in {name}"
+        return f"{100 * first.share:.0f} % of logic's work was in {_name(first)}"
+    # The second may be the real cause, as when a method's garbage is collected.
+    named = [first, *(row for row in others[:1] if 100 * row.share >= NOTABLE_PERCENT)]
+    shares = " and ".join(f"{100 * row.share:.0f} % in {_name(row)}" for row in named)
+    return f"logic was {100 * busy_share(window):.0f} % busy, {shares}"
+
+
+def _name(row: HandlerTime) -> str:
+    return row.message if row.is_activity else row.label

@@ -9,7 +9,9 @@ from typing import Any
 
 from ... import _native
 from ...protocol.rules import Rules
+from ...protocol.slot_layout import HANDLER_WORDS
 from ..failures import Failures
+from .activities import Activity
 from .witness import Witness
 
 Watch = Callable[[int], None]
@@ -25,9 +27,9 @@ class Observers:
         watch: Watch | None,
         reason_bytes_max: int,
     ) -> None:
-        self.metrics = metrics
+        self.metrics = _whole_rows(metrics)
         """The rows of the stopwatch."""
-        self.stopwatch = _native.Stopwatch(metrics, position)
+        self.stopwatch = _native.Stopwatch(self.metrics, position)
         self.failures = Failures(reason_bytes_max)
         self.drops = Failures(reason_bytes_max)
         """The timers, results and returned posts whose methods have raised `Rejected`."""
@@ -49,3 +51,10 @@ class Observers:
             return self._watch
         # Without commits, an execution ends where the next begins.
         return lambda _: on_change()
+
+
+def _whole_rows(words: memoryview | None) -> memoryview | None:
+    """Programs for 0.6.0 or earlier size this memory for shorter rows, and for no activities."""
+    if words is None or (rows := len(words) // HANDLER_WORDS) <= len(Activity):
+        return None
+    return words[: rows * HANDLER_WORDS]

@@ -34,7 +34,10 @@ from leftfold.runtime.journal.disk_space import DiskLimits
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.records import BLOCK_BYTES
 from leftfold.runtime.journal.snapshot_store import snapshot_name
+from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.protocol import slots
+from leftfold.shm import Counters
+from leftfold.tools.replicas.status_file import read_counters, ring_used_bytes
 
 MIB = 1024 * 1024
 
@@ -510,6 +513,22 @@ def test_a_snapshot_is_restored_in_pieces_that_fit_the_ring(journal, make_rings,
     assert [tag for _, tag, _ in chunks] == [0] * (len(chunks) - 1) + [slots.LAST_CHUNK]
     assert b"".join(slot[8:] for _, _, slot in chunks) == b"".join(pieces_of(10))
     assert max(len(slot) for _, _, slot in chunks) <= capacity // 8
+    journal.close()
+
+
+def test_the_metrics_show_what_logic_has_yet_to_load(journal, make_rings, tmp_path):
+    put(tmp_path / "snapshots", 10)
+    Counters.create(tmp_path / "counters", schema())
+    rings = make_rings(journal, counters=Counters.attach(tmp_path / "counters", "journal"))
+    rings.persist.write(slots.pack_restore(10))
+
+    def published():
+        rings.work()
+        return ring_used_bytes(read_counters(tmp_path), "restore")
+
+    wait_until(published, "the ring's fill is published")
+
+    assert published() == rings.restore.used()
     journal.close()
 
 

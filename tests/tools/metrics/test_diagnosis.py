@@ -5,7 +5,7 @@ from array import array
 
 import pytest
 
-from leftfold.actors.machine.recording.activities import TimeRow
+from leftfold.actors.machine.recording.activities import Activity, TimeRow
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.metrics.member_rows import MemberRow, write_rows
 from leftfold.shm import Counters
@@ -15,6 +15,7 @@ from leftfold.tools.metrics.sample import Reading, Window
 MS = 1_000_000
 STATUS = {"handlers": {"1": [["Cart.checkout", "Cart", "Cart.checkout", True]]}}
 SLOW_CALL = TimeRow(1, 1, 300 * MS)
+COLLECTION = TimeRow(Activity.GARBAGE.id, 1, 120 * MS)
 
 
 @pytest.mark.parametrize(
@@ -29,6 +30,7 @@ SLOW_CALL = TimeRow(1, 1, 300 * MS)
         (["consensus ingress_wait"], SLOW_CALL, 0, ": logic was 30 % busy, 30 % in Cart.checkout;"),
         (["journal fsync", "journal persist_wait"], SLOW_CALL, 0, "batch; logic was 30 % busy"),
         ([], TimeRow(1, 2, answer_bytes=1 << 20), 0, "checkout has large replies, of 512 KiB"),
+        ([], SLOW_CALL + COLLECTION, 0, "30 % in Cart.checkout and 12 % in garbage collection"),
         ([], TimeRow(), 0, "waiting for admission; logic"),
         ([], TimeRow(1, 1, running_since_ns=100 * MS), 0, "90 % in Cart.checkout"),
     ],

@@ -116,6 +116,16 @@ def test_messages_without_a_row_share_the_last_row() -> None:
     assert rows[0].calls > 0
 
 
+@pytest.mark.parametrize("words", [4, 4096])
+def test_memory_that_was_sized_for_an_earlier_release_is_accepted(words: int) -> None:
+    log = random_log(1, 20)
+    machines = bank(memoryview(bytearray(8 * words)).cast("Q")), bank(new_metrics())
+    for machine in machines:
+        sample_bank.fold(machine, log)
+
+    assert machines[0].digest == machines[1].digest
+
+
 def app_with(*ids: int) -> App:
     """An App whose commands have these ids."""
     handlers: dict[str, Any] = {}
