@@ -52,6 +52,7 @@ class Routes:
         self._scripts = StaticFiles(script.FOLDER, bytes_max)
         self._files = None if config.static is None else StaticFiles(config.static, bytes_max)
         self._connections = 0
+        self._is_stopping = False
         self._call_pattern = re.compile(
             rb"(?:%s)?+/(ask|query)/([^/]+)/" % re.escape(self._prefix.encode())
         )
@@ -64,6 +65,7 @@ class Routes:
         application = web.Application(client_max_size=self._server.limits.body_bytes_max)
         application.router.add_route("*", r"/{path:[\s\S]*}", self._answer)
         application.on_response_prepare.append(self._prepare)
+        application.on_shutdown.append(self._stop)
         return application
 
     def early_refusal(self, request: PlainRequest, address: str) -> bytes | None:
@@ -86,6 +88,12 @@ class Routes:
 
     async def _prepare(self, request: web.Request, response: web.StreamResponse) -> None:
         self._add_headers(response, request.headers.get("Origin", ""))
+        if self._is_stopping and response.status != HTTPStatus.SWITCHING_PROTOCOLS:
+            # aiohttp closes without saying so, and the client would lose its next request.
+            response.headers["Connection"] = "close"
+
+    async def _stop(self, _: web.Application) -> None:
+        self._is_stopping = True
 
     def _add_headers(self, response: web.StreamResponse, origin: str) -> None:
         headers = response.headers

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 import uvloop
+from aiohttp import web
 from services.certificates import Authority
 from whispers import app
 
@@ -86,6 +87,36 @@ def test_only_calls_are_refused_and_the_connection_goes_on(run):
             assert await connection.status(request(line)) == status, line
 
     run(overloaded(talk))
+
+
+def test_a_server_that_stops_tells_clients_not_to_reuse_their_connections(run, monkeypatch):
+    async def main():
+        config = WebConfig(app="whispers:app", port=0)
+        routes = Routes(WebServer(config, app))
+        arrived, stopping = asyncio.Event(), asyncio.Event()
+
+        async def answer_late(_):
+            arrived.set()
+            await stopping.wait()
+            return web.Response()
+
+        async def on_shutdown(_):
+            stopping.set()
+
+        application = routes.application()
+        application.on_shutdown.append(on_shutdown)
+        monkeypatch.setattr(routes, "application", lambda: application)
+        monkeypatch.setattr(routes, "_route", answer_late)
+        async with listening(routes, config, None, lambda: None) as port:
+            connection = Connection(*await asyncio.open_connection("127.0.0.1", port))
+            await connection.send(request())
+            await arrived.wait()
+        with closing(connection.writer):
+            return await connection.response()
+
+    status, headers, _ = run(main())
+
+    assert (status, headers.get("Connection")) == (200, "close")
 
 
 def test_an_early_refusal_is_the_same_as_a_late_one(run):
