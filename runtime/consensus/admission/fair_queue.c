@@ -9,6 +9,9 @@ enum {
     NS_PER_MS = 1000000,
     QUANTUM_NS = NS_PER_MS,             /* what a session earns in each turn */
     CHARGE_NS_MAX = 1000 * NS_PER_MS,   /* bounds the turns that one request needs */
+    EXPRESS_TURN_NS = 2 * NS_PER_MS,    /* covers a cheap request whose cost is in doubt */
+    EXPRESS_SHARE = 8,                  /* express turns get at most 1/N of the clients' time */
+    EXPRESS_NS_MAX = 50 * NS_PER_MS,
     NOTICE_AFTER_NS = 50 * NS_PER_MS,
     NOTICE_EVERY_NS = 100 * NS_PER_MS,
     LIVE_QUERIES_MAX = 512,             /* more than a web server has in flight */
@@ -31,6 +34,7 @@ struct session_queue {
     struct request_list requests;
     uint64_t queries;
     uint32_t dearest_kind; /* of its requests since it began to wait */
+    uint32_t is_express;   /* its credit is borrowed from `express_ns` */
     int64_t credit_ns, next_notice_ns;
 };
 
@@ -92,15 +96,25 @@ static struct session_queue **find_session(const struct fair_queue *queue, const
     return link;
 }
 
+static void save_for_express(struct fair_queue *queue, int64_t time_ns)
+{
+    queue->express_ns += time_ns;
+    if (queue->express_ns > EXPRESS_NS_MAX)
+        queue->express_ns = EXPRESS_NS_MAX;
+}
+
 /* Send the first session to the back, or forget it if it has no request left. */
 static void end_turn(struct fair_queue *queue, struct session_list *turns)
 {
     struct session_queue *session = turns->first;
     turns->first = session->next_in_turn;
     if (session->requests.first) {
+        session->is_express = 0;
         line_up(queue, session);
         return;
     }
+    if (session->is_express)
+        save_for_express(queue, session->credit_ns);
     *find_session(queue, session->id) = session->next_in_bucket;
     queue->bytes -= sizeof *session;
     free(session);
@@ -168,6 +182,33 @@ static void note_kind(const struct fair_queue *queue, struct session_queue *sess
         session->dearest_kind = kind;
 }
 
+/* What a session must have earned before this request leaves. A guess is not held against it. */
+static int64_t charge_ns(const struct fair_queue *queue, uint32_t kind, int64_t cost_ns)
+{
+    if (!mean_ns(queue, kind))
+        return QUANTUM_NS;
+    return cost_ns < CHARGE_NS_MAX ? cost_ns : CHARGE_NS_MAX;
+}
+
+/* A session begins to wait: at the front if it gets an express turn, and otherwise at the back. */
+static void line_up_new(struct fair_queue *queue, struct session_queue *session, int64_t now_ns)
+{
+    struct session_list *clients = &queue->clients;
+    uint32_t kind = session->requests.first->kind;
+    int is_cheap = charge_ns(queue, kind, request_cost_ns(queue->costs, kind, now_ns)) <= EXPRESS_TURN_NS;
+    int is_behind_clients = turns_of(queue, session) == clients && clients->first;
+    session->is_express = is_cheap && is_behind_clients && queue->express_ns >= EXPRESS_TURN_NS;
+    if (session->is_express) {
+        queue->express_ns -= EXPRESS_TURN_NS;
+        session->credit_ns = EXPRESS_TURN_NS;
+        session->next_in_turn = clients->first;
+        clients->first = session;
+    } else {
+        session->credit_ns = QUANTUM_NS;
+        line_up(queue, session);
+    }
+}
+
 /* Returns 0 if there is no room. */
 static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size, int64_t now_ns)
 {
@@ -188,10 +229,9 @@ static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size,
     if (!*link) {
         *link = session;
         memcpy(session->id, slot + WIRE_SESSION_OFFSET, SESSION_BYTES);
-        session->credit_ns = QUANTUM_NS;
         session->dearest_kind = request->kind;
         queue->bytes += sizeof *session;
-        line_up(queue, session);
+        line_up_new(queue, session, now_ns);
     }
     note_kind(queue, session, request->kind);
     if (wire_type(slot) == WIRE_QUERY && ++session->queries > SESSION_QUERIES_MAX)
@@ -246,14 +286,6 @@ int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t 
 
 /* Giving */
 
-/* What a session must have earned before this request leaves. A guess is not held against it. */
-static int64_t charge_ns(const struct fair_queue *queue, uint32_t kind, int64_t cost_ns)
-{
-    if (!mean_ns(queue, kind))
-        return QUANTUM_NS;
-    return cost_ns < CHARGE_NS_MAX ? cost_ns : CHARGE_NS_MAX;
-}
-
 /* Neither side saves up time while it has nothing to do. */
 static void count_share(struct fair_queue *queue, const struct session_list *turns, int64_t time_ns)
 {
@@ -295,6 +327,8 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t 
         session->credit_ns -= due_ns;
         session->queries -= wire_type(request->slot) == WIRE_QUERY;
         count_share(queue, turns, due_ns);
+        if (!is_own_turn)
+            save_for_express(queue, due_ns / EXPRESS_SHARE);
         int is_joined = is_live_query(request) && is_live_query(request->next);
         joined = is_joined && joined < LIVE_QUERIES_MAX ? joined + 1 : 0;
         free_request(queue, remove_request(&session->requests, NULL));

@@ -3,6 +3,8 @@
  * Guarantees:
  * - The requests of one session leave in the order in which they came.
  * - Sessions get equal shares of logic's time, by deficit round robin (Shreedhar and Varghese).
+ * - A round may take a request of each session. So one that begins to wait with a cheap request gets a short
+ *   *express turn* ahead of the others. Such turns have a small share of the time, so they starve nobody.
  * - leftfold's own requests, such as those of workers and operators, get up to half of that time.
  * - Live queries count among those, since one session has them for all pages of a web server. They leave
  *   together, because a page is shown only answers that agree on one index (runtime/web/live_queries.py).
@@ -31,6 +33,7 @@ struct fair_queue {
     struct session_queue **buckets;
     struct session_list clients, own; /* by each session's next request, in the order of their turns */
     int64_t own_lead_ns;              /* how much more time `own` has had than `clients` */
+    int64_t express_ns;               /* the time that is saved up for express turns */
     struct request_list refused;
     uint64_t *wait_ns;                /* a histogram of the requests that were given out, or NULL */
     const struct shm_calls *calls;

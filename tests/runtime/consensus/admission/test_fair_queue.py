@@ -115,6 +115,28 @@ def test_own_requests_get_half_of_the_time_and_clients_share_the_rest():
     assert times_ms == pytest.approx([800, 200, 200, 200, 200], rel=0.1)
 
 
+def test_cheap_newcomers_do_not_wait_for_a_whole_round():
+    queue, light = Queue(), range(201, 206)
+    queue.take(*(command(who, 1, DEAR) for who in range(1, 201)))
+    queue.give(100 * MS)
+    for number in range(100):
+        queue.take(*(command(who, number) for who in light))
+        assert {who for _, who, _ in queue.give(10 * MS)} > {*light}
+
+
+def test_cheap_newcomers_starve_nobody():
+    queue, idle, dear_count = Queue(), range(101, 256), 0
+    queue.take(*(command(who, number, DEAR) for who in range(1, 101) for number in range(9)))
+    spent_ns = 0
+    while spent_ns < 3000 * MS:
+        queue.take(*(command(who, 1) for who in idle))
+        ((_, who, _),) = queue.give(1)
+        idle = [who] if who > 100 else []
+        dear_count += not idle
+        spent_ns += COSTS_NS[CHEAP if idle else DEAR]
+    assert dear_count * COSTS_NS[DEAR] > 0.6 * spent_ns
+
+
 def test_a_full_queue_leaves_the_rest_in_the_ring():
     queue, requests = Queue(bytes_max=1000), [command(1, number) for number in range(100)]
     left = queue.take(*requests) // len(requests[0])
