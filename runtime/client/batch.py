@@ -106,7 +106,6 @@ class Batch:
     def add(self, pairs: Iterable[Item[Any]], count: int) -> list[Request]:
         """Submit up to `count` commands. One that cannot be encoded has the error as its outcome.
         An error of the input ends it, and is kept in `input_error`."""
-        self.session.open_batches.add(self)
         self.notice_idleness()
         self._notice_gap()
         submit = _fail_behind_gap if self._has_gap else self.session.submit
@@ -126,6 +125,8 @@ class Batch:
                 request(None, error)
             append(request)
             submit(request)
+        if self.requests:
+            self.session.open_batches.add(self)
         self.notice_idleness()  # The input may have taken any time.
         self._added += len(self.requests) - before
         return list(islice(reversed(self.requests), len(self.requests) - before))

@@ -88,6 +88,25 @@ def test_in_a_lasting_peak_the_excess_fails_early_and_a_patient_call_waits(alone
     crowd.check()
 
 
+def test_a_finished_list_does_not_keep_calls_from_failing_early(alone):
+    client = alone.open_client()
+    client.session.limit = 1  # The list finds the end of its input only after its last reply.
+    replies = client.ask_many(sales(2, 0))
+    assert alone.complete(replies) == [None] * 2
+    assert not client.session.open_batches
+
+
+def test_a_list_keeps_its_order_beside_calls_that_fail_early(alone):
+    crowd = Crowd(alone, 10 * MS, clients=1)
+    alone.spawn(crowd.arrive(3, 7))
+    alone.run(4)
+    pairs = [(1, Desk.sell(buyer, 10 * MS)) for buyer in range(100)]
+    outcomes = alone.complete(crowd.clients[0].ask_many(pairs, deadline_s=2.5))
+    ran = outcomes.count(None)
+    assert {type(outcome) for outcome in outcomes[ran:]} == {Overloaded}
+    assert alone.query(1, Desk.buyers()) == list(range(ran))
+
+
 def test_nothing_is_refused_at_four_fifths_of_the_capacity(alone):
     crowd = Crowd(alone, 10 * MS, query_share=0.3)
     alone.complete(crowd.arrive(0.8, 10))
