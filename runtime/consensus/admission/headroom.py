@@ -4,7 +4,8 @@ A follower that is as fast as a saturated leader never draws level, so after a r
 neither take over nor finish a release. While one lags, the leader gives commands only SHARE of its
 time. Queries may use the rest, since followers do not run them.
 
-The time for this is rationed, so a follower that is simply too slow costs a few percent at most.
+The time for this is rationed, so a follower that is simply too slow costs a few percent in the
+long run.
 """
 
 from collections import deque

@@ -15,7 +15,7 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.shm import Counters
 from leftfold.tools.replicas import health
-from leftfold.tools.replicas.health import LEADER, Health, health_of, serve_health
+from leftfold.tools.replicas.health import LEADER, Health, health_of, overload_line, serve_health
 
 Publish = Callable[..., None]
 
@@ -87,3 +87,9 @@ def test_probes_are_answered_from_the_start_to_the_end(
         for connection in silent:
             connection.close()
     assert capfd.readouterr() == ("", "")
+
+
+def test_an_overload_names_its_queue_only_while_something_waits():
+    empty, filled = (overload_line({"overloaded_s": 5, "requests_queued": n}) for n in (0, 2))
+    assert empty == "overloaded for 5 s: logic is not keeping up"
+    assert filled.startswith(f"{empty}, with 2 requests waiting")
