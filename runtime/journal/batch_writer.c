@@ -135,9 +135,9 @@ int64_t batch_take(struct batch *b)
         b->commit = fold.commit;
     b->synced_at_ns = (uint64_t)synced_ns;
     wire_header(persisted, WIRE_PERSISTED_BYTES, WIRE_PERSISTED, 0);
-    wire_put_u64(persisted + 8, b->last_term);
-    wire_put_u64(persisted + 16, b->last);
-    wire_put_u64(persisted + 24, b->persist_bytes);
+    wire_put_u64(persisted + WIRE_PERSISTED_TERM_AT, b->last_term);
+    wire_put_u64(persisted + WIRE_PERSISTED_INDEX_AT, b->last);
+    wire_put_u64(persisted + WIRE_PERSISTED_BYTES_AT, b->persist_bytes);
     int sent = b->calls->write(b->persisted, persisted, sizeof persisted);
     if (sent < 0)
         return BATCH_BROKEN;

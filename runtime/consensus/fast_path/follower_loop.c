@@ -33,7 +33,7 @@ static int take_persisted(struct iteration *it, struct run run)
     for (uint64_t at = 0; at < run.bytes; at += WIRE_PERSISTED_BYTES) {
         if (wire_type(run.slots + at) != WIRE_PERSISTED || wire_length(run.slots + at) != WIRE_PERSISTED_BYTES)
             return FOLLOWER_OTHER;
-        durable_bytes = wire_u64(run.slots + at + 24);
+        durable_bytes = wire_u64(run.slots + at + WIRE_PERSISTED_BYTES_AT);
     }
     while (n->write_count && it->f->writes[n->write_first].handed_bytes <= durable_bytes) {
         const struct follower_write *write = &it->f->writes[n->write_first];
@@ -293,9 +293,9 @@ static int write_entries(struct iteration *it)
     struct follower_numbers *n = &it->n;
     uint8_t *run = f->slots + f->begins[f->now.entries], *state = run + it->appended_bytes;
     wire_header(state, WIRE_HARD_STATE_BYTES, WIRE_HARD_STATE, 0); /* the next entry overwrites it */
-    wire_put_u64(state + 8, f->term);
-    wire_put_u64(state + 16, f->vote);
-    wire_put_u64(state + 24, n->given_commit);
+    wire_put_u64(state + WIRE_HARD_STATE_TERM_AT, f->term);
+    wire_put_u64(state + WIRE_HARD_STATE_VOTE_AT, f->vote);
+    wire_put_u64(state + WIRE_HARD_STATE_COMMIT_AT, n->given_commit);
     return f->calls->write(f->persist, run, it->appended_bytes + WIRE_HARD_STATE_BYTES) == 1;
 }
 

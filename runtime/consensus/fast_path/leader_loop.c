@@ -354,9 +354,9 @@ static int persist(struct leader_loop *l)
     if (commit != l->given_commit || l->repeats) {
         uint8_t *state = l->slots + l->slots_bytes; /* the next entry overwrites it */
         wire_header(state, WIRE_HARD_STATE_BYTES, WIRE_HARD_STATE, 0);
-        wire_put_u64(state + 8, l->term);
-        wire_put_u64(state + 16, l->id);
-        wire_put_u64(state + 24, commit);
+        wire_put_u64(state + WIRE_HARD_STATE_TERM_AT, l->term);
+        wire_put_u64(state + WIRE_HARD_STATE_VOTE_AT, l->id);
+        wire_put_u64(state + WIRE_HARD_STATE_COMMIT_AT, commit);
         bytes += WIRE_HARD_STATE_BYTES;
     }
     l->given_commit = commit;

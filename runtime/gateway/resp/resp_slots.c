@@ -12,9 +12,9 @@ static void head(uint8_t *at, uint32_t length, uint16_t type, uint16_t tag, cons
     wire_header(at, length, type, tag);
     memcpy(at + WIRE_SESSION_OFFSET, session, 16);
     memcpy(at + WIRE_REQUEST_OFFSET, &request, 8);
-    memcpy(at + 32, &unanswered, 4);
-    memcpy(at + 36, &key_bytes, 2);
-    memcpy(at + 38, &version, 2);
+    memcpy(at + WIRE_UNANSWERED_AT, &unanswered, 4);
+    memcpy(at + WIRE_KEY_LENGTH_AT, &key_bytes, 2);
+    memcpy(at + WIRE_VERSION_AT, &version, 2);
 }
 
 uint32_t resp_payload_room(const struct gateway *gateway, const struct resp_server *server)
