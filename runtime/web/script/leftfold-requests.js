@@ -244,8 +244,8 @@ export class Requests {
     const status = error?.name;
     const [lastIndex, lastOrdinal] = session.at;
     const isNewer = index > lastIndex || (index === lastIndex && ordinal > lastOrdinal);
-    const isTrial = outbox.mayBeOutdated && !command.isResumed;  // Its reply shows whether its number was free.
-    const isEarlier = this.hasRunEarlier(command, index, error);
+    const isTrial = command.triedAfter !== undefined;
+    const isTaken = isTrial && this.hasRunEarlier(command, index, error);
     if (status === "SessionExpired") {
       // An earlier command that still waits has lost its reply.
       this.expire("the cluster has forgotten this session", ({ number, sent }) => number < command.number && sent > 0);
@@ -253,11 +253,15 @@ export class Requests {
       this.expire("the cluster has lost earlier commands of this session", () => true);
     } else if (status === "OutOfOrder" || status === "WindowExceeded") {
       this.resendLater();       // An earlier command has to come first.
-    } else if (isTrial && isEarlier) {
+    } else if (isTaken && command.isResumed) {
+      // The duplicate may have had the stored commands too, so under new numbers they could run twice.
+      this.expire("a duplicate of this tab has used this session", ({ isResumed }) => isResumed);
+    } else if (isTaken) {
       outbox.skipNumber(command);
       this.flushSoon();
     } else {
-      if (isTrial && !isEarlier) outbox.mayBeOutdated = false;
+      // A duplicate may have gone on from a trial that an earlier page has sent.
+      if (isTrial && command.sent_ms !== undefined) outbox.mayBeOutdated = false;
       if (isNewer) session.at = [index, ordinal];
       session.used_ms = command.sent_ms ?? session.used_ms;
       this.written = Math.max(this.written, index);
@@ -269,10 +273,10 @@ export class Requests {
     if (this.client.reason === COMMANDS_WAIT) this.client.setConnected();
   }
 
-  /** Whether a reply is to another command with this number, which ran before this one was first sent. */
+  /** Whether a reply to a trial is one that a duplicate of this tab has left under that number. */
   hasRunEarlier(command, index, error) {
     const isConfirmed = error?.name === "AnswerForgotten" && error.message === CONFIRMED;
-    return isConfirmed || (index > 0 && index <= command.sentAfter);
+    return isConfirmed || (index > 0 && index <= command.triedAfter);
   }
 
   takeRefusal({ number, type, reason }) {

@@ -66,8 +66,9 @@ function previousCaller(item) {
 const locksLeftBy = item => item.left ?? [item.id];
 
 /** What is stored of a command that has a number. */
-function storedWaiting({ number, type, name, id, version, key, body, login, call, sent }) {
-  return { number, type, name, id, version, key: hex(key), body: hex(body), login, call, isUnsent: sent === 0 };
+function storedWaiting({ number, type, name, id, version, key, body, login, call, sent, triedAfter }) {
+  const isUnsent = sent === 0;
+  return { number, type, name, id, version, key: hex(key), body: hex(body), login, call, isUnsent, triedAfter };
 }
 
 /** A page's commands, from their call to their reply.
@@ -78,6 +79,9 @@ function storedWaiting({ number, type, name, id, version, key, body, login, call
  * had been sent before the latest resend. A command from `ask` also has its `call`: { actor, key, name, fields },
  * packed. With the option `waitForLogin`, an unsent command gives up its number while a guest has the page. One that
  * was stored with its number `mayBeCopy`: a duplicate of this tab may have sent it.
+ *
+ * While the session `mayBeOutdated`, the next unsent command goes alone, as a trial of whether its number is free. Its
+ * `triedAfter` is a log index from before it was first sent, so a reply from up to there is to a duplicate's command.
  *
  * Invariants, which outbox_model.mjs checks after every step:
  * 1. The numbers in `waiting` ascend, and none exceeds `session.last`.
@@ -336,6 +340,7 @@ export class Outbox {
   number(command) {
     if (this.session.since === undefined) this.session.since = this.client.requests.index;
     command.number = ++this.session.last;
+    command.triedAfter = undefined;
     this.waiting.set(command.number, command);
   }
 
@@ -364,15 +369,17 @@ export class Outbox {
 
   /** The commands to send now, which count as sent. Save the outbox before sending them. */
   takeSendable(window) {
-    // If the number of this page's first command turns out to be taken, the second must not have run before it.
-    const first = this.mayBeOutdated ? [...this.waiting.values()].find(({ isResumed }) => !isResumed) : null;
-    const last = Math.min(this.answered + window, first?.number ?? this.session.last);
+    // If the trial's number turns out to be taken, the next command must not have run before it.
+    const mayBeTaken = ({ sent, triedAfter }) => !sent || triedAfter !== undefined;
+    const trial = this.mayBeOutdated ? [...this.waiting.values()].find(mayBeTaken) : null;
+    const last = Math.min(this.answered + window, trial?.number ?? this.session.last);
     const commands = [];
     this.nextToSend = Math.max(this.nextToSend, this.answered + 1);
     for (; this.nextToSend <= last; this.nextToSend++) {
       const command = this.waiting.get(this.nextToSend);
       if (!command) continue;
-      if (command.sent++ === 0) Object.assign(command, { sent_ms: Date.now(), sentAfter: this.client.greeted });
+      if (command.sent++ === 0) command.sent_ms = Date.now();
+      if (command === trial) command.triedAfter ??= this.client.greeted;
       commands.push(command);
     }
     return commands;

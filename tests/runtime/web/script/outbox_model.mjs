@@ -48,6 +48,7 @@ class World {
   isClusterUp = true;
   areTokensUp = true;
   canReadReplies = true;
+  hasRivalHeirs = false;        // whether a duplicate may take over a discarded tab's calls, and send them late
 
   constructor(seed) {
     this.seed = seed * 7919 + 1;
@@ -273,7 +274,7 @@ class World {
     this.setCluster(true);
     for (const tab of this.tabs) if (!tab.user) tab.renew("ann");
     await this.run(35_000);
-    for (const tab of this.hasOneUser ? this.tabs : []) {
+    for (const tab of this.hasOneUser && !this.hasRivalHeirs ? this.tabs : []) {
       const order = this.order.filter(at => this.calls[at].tab === tab);
       assert.deepEqual(order, [...order].sort((a, b) => a - b), "a tab's calls ran out of order");
     }
@@ -309,6 +310,61 @@ class World {
     this.canReadReplies = false;
     await call(1);
     assert.deepEqual(this.order, [...this.calls.keys()]);
+  }
+
+  /** A tab leaves the app and returns, several times, with calls at every stage. If `isDuplicated`, it may return as a
+   *  copy from any earlier departure. No call vanishes or runs twice, and without copies none fails. */
+  async playReturns() {
+    const [tab] = this.tabs, copies = [], isDuplicated = this.random() < 0.8;
+    const call = async (count, duration_ms = 5000) => {
+      this.note(`${count} calls from call${this.calls.length} on`);
+      while (count--) tab.call();
+      await this.run(duration_ms);
+    };
+    const reload = () => {
+      tab.page.listeners.pagehide();
+      this.note(`the tab reloads, and leaves copy ${copies.length}`);
+      copies.push({ ...tab.items });
+      tab.reload();
+    };
+    const interruptions = {
+      "before the welcome": () => this.setServer(false),
+      "without a leader": async () => { await this.run(5000); this.setCluster(false); },
+      "that get lost": () => { this.queue = []; },
+      "whose replies get lost": async () => { await this.run(5000); for (const socket of this.sockets) socket.deliver = () => {}; },
+    };
+    const heal = () => {
+      this.queue = null;
+      this.setServer(true);
+      this.setCluster(true);
+    };
+    this.rotatesTokens = false;  // Or a call before the welcome could be another user's.
+    heal();
+    tab.renew("ann");
+    await call(1);
+    reload();
+    for (let round = 0; round < 4; round++) {
+      for (let reloads = this.pick([0, 1, 2]); reloads > 0; reloads--) {
+        const [text, interrupt] = this.pick(Object.entries(interruptions));
+        this.note(`calls ${text}`);
+        await interrupt();
+        await this.run(100);
+        await call(this.pick([1, 2]), 500);
+        reload();
+        heal();
+      }
+      await call(this.pick([0, 1, 2]));
+      await call(this.pick([0, 1]));
+      if (isDuplicated) {
+        tab.items = { ...this.pick(copies) };
+        this.note("a copy takes over");
+      }
+      tab.reload(tab.user, isDuplicated);
+    }
+    await call(1);
+    assert.deepEqual(this.calls.at(-1).told, ["ran"]);
+    if (!isDuplicated) assert.deepEqual(this.order, [...this.calls.keys()]);
+    if (!isDuplicated) assert(this.calls.every(({ told }) => told.join().endsWith("ran")), "a call has failed");
   }
 
   /** The only tab has an open session, and from now on its requests wait at the leader. */
@@ -607,17 +663,22 @@ class Tab {
 
   reload(user = this.user, isDiscarded = false) {
     if (!isDiscarded) this.page.listeners.pagehide();
+    this.wasDiscarded ||= isDiscarded;
     this.page.isAlive = false;
     this.page.unlock();
     this.user = user;
     this.open();
   }
 
-  duplicate() { return new Tab(this.world, { ...this.items }, this.user, this.named); }
+  duplicate() {
+    const [{ outbox }] = this.app[Symbol.for("leftfold.address")];
+    if (this.wasDiscarded && outbox.inherited) this.world.hasRivalHeirs = true;
+    return new Tab(this.world, { ...this.items }, this.user, this.named);
+  }
 }
 
 const STORIES = ["playEndedLogin", "playCallAfterLogout", "playRestore", "playIdleHours", "playLostCommand", "playEvictedCopy"];
-const SIMPLE_STORIES = ["playOutdatedCopy", "playReloadUnderOverload", "playMisroutedReply"];  // They need fewer seeds.
+const SIMPLE_STORIES = ["playOutdatedCopy", "playReturns", "playReloadUnderOverload", "playMisroutedReply"];  // They need fewer seeds.
 const totals = {};
 for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); seed++) {
   let world = new World(seed);
