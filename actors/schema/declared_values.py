@@ -11,7 +11,7 @@ from collections import deque
 from enum import Enum
 from functools import lru_cache
 from operator import is_
-from typing import Any, get_origin
+from typing import Any, cast, get_origin
 
 import msgspec
 from msgspec import inspect
@@ -78,7 +78,10 @@ def _reduced_items(value: Any, members: list[inspect.Type]) -> Any:
     items = [*map(_reduced, value, types)]
     if all(map(is_, items, value)):
         return value
-    return frozenset(items) if issubclass(cls, set | frozenset) else tuple(items)
+    # An exporter's format function reads the result, so a NamedTuple must keep its names.
+    if issubclass(cls, tuple):
+        return cast(Any, tuple).__new__(cls, items)
+    return frozenset(items) if issubclass(cls, set | frozenset) else items
 
 
 def _reduced_dict(value: Any, info: inspect.DictType) -> Any:

@@ -87,3 +87,13 @@ def test_what_a_hook_puts_into_an_event_is_exported_as_declared(release, tmp_pat
         path, records = tmp_path / name, EventRecords(module.app, format)
         asyncio.run(Exporter(cluster, JsonLines(str(path), ""), records, name, once=True).run())
         assert [json.loads(line)["fields"] for line in path.read_text().splitlines()] == shown
+
+
+def test_a_format_function_gets_lists_and_named_tuples(release, tmp_path):
+    module = release(SOURCE.format(hint="list[Pair]", value="[Pair(Admin('ann'), 1)]"))
+    cluster, events = FoldedCluster(module.app), []
+    cluster.fold.at(module.Account, "a").take()
+    sink, records = JsonLines(str(tmp_path / "sink"), ""), EventRecords(module.app, events.append)
+    asyncio.run(Exporter(cluster, sink, records, "sink", once=True).run())
+
+    assert repr(events[-1].message.owner) == "[Pair(user=User(name='ann'), rank=1)]"
