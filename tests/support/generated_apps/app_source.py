@@ -118,8 +118,9 @@ MERGES = {
 INDEXES = {"plain": "", "ordered": ", ordered=True", "unique": ", unique=True"}
 
 
-def app_source(case, version=0, *, rejects_all=False):
-    """With `rejects_all`, a variant of the app in which no command succeeds."""
+def app_source(case, version=0, *, rejects_all=False, package=None):
+    """With `rejects_all`, a variant of the app in which no command succeeds. With a `package`, the
+    app imports its header from there."""
     module = _Module(case.readers, rejects_all)
     actors = case.versions[version]
     outermost = [actor.declared_key for actor in actors]
@@ -143,8 +144,12 @@ def app_source(case, version=0, *, rejects_all=False):
         for name, items in (lists | {"imports": module.imports}).items()
         if items
     ]
+    header = HEADER % version
+    if package:
+        header = f"from {package} import *"
+        options.append(f"packages=[{package!r}]")
     app = f"app = App({', '.join(options)})"
-    return "\n\n\n".join([HEADER % version, *module.definitions, *module.functions, app]) + "\n"
+    return "\n\n\n".join([header, *module.definitions, *module.functions, app]) + "\n"
 
 
 class _Module:

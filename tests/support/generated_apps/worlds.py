@@ -5,6 +5,7 @@ The current directory belongs to the case. The app's versions are there as `firs
 """
 
 import importlib.util
+import os
 import sys
 import traceback
 from contextlib import ExitStack, contextmanager
@@ -15,7 +16,7 @@ from attrs import frozen
 
 from leftfold import ActorFailed, Forbidden, Rejected
 
-from .app_source import PADDING, app_source
+from .app_source import HEADER, PADDING, app_source
 from .cases import CREATE
 from .field_types import STR, Items, Tuple
 from .findings import Finding, Wrong, expect, gist
@@ -26,6 +27,8 @@ from .searches import SEARCH, result_type, searches
 from .values import source
 
 MODULES = ("first", "second")
+PACKAGE_SEEDS_STEP = 5
+"""One in so many apps has its helpers in an installed package."""
 
 
 @frozen
@@ -78,6 +81,19 @@ def rejection_of(shown):
     return (shown["name"], shown["fields"]) if shown else ("Rejected", {})
 
 
+def _install_helpers(version):
+    """Return the name of a new package, which this process and its children can import."""
+    name, site = f"{MODULES[version]}_helpers", Path("site-packages").absolute()
+    (site / name).mkdir(parents=True)
+    (site / name / "__init__.py").write_text(HEADER % version)
+    if str(site) not in sys.path:
+        sys.path.append(str(site))
+        paths = os.environ.get("PYTHONPATH"), str(site)
+        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
+    importlib.invalidate_caches()
+    return name
+
+
 class World(ExitStack):
     """A subclass has `start`, `ask`, `settle`, `check_state`, `index`, `upgrade` and `directory`."""
 
@@ -110,7 +126,8 @@ class World(ExitStack):
     def load_next_version(self):
         version = len(self.modules)
         path = Path(f"{MODULES[version]}.py").absolute()
-        path.write_text(app_source(self.case, version))
+        package = _install_helpers(version) if self.case.seed % PACKAGE_SEEDS_STEP == 2 else None
+        path.write_text(app_source(self.case, version, package=package))
         spec = importlib.util.spec_from_file_location(path.stem, path)
         module = sys.modules[path.stem] = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(module)
