@@ -4,6 +4,7 @@ A request is held to the same rules as a WebSocket frame: a field that its class
 A constructor's `Rejected` passes through.
 """
 
+import re
 from collections.abc import Callable, Iterable
 from functools import lru_cache
 from http import HTTPStatus
@@ -33,6 +34,9 @@ NESTED = (
     inspect.CollectionType,
     inspect.TupleType,
     inspect.CustomType,  # A union of classes.
+)
+ESCAPE = re.compile(
+    rb"\\ud[89ab]..\\ud[c-f]..|(?P<lone_surrogate>\\ud[89a-f][0-9a-f]{2})|\\.", re.IGNORECASE
 )
 
 
@@ -87,7 +91,21 @@ def key_of(kind: type, segment: str) -> bytes:
 
 def fields_of_body(body: bytes) -> Any:
     """The plain values in a JSON body, as they were sent. Raises Problem."""
-    return _validated(lambda: msgspec.json.decode(body))
+    return _decoded(msgspec.json.decode, body)
+
+
+def _decoded(decode: Callable[[bytes], Any], text: bytes) -> Any:
+    """Names a lone surrogate, for which msgspec may say that the JSON is truncated."""
+    try:
+        return _validated(lambda: decode(text))
+    except Problem:
+        for escape in ESCAPE.finditer(text):
+            if half := escape["lone_surrogate"]:
+                raise bad_request(
+                    f"The JSON has half of a character, the lone surrogate {half.decode()}, at byte "
+                    f"{escape.start()}: cut text only between whole characters."
+                ) from None
+        raise
 
 
 def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
@@ -126,7 +144,7 @@ def _parsed(text: str, kind: inspect.Type) -> object:
     members = alternatives(kind)
     has_nested = any(isinstance(member, NESTED) for member in members)
     if is_json(kind) or (has_nested and text.startswith(("[", "{")) and not _takes_text(members)):
-        return _validated(lambda: decode_exactly(text))
+        return _decoded(decode_exactly, _validated(text.encode))
     for member in () if _takes_text(members) else members:
         if isinstance(member, inspect.LiteralType) and text not in member.values:
             for value in member.values:

@@ -12,12 +12,13 @@ from leftfold.actors.protocol import slot_layout
 from leftfold.actors.protocol.slot_layout import SlotType, Status
 from leftfold.actors.schema.routes import reply_types
 from leftfold.actors.testing import slots_of
+from leftfold.runtime.client.codec import Codec
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.config import ReplicaConfig
 from leftfold.runtime.web.browser_protocol import Frame, rejection_frame
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.exposure import Exposure, is_internal
-from leftfold.runtime.web.json_requests import message_of_body
+from leftfold.runtime.web.json_requests import Problem, message_of_body, message_of_parameters
 from leftfold.runtime.web.openapi import openapi
 from leftfold.runtime.web.page_arguments import checked_frame, rejected
 from leftfold.testing import AppWarning
@@ -84,10 +85,39 @@ def received(module, frame):
         ("Visit | Call", lambda text: {"$type": "Visit", "at": text}),
     ],
 )
-def test_a_local_time_from_a_page_arrives_in_utc(release, hint, wrap, text):
+def test_a_local_time_in_text_arrives_in_utc(release, hint, wrap, text):
     module = taking(release, TIMED, hint)
     value = received(module, from_page(module, wrap(text)))
     assert "(2025, 12, 31, 22, 30, tzinfo=datetime.timezone.utc)" in repr(value)
+
+    (id,), codec, message = module.app.commands, Codec(), module.Account.take(wrap(text))
+    for _ in ("in Python", "in C"):
+        body = codec.request("a", message, False).body
+        assert repr(module.app.decode(id, body).value) == repr(value)
+    assert body in Folded(module.app).slot("a", message)
+
+
+def test_an_impossible_local_time_from_python_is_a_bad_request(release):
+    module = taking(release, TIMED, "datetime")
+    with pytest.raises(BadRequest):
+        Folded(module.app).at(module.Account, "a").take("2026-02-30T00:30:00+02:00")
+
+
+@pytest.mark.parametrize(
+    ("text", "detail"),
+    [
+        (r'"\ud83c"', r"lone surrogate .ud83c"),
+        (r'"\ud83c\udf0d\uDF0D and more"', r"lone surrogate .uDF0D"),
+        (r'"\ud83c\udf0d \\ud83c', "truncated"),
+    ],
+)
+def test_half_of_a_character_in_json_is_named(release, text, detail):
+    (route,) = taking(release, "", "dict[str, str]").app.commands.values()
+    value = f'{{"a": {text}}}'
+    with pytest.raises(Problem, match=detail):
+        message_of_body(route.message, f'{{"value": {value}}}'.encode())
+    with pytest.raises(Problem, match=detail):
+        message_of_parameters(route.message, [("value", value)])
 
 
 def test_a_constructor_runs_once_and_draws_its_default_before_the_log(release):
