@@ -353,6 +353,8 @@ class _Actor:
         returns = reply_type(actor, field).annotation() if route.has_reply else "None"
         accepted = _accepted(field, _annotated(message))
         if route.is_function:
+            if self.module.rejects_all:
+                body = f'raise Rejected("closed")\n{body}'
             was = command_type(self.former, former, name).name
             options = _options(web=True, was=was * (was != message.name), frees=field.frees)
             decorator = f"@command{options}"
