@@ -17,6 +17,7 @@ from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status, parse_event
 from ...actors.rejections import describe_rejection
 from ...actors.schema.routes import decode_key
+from ...actors.system_messages.web_requests import Outcome
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .decoding import Line, actor_name, plain_output
 
@@ -53,6 +54,17 @@ def describe(slot: memoryview, app: App, renamed: App | None = None) -> Line:
         return _event(slot, app, renamed)
     _, _, tag, _, _, _, _, status, version = REPLY.unpack_from(slot)
     return answer(app, tag, Status(status), bytes(slot[REPLY.size :]), version, renamed)
+
+
+def idempotent_reply(slot: memoryview, app: App, renamed: App | None) -> Line:
+    """The app's reply to a command with an idempotency key, which the slot holds in an `Outcome`."""
+    try:
+        inner = msgspec.msgpack.decode(slot[REPLY.size :], type=Outcome)
+        status = Status(inner.status)
+        return answer(app, inner.message_id, status, inner.body, inner.version, renamed)
+    except (msgspec.DecodeError, ValueError, KeyError):
+        # The request or its key was refused, or the stored reply's class is gone.
+        return describe(slot, app, renamed)
 
 
 def answer(

@@ -69,7 +69,7 @@ from ..decoding import Line, lines_of
 from ..fold import advance_to, apply, begin, check_index, entries_between, fold
 from ..later_work import LaterWork
 from ..log_reader import BUILD_KINDS, History, open_history
-from ..outputs import by_ordinal, describe
+from ..outputs import by_ordinal, describe, idempotent_reply
 from .actor_digests import Actor, digests_of, type_name
 from .field_alignment import records_of
 from .member_names import with_member_names
@@ -171,6 +171,8 @@ def answers_of(
         later = later_work.take()
         for line, slots in outputs_by_command(machine.app, entry, body, egress, later):
             outputs = [describe(slot, machine.app, renamed) for slot in slots]
+            if "idempotent" in line:
+                outputs[-1] = idempotent_reply(slots[-1], machine.app, renamed)
             if outputs := outputs + later.get(line["ordinal"], []):
                 command, described = _exact(line), _exact(outputs)
                 yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, described)

@@ -9,8 +9,11 @@ from samples.releases import IMPORTS, release  # noqa: F401 (a fixture)
 from samples.upgraded_shop import NAME, record_of, write_sources
 from samples.written_log import WrittenLog
 
+from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.system_messages.web_requests import RunOnce
+from leftfold.testing import Scenario
 
 # ruff: noqa: F811 (tests take that fixture)
 pytestmark = pytest.mark.campaign
@@ -75,6 +78,24 @@ def test_a_renamed_field_differs_only_if_its_value_does(release, tmp_path, charg
 
     assert report["refused"] is None
     assert report["different_answers"] == differences
+
+
+def test_the_reply_to_a_command_with_an_idempotency_key_is_compared(release, tmp_path):
+    old = release(SOURCE)
+    scenario, (id, body) = Scenario(old.app), old.app.encode(old.Account.bill())
+    command = EncodedCommand("str", b"a", id, 0, body)
+    for fingerprint in (b"1" * 16, b"2" * 16):  # The second request is refused.
+        scenario.ask_system(RunOnce(b"k" * 16, fingerprint, 10, command))
+    log = WrittenLog(tmp_path / "data", old.app, NAME)
+    log.append(EntryKind.TERM_START, [record_of(written(tmp_path / "old", SOURCE))])
+    for entry in scenario.log:
+        if entry.kind == EntryKind.COMMANDS:
+            log.append(entry.kind, [entry.body])
+
+    report = check(log, written(tmp_path / "new", SOURCE.replace("[Line(5)]", "[]")))
+
+    (difference,) = report["answers"]
+    assert {"status": "OK", "value": []} in difference["new"]
 
 
 @pytest.mark.parametrize("fix", [SOURCE, WITH_TEAM], ids=["without the member", "with it"])
