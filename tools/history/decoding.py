@@ -29,7 +29,8 @@ from ...actors.protocol.plain_text import str_of
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
 from ...actors.schema.routes import ActorType
 from ...actors.system_messages.operator_requests import AskAs, Attribution, CallAsOperator, Correct
-from ...actors.system_messages.system_requests import SYSTEM, FinishEffect, ImportMessage
+from ...actors.system_messages.system_requests import SYSTEM, FinishEffect
+from ...actors.system_messages.web_requests import RunOnce
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .builds import Builds, builds_of
@@ -169,7 +170,7 @@ def _arrival(wrapper: object) -> Line:
     if isinstance(wrapper, CallAsOperator):
         caller = {"caller": wrapper.caller} if wrapper.caller else {}
         return caller | {"operator": who_and_why(wrapper.attribution)}
-    return {"imported" if isinstance(wrapper, ImportMessage) else "idempotent": True}
+    return {"idempotent" if isinstance(wrapper, RunOnce) else "imported": True}
 
 
 def who_and_why(attribution: Attribution) -> Line:

@@ -56,7 +56,17 @@ def describe(slot: memoryview, app: App, renamed: App | None = None) -> Line:
     return answer(app, tag, Status(status), bytes(slot[REPLY.size :]), version, renamed)
 
 
-def idempotent_reply(slot: memoryview, app: App, renamed: App | None) -> Line:
+def outputs_of(
+    command: Line, slots: list[memoryview], app: App, renamed: App | None = None
+) -> list[Line]:
+    """The events of a command, and then the reply that its caller has got."""
+    outputs = [describe(slot, app, renamed) for slot in slots]
+    if "idempotent" in command and slots:
+        outputs[-1] = _idempotent_reply(slots[-1], app, renamed)
+    return outputs
+
+
+def _idempotent_reply(slot: memoryview, app: App, renamed: App | None) -> Line:
     """The app's reply to a command with an idempotency key, which the slot holds in an `Outcome`."""
     try:
         inner = msgspec.msgpack.decode(slot[REPLY.size :], type=Outcome)

@@ -9,6 +9,7 @@ release_changes.py    what a past release has done to them, from the state that 
 field_alignment.py    leaves renamed fields and new defaults out of such comparisons
 member_names.py       shows the members of enums by name in them
 actor_digests.py      which actors two states may differ in
+outcomes.py           what a replayed command has led to
 answer_difference.py  which commands two builds answer differently
 answer_groups.py      sums up those that differ in the same way
 build_difference.py   what another build of the app would have answered, in logs without sources

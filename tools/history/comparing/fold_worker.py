@@ -69,10 +69,11 @@ from ..decoding import Line, lines_of
 from ..fold import advance_to, apply, begin, check_index, entries_between, fold
 from ..later_work import LaterWork
 from ..log_reader import BUILD_KINDS, History, open_history
-from ..outputs import by_ordinal, describe, idempotent_reply
+from ..outputs import by_ordinal
 from .actor_digests import Actor, digests_of, type_name
 from .field_alignment import records_of
 from .member_names import with_member_names
+from .outcomes import Outcomes
 from .worker import never_freed, serve, take_stdin
 
 MARK = struct.Struct("<QII")
@@ -146,11 +147,14 @@ def unchanged(history: History, builds: Builds, first: int, last: int) -> Iterat
 def commands(history: History, builds: Builds, index: int, with_later: int = 0) -> Iterator[bytes]:
     """The commands of one entry with their outputs, then the verdict on the replay."""
     machine = _before(history, builds, index)
-    later_work = LaterWork(machine)
+    outcomes = Outcomes(machine)
     for applied in _applied(machine, history, index, index):
-        later = later_work.take(with_raw=True) if with_later else {}
+        later = outcomes.take(with_raw=True) if with_later else {}
         for line, slots in outputs_by_command(machine.app, *applied, later):
-            described = [describe(slot, machine.app) | {"raw": bytes(slot).hex()} for slot in slots]
+            described = [
+                output | {"raw": bytes(slot).hex()}
+                for output, slot in zip(outcomes.outputs(line, slots), slots, strict=True)
+            ]
             described += later.get(line["ordinal"], [])
             yield _exact(line | {"outputs": described}) + b"\n"
     yield _line({"difference": machine.difference()})
@@ -166,14 +170,11 @@ def answers_of(
 ) -> Iterator[bytes]:
     """The same, for a machine at the entry before `first`. The effects and timers that a command
     starts or cancels follow its reply. Messages and actors get the names that they have in `renamed`."""
-    later_work = LaterWork(machine, renamed)
+    outcomes = Outcomes(machine, renamed)
     for entry, body, egress in _applied(machine, history, first, last):
-        later = later_work.take()
+        later = outcomes.take()
         for line, slots in outputs_by_command(machine.app, entry, body, egress, later):
-            outputs = [describe(slot, machine.app, renamed) for slot in slots]
-            if "idempotent" in line:
-                outputs[-1] = idempotent_reply(slots[-1], machine.app, renamed)
-            if outputs := outputs + later.get(line["ordinal"], []):
+            if outputs := outcomes.outputs(line, slots) + later.get(line["ordinal"], []):
                 command, described = _exact(line), _exact(outputs)
                 yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, described)
 

@@ -24,7 +24,7 @@ from ....runtime.builds.build_loader import BuildLoader
 from ....runtime.protocol.slots import EntryHeader, read_outputs_note
 from ..builds import Builds
 from ..log_reader import History
-from ..outputs import describe
+from ..outputs import outputs_of
 from .actor_digests import differing, digests_of
 from .answer_difference import Difference
 from .comparison import pairs
@@ -175,5 +175,5 @@ def _answers(applied: Iterable[Applied]) -> Iterator[Difference]:
     for entry, body, egress, app in applied:
         for line, slots in outputs_by_command(app, entry, body, egress):
             if slots and line["kind"] not in ("open", "close"):
-                outputs = [describe(slot, app) for slot in slots]
+                outputs = outputs_of(line, slots, app)
                 yield Difference(line["index"], line["ordinal"], line, None, outputs)

@@ -12,6 +12,7 @@ from samples.written_log import WrittenLog
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.system_messages.system_requests import ImportMessage
 from leftfold.actors.system_messages.web_requests import RunOnce
 from leftfold.testing import Scenario
 
@@ -80,17 +81,35 @@ def test_a_renamed_field_differs_only_if_its_value_does(release, tmp_path, charg
     assert report["different_answers"] == differences
 
 
+def log_of(scenario, tmp_path):
+    log = WrittenLog(tmp_path / "data", scenario.app, NAME)
+    log.append(EntryKind.TERM_START, [record_of(written(tmp_path / "old", SOURCE))])
+    for entry in scenario.log:
+        if entry.kind == EntryKind.COMMANDS:
+            log.append(entry.kind, [entry.body])
+    return log
+
+
+def test_an_imported_command_that_would_be_rejected_is_a_difference(release, tmp_path):
+    old = release(SOURCE)
+    scenario, (id, body) = Scenario(old.app), old.app.encode(old.Account.promote())
+    scenario.ask_system(ImportMessage("feed", "", "1", 0, EncodedCommand("str", b"a", id, 0, body)))
+    rejecting = SOURCE.replace("self.tier = Tier.PRO", "raise Rejected('sold out')")
+
+    report = check(log_of(scenario, tmp_path), written(tmp_path / "new", rejecting))
+
+    (difference,) = report["answers"]
+    assert difference["old"] == [{"status": "OK"}]
+    assert difference["new"] == [{"status": "NOT_IMPORTED", "reason": "sold out"}]
+
+
 def test_the_reply_to_a_command_with_an_idempotency_key_is_compared(release, tmp_path):
     old = release(SOURCE)
     scenario, (id, body) = Scenario(old.app), old.app.encode(old.Account.bill())
     command = EncodedCommand("str", b"a", id, 0, body)
     for fingerprint in (b"1" * 16, b"2" * 16):  # The second request is refused.
         scenario.ask_system(RunOnce(b"k" * 16, fingerprint, 10, command))
-    log = WrittenLog(tmp_path / "data", old.app, NAME)
-    log.append(EntryKind.TERM_START, [record_of(written(tmp_path / "old", SOURCE))])
-    for entry in scenario.log:
-        if entry.kind == EntryKind.COMMANDS:
-            log.append(entry.kind, [entry.body])
+    log = log_of(scenario, tmp_path)
 
     report = check(log, written(tmp_path / "new", SOURCE.replace("[Line(5)]", "[]")))
 
