@@ -4,6 +4,7 @@ definitions.py  the counters and histograms of each process
 recording.py    metrics of every process: its rings, its waits, its garbage collections
 handler_names.py  the names of the handlers whose calls are counted
 slow_events.py  the records of the slow log, and their wording
+histogram_tail.py  follows the slow end of a histogram
 member_rows.py  each member's round trip and sync time
 entry_times.py  when each of the last entries was sequenced, durable and applied
 hop_times.[ch], .py  when each of them passed each ring

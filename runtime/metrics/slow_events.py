@@ -14,6 +14,7 @@ from ...actors.protocol.plain_text import one_line
 from ..replica.config import KIB
 
 CORE_WAIT = "wait for a core"
+REQUEST = "request"
 LARGE_ANSWER_BYTES = 256 * KIB
 
 
@@ -47,6 +48,15 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     scanned: int = 0
     """How many actors the large lookups of a query have examined."""
     scan_advice: str = ""
+    disk_ms: float = 0.0
+    logic_ms: float = 0.0
+    """For a slow request: about how long the disk and logic were busy meanwhile."""
+    is_during_snapshot: bool = False
+
+    @property
+    def ended_s(self) -> float:
+        """By the wall clock."""
+        return self.began_s + self.took_ms / 1000
 
     @property
     def is_replayable(self) -> bool:
@@ -73,8 +83,15 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
             took += f" (CPU {self.cpu_ms:,.0f} ms)"
         if self.kind == CORE_WAIT:
             text = f"{self.process} waited {took} for a core"
+        elif self.kind == REQUEST:
+            when = " during a snapshot" if self.is_during_snapshot else ""
+            text = (
+                f"requests took up to {took}{when}; meanwhile the disk was busy for "
+                f"{self.disk_ms:,.0f} ms, and logic for {self.logic_ms:,.0f} ms"
+            )
         elif self.burst_calls:
-            what = f"{self.burst_calls:,} calls of {self.method}" if self.method else self.kind
+            calls = "call" if self.burst_calls == 1 else "calls"
+            what = f"{self.burst_calls:,} {calls} of {self.method}" if self.method else self.kind
             burst = "an ongoing burst has" if self.is_ongoing else "a burst"
             text = f"{burst} kept logic busy for {took}, {self.burst_calls_ms:,.0f} ms in {what}"
             if self.method:
@@ -109,9 +126,13 @@ def slow_events(status: Mapping[str, Any]) -> list[SlowEvent]:
 
 
 def latest_events(status: Mapping[str, Any], count: int) -> list[SlowEvent]:
-    """Those for a short display, with only each process's last wait for a core: on a busy machine,
-    such waits would hide all else."""
+    """Those for a short display, with only the last slow request and each process's last wait for a
+    core: on a busy machine, these would hide all else."""
     events = slow_events(status)
-    waits = {event.process: event for event in events if event.kind == CORE_WAIT}
-    shown = [event for event in events if event.kind != CORE_WAIT or event is waits[event.process]]
+    last = {(event.kind, event.process): event for event in events}
+    shown = [
+        event
+        for event in events
+        if event.kind not in (CORE_WAIT, REQUEST) or event is last[event.kind, event.process]
+    ]
     return shown[max(0, len(shown) - count) :]

@@ -9,6 +9,7 @@ child_main.py     the main function of each of the four processes
 crash_counter.py  counts how often one command has crashed logic, and parks the replica
 stalls.py         finds a command or a query that hangs
 slow_log.py       logs what has held up a process
+slow_requests.py  finds the slow requests that none of its other lines explains
 watchdog.py       finds a process that hangs
 audit_log.py      records who made each operator's request
 sd_notify.py      readiness and the watchdog, for systemd

@@ -17,11 +17,13 @@ from typing import Any
 import msgspec
 from attrs import define, field
 
-from ...shm import Counter, Counters, Histogram
+from ...shm import Counter, Counters
+from ..metrics.histogram_tail import HistogramTail
 from ..metrics.slow_events import CORE_WAIT, SlowEvent, slow_events
 from ..replica.config import NS_PER_MS, NS_PER_S
 from ..replica.cpu_time import core_wait_ns, cpu_time_ns
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC
+from .slow_requests import SlowRequests
 
 KEPT_MAX = 50
 BURST_LINES, LINES_PER_S = 20, 1
@@ -37,25 +39,6 @@ STARVED_NS_MAX = 5 * NS_PER_S
 STARVED_CPU_SHARE = 0.1
 """Work that computes for more of its time is itself part of the cause."""
 POLLS_KEPT = 600
-
-
-@define(eq=False)
-class HistogramTail:
-    """Finds the new values of a histogram that reach a threshold."""
-
-    histogram: Histogram
-    slow_ns: int
-    _counts: dict[int, int] = field(factory=dict[int, int], init=False)
-    _sum_ns: int = field(default=0, init=False)
-
-    def take(self) -> list[int]:
-        """Those since the last call."""
-        if self.histogram.sum - self._sum_ns < self.slow_ns:
-            return []  # This saves a copy of the buckets.
-        snapshot, before = self.histogram.snapshot(), self._counts
-        self._sum_ns = snapshot.sum
-        self._counts = {ns: count for ns, count in snapshot.counted() if ns >= self.slow_ns}
-        return [ns for ns, count in self._counts.items() for _ in range(count - before.get(ns, 0))]
 
 
 @define(eq=False)
@@ -94,6 +77,7 @@ class RateLimit:
     _filled_s: float = 0.0
     _longest_ms: float = 0.0
     _omitted: int = 0
+    _last_omitted: SlowEvent | None = None
 
     def admit(self, event: SlowEvent, now_s: float) -> SlowEvent | None:
         """The event with the count of those that were omitted before it, unless it is omitted."""
@@ -103,11 +87,20 @@ class RateLimit:
             self._longest_ms = 0.0
         if self._tokens < 1 and event.took_ms < 2 * self._longest_ms:
             self._omitted += 1
+            self._last_omitted = event
             return None
         self._tokens -= 1
         self._longest_ms = max(self._longest_ms, event.took_ms)
         omitted, self._omitted = self._omitted, 0
+        self._last_omitted = None
         return msgspec.structs.replace(event, omitted=omitted)
+
+    def admit_last(self, now_s: float) -> SlowEvent | None:
+        """The last omitted event, once the rate allows. So the end of a flood is counted too."""
+        if self._last_omitted is None:
+            return None
+        self._omitted -= 1
+        return self.admit(self._last_omitted, now_s)
 
 
 @define(eq=False)
@@ -132,6 +125,7 @@ class SlowLog:
         factory=lambda: deque[tuple[float, int]](maxlen=POLLS_KEPT), init=False
     )
     """The time of each recent poll, and how long logic had waited for a core by then."""
+    _requests: SlowRequests | None = field(default=None, init=False)
     _forget_after_s: Counter | None = field(default=None, init=False)
 
     def load(self) -> None:
@@ -151,6 +145,7 @@ class SlowLog:
             histogram = Counters.attach(path, process).histograms[name]
             self._tails[process, kind] = tail = HistogramTail(histogram, self.slow_ms * NS_PER_MS)
             tail.take()
+        self._requests = SlowRequests(path, self.slow_ms * NS_PER_MS, time.time())
         self._forget_after_s = Counters.attach(path, CONSENSUS).counters["forget_after_s"]
         with suppress(OSError):  # One has just exited.
             self._starvations = {
@@ -160,10 +155,15 @@ class SlowLog:
     def poll(self) -> None:
         """Call this several times a second."""
         for (process, kind), tail in self._tails.items():
-            for took_ns in tail.take():
+            for took_ns in tail.take().elements():
                 self.add(_just_ended(process, kind, took_ns))
         for event in self._core_waits():
             self.add(event)
+        if self._requests and (request := self._requests.poll(time.time())):
+            self.add(request)
+        for limit in self._limits.values():
+            if admitted := limit.admit_last(time.monotonic()):
+                self._log(admitted)
 
     def _core_waits(self) -> Iterator[SlowEvent]:
         for (process, pid), starvation in self._starvations.items():
@@ -180,9 +180,13 @@ class SlowLog:
         """Log an event, if the rate allows."""
         if event.kind != CORE_WAIT:
             event = self._blame_starvation(event)
-        admitted = self._limits.setdefault(event.kind, RateLimit()).admit(event, time.monotonic())
-        if admitted is None:
-            return
+        if self._requests:
+            self._requests.note_cause(event)
+        limit = self._limits.setdefault(event.kind, RateLimit())
+        if admitted := limit.admit(event, time.monotonic()):
+            self._log(admitted)
+
+    def _log(self, admitted: SlowEvent) -> None:
         self._latest.append(admitted)
         if self._forget_after_s is None or self._forget_after_s.value:
             # Nothing can erase them from the output. Before `begin`, the period is not known.

@@ -102,6 +102,25 @@ def test_all_requests_behind_a_stall_count_and_its_hop_shows_their_waits(running
     assert waits.max <= 1.02 * window.seconds * 1e9
 
 
+def test_a_suspended_process_leaves_a_line_although_none_of_its_work_was_slow(running):
+    async def main():
+        async with Client(port=running.port, deadline_s=DEADLINE_S) as client:
+            for _ in range(100):  # They set the usual latency.
+                await client.ask("small", Cart.checkout())
+            await client.query("small", Cart.preview())
+            began_s = time.time()
+            await stall(running, client, "logic")
+            return began_s
+
+    def logged_s():
+        events = slow_events(running.status())
+        return sum(event.took_ms for event in events if event.ended_s >= began_s) / 1e3
+
+    began_s = asyncio.run(main())
+
+    wait_until(lambda: logged_s() >= DELAY_S / 2, "the stall is in the slow log")
+
+
 def test_each_slow_call_is_counted_once_and_leaves_one_line(running, capsys):
     def lines():
         events = slow_events(running.status())

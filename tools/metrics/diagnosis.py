@@ -50,6 +50,8 @@ def _slowest_requests(window: Window) -> str:
         others = " or for other replicas" if len(window.after.last_members) > 1 else ""
         return f"{took}, mostly waiting for admission{others}; {_logic(window)}."
     delay_ns, process = max(delays)
+    if process == CONSENSUS and 2 * _disk_ns(window) >= delay_ns:
+        process = JOURNAL  # Consensus collects the next batch until the disk has stored the last.
     cause = _cause_in(window, process, delay_ns)
     if process == LOGIC or 100 * busy_share(window) < NOTABLE_PERCENT:
         return f"{took}: {cause}."
@@ -113,13 +115,17 @@ def _cause_in(window: Window, process: str, delay_ns: float) -> str:
         return _logic(window)
     if process == LOGIC and waited < WAIT_PER_RUN_MAX * ran:
         return f"{_logic(window)}, and {starvation}"
-    disk_ns = max(window.histogram(JOURNAL, name).max for name in ("fsync_ns", "write_ns"))
+    disk_ns = _disk_ns(window)
     if process == JOURNAL and 2 * disk_ns >= delay_ns:
         also = f", and the journal {starvation}" if waited >= 50 else ""
         return f"the disk took up to {format_ns(disk_ns)} for a batch{also}"
     if is_starved:
         return f"{process} {starvation}"
     return f"{process} held them for up to {format_ns(delay_ns)}"
+
+
+def _disk_ns(window: Window) -> int:
+    return max(window.histogram(JOURNAL, name).max for name in ("fsync_ns", "write_ns"))
 
 
 def _logic(window: Window) -> str:
@@ -130,7 +136,8 @@ def _logic(window: Window) -> str:
     if not window.seconds:
         return f"{100 * first.share:.0f} % of logic's work was in {_name(first)}"
     # The second may be the real cause, as when a method's garbage is collected.
-    named = [first, *(row for row in others[:1] if 100 * row.share >= NOTABLE_PERCENT)]
+    share_min = min(NOTABLE_PERCENT / 100, first.share / 2)
+    named = [first, *(row for row in others[:1] if row.share >= share_min)]
     shares = " and ".join(f"{100 * row.share:.0f} % in {_name(row)}" for row in named)
     return f"logic was {100 * busy_share(window):.0f} % busy, {shares}"
 

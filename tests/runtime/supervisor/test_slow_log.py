@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.metrics.slow_events import CORE_WAIT, SlowEvent, latest_events
 from leftfold.runtime.supervisor.slow_log import BURST_LINES, RateLimit, SlowLog, Starvation
+from leftfold.runtime.supervisor.slow_requests import SlowRequests
 from leftfold.shm import Counters
 from leftfold.tools.replicas.event_text import messages_of
 
@@ -97,6 +98,47 @@ def test_a_flood_is_counted_and_does_not_hide_a_longer_stall():
     assert sum(limit.admit(CALL, 0.0) is not None for _ in range(100)) == BURST_LINES
     assert limit.admit(SlowEvent(1.0, "logic", "command", 600), 0.0).omitted == 100 - BURST_LINES
     assert limit.admit(CALL, 2.0) == CALL
+
+
+def test_the_end_of_a_flood_is_counted_although_nothing_follows():
+    limit = RateLimit()
+    for _ in range(BURST_LINES + 3):
+        limit.admit(CALL, 0.0)
+
+    last = [limit.admit_last(now_s) for now_s in (0.5, 1.0, 9.0)]
+
+    assert last == [None, replace(CALL, omitted=2), None]
+
+
+@pytest.mark.parametrize(
+    ("usual_ms", "cause", "is_logged"),
+    [
+        (1, None, True),
+        (1, CALL, True),
+        (1, replace(CALL, began_s=4.7, took_ms=100), True),
+        (1, replace(CALL, began_s=4.7), False),
+        (150, None, False),
+    ],
+    ids=["no cause", "an old cause", "a small cause", "its cause", "distant replicas"],
+)
+def test_a_spike_of_short_steps_leaves_a_line_unless_it_has_one(log, usual_ms, cause, is_logged):
+    path = log.directory / "counters"
+    latency = Counters.attach(path, "gateway").histograms["latency_ns"]
+    requests = SlowRequests(path, 100 * MS, 0.0)
+    latency.record(usual_ms * MS)
+    for now_s in (1.0, 4.0):
+        requests.poll(now_s)
+    for took_ms in (120, 210, 301):
+        Counters.attach(path, "journal").histograms["fsync_ns"].record(90 * MS)
+        latency.record(took_ms * MS)
+    assert requests.poll(5.0) is None
+    if cause:
+        requests.note_cause(cause)
+
+    events = filter(None, map(requests.poll, (6.0, 7.0)))
+
+    line = "requests took up to 302 ms; meanwhile the disk was busy for 270 ms, and logic for 0 ms"
+    assert [event.sentence() for event in events] == [line] * is_logged
 
 
 def test_personal_data_stays_out_of_the_output_and_expires_even_after_a_restart(log, lines):

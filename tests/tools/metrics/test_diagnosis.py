@@ -24,6 +24,7 @@ COLLECTION = TimeRow(Activity.GARBAGE.id, 1, 120 * MS)
         (["logic apply_service"], SLOW_CALL, 0, "logic was 30 % busy, 30 % in Cart.checkout"),
         (["logic apply_wait"], SLOW_CALL, 900, "logic waited for a core 90 % of the time"),
         (["journal fsync", "journal persist_wait"], SLOW_CALL, 0, "the disk took up to 300 ms"),
+        (["consensus ingress_wait", "journal fsync"], TimeRow(), 0, "the disk took up to 300 ms"),
         (["consensus ingress_wait"], TimeRow(), 0, "consensus held them for up to 300 ms"),
         (["logic apply_service"], SLOW_CALL, 0, "blocked, not computing, 25 % of the time"),
         (["journal fsync"], SLOW_CALL, 350, "checkout. Logic waited most for a core (35 %)"),
