@@ -174,11 +174,6 @@ class Histogram:
         lib.histogram_record_n(self.words, _clamped(value), _clamped(count))
 
     @property
-    def count(self) -> int:
-        """The number of values, without the cost of a copy."""
-        return _read_words(self.words, 1)[0]
-
-    @property
     def sum(self) -> int:
         """The sum of all values, without the cost of a copy."""
         return _read_words(self.words + 1, 1)[0]

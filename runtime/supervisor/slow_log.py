@@ -159,8 +159,9 @@ class SlowLog:
                 self.add(_just_ended(process, kind, took_ns))
         for event in self._core_waits():
             self.add(event)
-        if self._requests and (request := self._requests.poll(time.time())):
-            self.add(request)
+        if self._requests:
+            for event in self._requests.poll(time.time()):
+                self.add(event)
         for limit in self._limits.values():
             if admitted := limit.admit_last(time.monotonic()):
                 self._log(admitted)
@@ -178,10 +179,10 @@ class SlowLog:
 
     def add(self, event: SlowEvent) -> None:
         """Log an event, if the rate allows."""
-        if event.kind != CORE_WAIT:
-            event = self._blame_starvation(event)
         if self._requests:
             self._requests.note_cause(event)
+        if event.kind != CORE_WAIT:
+            event = self._blame_starvation(event)
         limit = self._limits.setdefault(event.kind, RateLimit())
         if admitted := limit.admit(event, time.monotonic()):
             self._log(admitted)

@@ -5,6 +5,7 @@ replicas, or for a process that was suspended.
 """
 
 from collections import deque
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,17 +20,26 @@ CAUSES_KEPT = 100
 GRACE_S = 0.5
 """The line about a cause may come this much later than the reply."""
 SPIKE_FACTOR = 3
-"""Times the recent mean. Between distant replicas, every request may pass the threshold."""
+"""Times the usual latency. Between distant replicas, every request may pass the threshold."""
+USUAL_PERCENTILE = 10
+"""A long overload would raise the median."""
 
 
 class Totals(NamedTuple):
     """The sums of some histograms at one poll."""
 
     at_s: float
-    requests: int
-    latency_ns: int
     disk_ns: int
     logic_ns: int
+
+
+class Spike(NamedTuple):
+    """The slowest request between two polls."""
+
+    event: SlowEvent
+    """It is dated as if it had ended at the second poll."""
+    earliest_s: float
+    """When it began if it ended at the first."""
 
 
 class SlowRequests:
@@ -39,44 +49,39 @@ class SlowRequests:
         self._journal = Counters.attach(counters_path, JOURNAL)
         self._logic = Counters.attach(counters_path, LOGIC)
         histograms = Counters.attach(counters_path, GATEWAY).histograms
-        self._latencies = [histograms["latency_ns"], histograms["query_latency_ns"]]
-        self._tails = [HistogramTail(latency, slow_ns) for latency in self._latencies]
-        self._take_longest_ns()
+        latencies = histograms["latency_ns"], histograms["query_latency_ns"]
+        self._tails = [HistogramTail(latency, slow_ns) for latency in latencies]
+        for tail in self._tails:
+            tail.take()
         self._polls = deque([self._totals(now_s)], POLLS_KEPT)
         self._causes = deque[SlowEvent](maxlen=CAUSES_KEPT)
-        self._spike: SlowEvent | None = None
+        self._spikes = deque[Spike](maxlen=POLLS_KEPT)
+        self._is_in_burst = False
 
     def note_cause(self, event: SlowEvent) -> None:
         """The requests that this has delayed need no line of their own."""
         self._causes.append(event)
+        if event.burst_calls:
+            self._is_in_burst = event.is_ongoing
 
-    def poll(self, now_s: float) -> SlowEvent | None:
-        """The slowest request of a spike that has passed unexplained, if there is one."""
-        took_ns, totals = self._take_longest_ns(), self._totals(now_s)
-        longest_ns = self._spike.took_ms * NS_PER_MS if self._spike else 0
-        if took_ns > max(longest_ns, SPIKE_FACTOR * self._recent_mean_ns()):
-            self._spike = self._event_of(took_ns, totals)
+    def poll(self, now_s: float) -> Iterator[SlowEvent]:
+        """The slowest request of each spike that has passed unexplained."""
+        totals = self._totals(now_s)
+        if took_ns := max(map(_take_spike_ns, self._tails)):
+            earliest_s = self._polls[-1].at_s - took_ns / NS_PER_S
+            self._spikes.append(Spike(self._event_of(took_ns, totals), earliest_s))
         self._polls.append(totals)
-        if self._spike is None or now_s < self._spike.ended_s + GRACE_S:
-            return None
-        spike, self._spike = self._spike, None
-        return None if self._is_explained(spike) else spike
-
-    def _take_longest_ns(self) -> int:
-        return max((ns for tail in self._tails for ns in tail.take()), default=0)
+        while self._spikes and self._spikes[0].event.ended_s + GRACE_S <= now_s:
+            spike = self._spikes.popleft()
+            if not self._is_explained(spike):
+                yield spike.event
 
     def _totals(self, now_s: float) -> Totals:
         return Totals(
             now_s,
-            requests=sum(latency.count for latency in self._latencies),
-            latency_ns=sum(latency.sum for latency in self._latencies),
             disk_ns=sum(self._journal.histograms[name].sum for name in ("write_ns", "fsync_ns")),
             logic_ns=self._logic.histograms["apply_service_ns"].sum,
         )
-
-    def _recent_mean_ns(self) -> float:
-        first, last = self._polls[0], self._polls[-1]
-        return (last.latency_ns - first.latency_ns) / max(1, last.requests - first.requests)
 
     def _event_of(self, took_ns: int, after: Totals) -> SlowEvent:
         began_s = after.at_s - took_ns / NS_PER_S
@@ -91,10 +96,18 @@ class SlowRequests:
             is_during_snapshot=self._journal.counters["snapshot_written_bytes"].value > 0,
         )
 
-    def _is_explained(self, spike: SlowEvent) -> bool:
+    def _is_explained(self, spike: Spike) -> bool:
         explained_ms = sum(
             cause.took_ms
             for cause in self._causes
-            if cause.began_s <= spike.ended_s and cause.ended_s >= spike.began_s
+            if cause.began_s <= spike.event.ended_s and cause.ended_s >= spike.earliest_s
         )
-        return 2 * explained_ms >= spike.took_ms
+        return self._is_in_burst or 2 * explained_ms >= spike.event.took_ms
+
+
+def _take_spike_ns(tail: HistogramTail) -> int:
+    """The longest latency since the last call if it stands out, or else 0."""
+    if not (took_ns := max(tail.take(), default=0)):
+        return 0
+    usual_ns = tail.histogram.snapshot().percentile(USUAL_PERCENTILE)
+    return took_ns if took_ns >= SPIKE_FACTOR * usual_ns else 0

@@ -50,7 +50,7 @@ def _slowest_requests(window: Window) -> str:
         others = " or for other replicas" if len(window.after.last_members) > 1 else ""
         return f"{took}, mostly waiting for admission{others}; {_logic(window)}."
     delay_ns, process = max(delays)
-    if process == CONSENSUS and 2 * _disk_ns(window) >= delay_ns:
+    if process == CONSENSUS and 2 * sum(_disk_delays_ns(window)) >= delay_ns:
         process = JOURNAL  # Consensus collects the next batch until the disk has stored the last.
     cause = _cause_in(window, process, delay_ns)
     if process == LOGIC or 100 * busy_share(window) < NOTABLE_PERCENT:
@@ -115,17 +115,18 @@ def _cause_in(window: Window, process: str, delay_ns: float) -> str:
         return _logic(window)
     if process == LOGIC and waited < WAIT_PER_RUN_MAX * ran:
         return f"{_logic(window)}, and {starvation}"
-    disk_ns = _disk_ns(window)
-    if process == JOURNAL and 2 * disk_ns >= delay_ns:
+    disk_ns = _disk_delays_ns(window)
+    if process == JOURNAL and 2 * sum(disk_ns) >= delay_ns:
         also = f", and the journal {starvation}" if waited >= 50 else ""
-        return f"the disk took up to {format_ns(disk_ns)} for a batch{also}"
+        return f"the disk took up to {format_ns(max(disk_ns))} for a batch{also}"
     if is_starved:
         return f"{process} {starvation}"
     return f"{process} held them for up to {format_ns(delay_ns)}"
 
 
-def _disk_ns(window: Window) -> int:
-    return max(window.histogram(JOURNAL, name).max for name in ("fsync_ns", "write_ns"))
+def _disk_delays_ns(window: Window) -> list[int]:
+    """The longest write and the longest sync. A batch waits for both."""
+    return [window.histogram(JOURNAL, name).max for name in ("write_ns", "fsync_ns")]
 
 
 def _logic(window: Window) -> str:

@@ -117,25 +117,27 @@ def test_the_end_of_a_flood_is_counted_although_nothing_follows():
         (1, CALL, True),
         (1, replace(CALL, began_s=4.7, took_ms=100), True),
         (1, replace(CALL, began_s=4.7), False),
+        (1, replace(CALL, began_s=4.32), False),
+        (1, replace(CALL, burst_calls=9, is_ongoing=True), False),
         (150, None, False),
     ],
-    ids=["no cause", "an old cause", "a small cause", "its cause", "distant replicas"],
+    ids=["no cause", "an old cause", "a small cause", "its cause", "a late poll", "an overload", "distant replicas"],
 )
 def test_a_spike_of_short_steps_leaves_a_line_unless_it_has_one(log, usual_ms, cause, is_logged):
     path = log.directory / "counters"
     latency = Counters.attach(path, "gateway").histograms["latency_ns"]
     requests = SlowRequests(path, 100 * MS, 0.0)
     latency.record(usual_ms * MS)
-    for now_s in (1.0, 4.0):
-        requests.poll(now_s)
+    for now_s in (1.0, 4.9):
+        assert not [*requests.poll(now_s)]
     for took_ms in (120, 210, 301):
         Counters.attach(path, "journal").histograms["fsync_ns"].record(90 * MS)
         latency.record(took_ms * MS)
-    assert requests.poll(5.0) is None
+    assert not [*requests.poll(5.0)]
     if cause:
         requests.note_cause(cause)
 
-    events = filter(None, map(requests.poll, (6.0, 7.0)))
+    events = [*requests.poll(6.0), *requests.poll(7.0)]
 
     line = "requests took up to 302 ms; meanwhile the disk was busy for 270 ms, and logic for 0 ms"
     assert [event.sentence() for event in events] == [line] * is_logged
