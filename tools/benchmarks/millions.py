@@ -97,6 +97,8 @@ def _snapshot(replica: Child) -> dict[str, float]:
         # The replica may have begun one by itself.
         while msgspec.json.decode(client.control(CONTROL_STATUS).body)["snapshot"]["running"]:
             time.sleep(0.1)
+        with BlockingClient(HOST, replica.port, deadline_s=PATIENCE_S) as writer:
+            writer.ask(APP.open_accounts(0, 0))  # Without a new entry, that one would be reused.
         taken = take_snapshot(client, replica.directory)
     fork_ns = Counters.read(replica.directory / "counters")["logic"].histograms["fork_ns"].max
     return {
