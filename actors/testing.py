@@ -78,7 +78,6 @@ from .protocol.slot_layout import (
 )
 from .rejections import decode_rejection
 from .schema.access_rules import warn_if_withheld
-from .schema.local_times import in_utc
 from .schema.routes import encode_body, key_and_message, reply_types
 from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released name)
 from .snapshot.reader import LoadBuild
@@ -477,7 +476,6 @@ class Folded:
     def slot(self, key: Key, command: object, caller: str = "") -> bytes:
         """The padded slot in which a client would send this as its next request."""
         id, body = self.app.encode(command)
-        body = in_utc(type(command), body)
         if may_hold_subclasses(type(command)):
             with _issuing_warnings():
                 warn_of_subclasses(command)

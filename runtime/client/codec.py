@@ -41,8 +41,7 @@ from ...actors.post import KEY_TYPES, POST
 from ...actors.protocol.assigned_ids import ACTOR
 from ...actors.protocol.slot_layout import Status
 from ...actors.rejections import decode_rejection
-from ...actors.schema.local_times import in_utc
-from ...actors.schema.routes import decode_key, encode_key, reply_types
+from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames
 from .errors import KeyOutOfRange, UnencodableText, Unreadable, failure_of, unknown_message
@@ -201,7 +200,7 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
         encoded.version,
         encoded.key_type,
         _native_codec(cls),
-        _body_of,
+        encode_request if "__record_types__" in vars(cls) else encode_body,
         _reply_readers(cls),
         evolve(encoded, key=b"", body=b""),
         _key_encoder(cls, key),
@@ -276,11 +275,7 @@ def _encoded_call(key: Key, message: Command[Any]) -> Call:
             key_type = next(name for name, base in KEY_TYPES.items() if isinstance(key, base))
     if message_id(cls) is None:
         key_type = NAMED + message_names(cls)[0]
-    return Call(id, encode_key(kind, key), _body_of(message), cls, version, key_type)
-
-
-def _body_of(message: object) -> bytes:
-    return in_utc(type(message), encode_request(message))
+    return Call(id, encode_key(kind, key), encode_request(message), cls, version, key_type)
 
 
 @lru_cache(maxsize=4096)

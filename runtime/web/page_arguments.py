@@ -6,18 +6,24 @@ would be lost here. A body with a local time is built in the same way, so that i
 Any other body passes unchanged, and the cluster checks its types.
 """
 
+import re
+from functools import lru_cache
+
 import msgspec
+from msgspec.inspect import DateTimeType
 
 from ...actors.codec.integers import decode_any, encode_sorted
+from ...actors.codec.json_input import type_info
+from ...actors.codec.message_codec import CLASSES_MAX
 from ...actors.codec.unknown_fields import unknown_field
 from ...actors.errors import Rejected
 from ...actors.fields.arguments import built_from_msgpack
+from ...actors.fields.constraints import all_members
 from ...actors.fields.constructors import needs_constructors
 from ...actors.limits import OUTSIDE_BYTES_MAX, Limits
 from ...actors.protocol.failure import describe_error, encoded_text
 from ...actors.protocol.slot_layout import COMMAND, Status
 from ...actors.rejections import encode_rejection
-from ...actors.schema.local_times import may_hold_local_time
 from ...actors.schema.routes import Route
 from ...actors.system_messages.web_requests import Outcome
 from .browser_protocol import Frame
@@ -25,11 +31,14 @@ from .extreme_numbers import extreme_number, may_be_extreme
 
 REASON_BYTES_MAX = Limits().reason_bytes_max
 TOO_LARGE = "the request is too large"
+UTC_OFFSET = re.compile(rb":\d\d(\.\d+)?[+-]\d\d")
+"""A page sends a datetime as text, and a replica's decoder would keep its offset."""
 
 
 def checked_frame(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:
     """The request to pass on, or its failure."""
-    if may_hold_local_time(route.message, frame.body) or needs_constructors(route.message):
+    may_have_local_time = _holds_datetimes(route.message) and UTC_OFFSET.search(frame.body)
+    if may_have_local_time or needs_constructors(route.message):
         try:
             return _constructed(route, frame, bytes_max)
         except Rejected as error:
@@ -44,6 +53,11 @@ def checked_frame(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome
         if reason := extreme_number(message):
             return _refused(reason)
     return frame
+
+
+@lru_cache(CLASSES_MAX)
+def _holds_datetimes(cls: type) -> bool:
+    return any(isinstance(member.info, DateTimeType) for member in all_members(type_info(cls)))
 
 
 def _constructed(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:

@@ -121,7 +121,15 @@ def test_the_end_of_a_flood_is_counted_although_nothing_follows():
         (1, replace(CALL, burst_calls=9, is_ongoing=True), False),
         (150, None, False),
     ],
-    ids=["no cause", "an old cause", "a small cause", "its cause", "a late poll", "an overload", "distant replicas"],
+    ids=[
+        "no cause",
+        "an old cause",
+        "a small cause",
+        "its cause",
+        "a late poll",
+        "an overload",
+        "distant replicas",
+    ],
 )
 def test_a_spike_of_short_steps_leaves_a_line_unless_it_has_one(log, usual_ms, cause, is_logged):
     path = log.directory / "counters"

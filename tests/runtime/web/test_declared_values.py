@@ -12,7 +12,6 @@ from leftfold.actors.protocol import slot_layout
 from leftfold.actors.protocol.slot_layout import SlotType, Status
 from leftfold.actors.schema.routes import reply_types
 from leftfold.actors.testing import slots_of
-from leftfold.runtime.client.codec import Codec
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.config import ReplicaConfig
 from leftfold.runtime.web.browser_protocol import Frame, rejection_frame
@@ -85,22 +84,10 @@ def received(module, frame):
         ("Visit | Call", lambda text: {"$type": "Visit", "at": text}),
     ],
 )
-def test_a_local_time_in_text_arrives_in_utc(release, hint, wrap, text):
+def test_a_local_time_from_a_page_arrives_in_utc(release, hint, wrap, text):
     module = taking(release, TIMED, hint)
     value = received(module, from_page(module, wrap(text)))
     assert "(2025, 12, 31, 22, 30, tzinfo=datetime.timezone.utc)" in repr(value)
-
-    (id,), codec, message = module.app.commands, Codec(), module.Account.take(wrap(text))
-    for _ in ("in Python", "in C"):
-        body = codec.request("a", message, False).body
-        assert repr(module.app.decode(id, body).value) == repr(value)
-    assert body in Folded(module.app).slot("a", message)
-
-
-def test_an_impossible_local_time_from_python_is_a_bad_request(release):
-    module = taking(release, TIMED, "datetime")
-    with pytest.raises(BadRequest):
-        Folded(module.app).at(module.Account, "a").take("2026-02-30T00:30:00+02:00")
 
 
 @pytest.mark.parametrize(
