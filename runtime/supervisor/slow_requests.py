@@ -19,6 +19,8 @@ POLLS_KEPT = 600
 CAUSES_KEPT = 100
 GRACE_S = 0.5
 """The line about a cause may come this much later than the reply."""
+EXPLAINED_SHARE = 0.75
+"""If other lines account for this much of a request's time, it needs none."""
 SPIKE_FACTOR = 3
 """Times the usual latency. Between distant replicas, every request may pass the threshold."""
 USUAL_PERCENTILE = 10
@@ -102,7 +104,7 @@ class SlowRequests:
             for cause in self._causes
             if cause.began_s <= spike.event.ended_s and cause.ended_s >= spike.earliest_s
         )
-        return self._is_in_burst or 2 * explained_ms >= spike.event.took_ms
+        return self._is_in_burst or explained_ms >= EXPLAINED_SHARE * spike.event.took_ms
 
 
 def _take_spike_ns(tail: HistogramTail) -> int:

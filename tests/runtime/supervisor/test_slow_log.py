@@ -115,7 +115,7 @@ def test_the_end_of_a_flood_is_counted_although_nothing_follows():
     [
         (1, None, True),
         (1, CALL, True),
-        (1, replace(CALL, began_s=4.7, took_ms=100), True),
+        (1, replace(CALL, began_s=4.7, took_ms=200), True),
         (1, replace(CALL, began_s=4.7), False),
         (1, replace(CALL, began_s=4.32), False),
         (1, replace(CALL, burst_calls=9, is_ongoing=True), False),
@@ -124,7 +124,7 @@ def test_the_end_of_a_flood_is_counted_although_nothing_follows():
     ids=[
         "no cause",
         "an old cause",
-        "a small cause",
+        "a partial cause",
         "its cause",
         "a late poll",
         "an overload",
