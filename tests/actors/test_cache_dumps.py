@@ -170,9 +170,11 @@ def test_memory_usage_is_close_to_what_python_allocates(line: bytes) -> None:
     try:
         for number in range(1000, 3000):
             store.run([line.replace(b"#", b"%d" % number).split()], 0)
-        allocated = tracemalloc.get_traced_memory()[0]
+        snapshot = tracemalloc.take_snapshot()
     finally:
         tracemalloc.stop()
+    own = snapshot.filter_traces([tracemalloc.Filter(True, "*/actors/*")])  # Not other threads'.
+    allocated = sum(trace.size for trace in own.traces)
     replies = [store.run([[b"MEMORY", b"USAGE", key]], 0).resp for key in store.keyspace.values]
 
     # The estimate is the same on every Python, and newer ones allocate less.

@@ -66,7 +66,12 @@ def test_parsing_keeps_only_open_orders_in_memory() -> None:
 
     tracemalloc.start()
     try:
-        assert sum(1 for _ in parse_pitch(day())) == 30_000
-        assert tracemalloc.get_traced_memory()[1] < 100_000
+        actions = parse_pitch(day())  # It stays suspended at its last action, with all it holds.
+        assert sum(1 for _ in islice(actions, 30_000)) == 30_000
+        snapshot = tracemalloc.take_snapshot()
     finally:
         tracemalloc.stop()
+
+    # The process's other threads allocate too.
+    own = snapshot.filter_traces([tracemalloc.Filter(True, "*/tools/orders/*")])
+    assert 0 < sum(trace.size for trace in own.traces) < 100_000
