@@ -20,7 +20,7 @@ from attrs import frozen
 
 FIRST = 1
 """The cluster version of the first release."""
-NEWEST = 12
+NEWEST = 13
 """This release knows the versions from FIRST to NEWEST."""
 
 
