@@ -1,5 +1,7 @@
 """Source files and functions stay short, and classes keep out of each other's private names.
 
+Only lines of code count towards a file's size, so comments, docstrings and blank lines are free.
+
 readability_exceptions.toml lists the older code that breaks these rules. The lists only shrink:
 split new code instead of adding it, and remove an entry once its code follows the rule.
 """
@@ -25,6 +27,8 @@ BRACED_FUNCTION = re.compile(
     re.MULTILINE | re.VERBOSE,
 )
 """A function or a method in C or JavaScript, up to the closing brace at its own indentation."""
+BRACED_COMMENT = re.compile(r"^ *(?://.*|/\*(?s:.*?)\*/)", re.MULTILINE)
+"""A comment that begins a line of C or JavaScript."""
 
 
 def source_files():
@@ -49,8 +53,23 @@ def function_lengths(path, text):
                 yield node.name, node.end_lineno - body[0].lineno + 1
 
 
+def code_lines(path, text):
+    """The number of lines that are not blank, a comment or a docstring."""
+    if not path.endswith(".py"):
+        return sum(bool(line.strip()) for line in BRACED_COMMENT.sub("", text).split("\n"))
+    lines = dict(enumerate(text.split("\n"), start=1))
+    for node in ast.walk(ast.parse(text)):
+        match node:
+            case ast.Expr(ast.Constant(str())):
+                lines |= dict.fromkeys(range(node.lineno, node.end_lineno + 1), "")
+    return sum(line.strip()[:1] not in ("", "#") for line in lines.values())
+
+
 def long_files():
-    return {path for path, text in source_files() if text.count("\n") > FILE_LINES_MAX}
+    candidates = [
+        (path, text) for path, text in source_files() if text.count("\n") > FILE_LINES_MAX
+    ]
+    return {path for path, text in candidates if code_lines(path, text) > FILE_LINES_MAX}
 
 
 def long_functions():
@@ -88,3 +107,15 @@ def test_only_the_listed_code_breaks_a_rule(offenders):
 )
 def test_functions_are_measured_in_each_language(path, text):
     assert dict(function_lengths(path, text)) == {"f": 5}
+
+
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        ("a.py", '"""Why.\n\nMore."""\n\n# Why.\nA = 1  # Why.\n"""What."""\nB = """\ntext"""\n'),
+        ("a.c", "/* Why.\n * More. */\n#include <a.h>\n\nint a; /* Why. */\n/* Why. */ int b;\n"),
+        ("a.js", '// Why.\nlet a = "/*";\n\n  /** What. */\nlet b;\nlet c = "*/";\n'),
+    ],
+)
+def test_comments_do_not_count_towards_the_size_of_a_file(path, text):
+    assert code_lines(path, text) == 3
