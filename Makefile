@@ -80,10 +80,8 @@ check: build
 docs: build
 	@$(PIP) --group docs
 	$(BIN)/python -m leftfold.tools.reference docs
-	rm -rf build/manual && mkdir -p build/manual && cp -r *.md docs build/manual && mv build/manual/docs/index.rst build/manual
-	$(BIN)/sphinx-build -q -W -C -D project=leftfold -D html_title=leftfold -D extensions=myst_parser -D html_theme=furo \
-		-D myst_heading_anchors=4 -D highlight_language=python -D html_show_copyright=0 \
-		-D exclude_patterns=DESCRIPTION.md -D suppress_warnings=misc.highlighting_failure build/manual build/site
+	rm -rf build/manual && mkdir -p build/manual && cp -r --parents *.md tests/README.md docs build/manual && mv build/manual/docs/index.rst build/manual
+	$(BIN)/sphinx-build -q -W -c docs build/manual build/site
 
 .PHONY: demo
 demo: $(VENV)/.installed

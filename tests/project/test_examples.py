@@ -43,7 +43,7 @@ ELSEWHERE = {
     r"api: ": "project/test_docstrings.py::test_the_example_runs",
     r"effects: # alarms.py": "system/test_outside.py::test_the_webhook_of_the_manual",
     r"cli: time_ns,": "tools/orders/test_order_table.py::test_the_example_is_right",
-    r"order-files: leftfold demo": "tools/commands/test_demo.py::test_orders_come_from_a_csv_file",
+    r"installation: leftfold demo": "tools/commands/test_demo.py::test_orders_come_from_a_csv_file",
     r"README: make demo": "tools/commands/test_demo.py::test_of_three_replicas",
     r"determinism: leftfold quarantined": "simulated/test_differing_replicas.py::test_an_operator",
     r"(determinism|field-types): ": "project/test_examples.py::test_the_sample_errors",
@@ -62,16 +62,16 @@ ELSEWHERE = {
     r"(deploy|membership): leftfold run .*--member": (
         "system/test_deployment.py::test_all_machines_get_new_addresses"
     ),
-    r"CONTRIBUTING: .*(PYTHONPATH|generated_apps)": "generated/test_generated_apps.py::test_",
-    r"CONTRIBUTING: .*simulated_cluster": "simulated/test_campaigns.py::test_a_seed_repeats",
+    r"tests: .*(PYTHONPATH|generated_apps)": "generated/test_generated_apps.py::test_",
+    r"tests: .*simulated_cluster": "simulated/test_campaigns.py::test_a_seed_repeats",
     r"backup-restore: (age-keygen|leftfold \w+ .*\.tar\.age)": (
         "tools/backups/test_encryption.py::test_the_example_of_the_manual"
     ),
     r"corrections: select": "project/test_examples.py::test_repairs",
     r"repairs: leftfold (diff|.* Shipment)": "tools/commands/test_kept.py::test_the_values_go_back",
     (
-        r"upgrades: (cp|systemctl|leftfold upgrade( --back)?$)|restoring: (systemctl|mv|sed|chown)"
-        r"|troubleshooting: leftfold \w+$"
+        r"making-a-release: (cp|systemctl|leftfold upgrade( --back)?$)"
+        r"|restoring: (systemctl|mv|sed|chown)|troubleshooting: leftfold \w+$"
     ): "system/test_systemd.py::test_the_runbook_of_",
     r"deploy: # /etc/nginx": "system/test_systemd.py::test_an_effect_runs",
     r"monitoring: # signups": "system/test_logs_and_spans.py::test_the_manual_follows_a_request",
@@ -91,8 +91,8 @@ NOT_RUN = {
     r"latency: ": "the same",
     r"debugging: A replica does not stop": "sample output of a replica with a breakpoint",
     r"README: make test": "it is this suite",
-    r"CONTRIBUTING: make (sanitize|fuzz)": "each compiles all of the C; .ci/run runs the first",
-    r"CONTRIBUTING: make long": "it runs this suite's slowest tests, for an hour or more",
+    r"tests: make (sanitize|fuzz)": "each compiles all of the C; .ci/run runs the first",
+    r"tests: make long": "it runs this suite's slowest tests, for an hour or more",
 }
 """Blocks that no test runs, and why."""
 
@@ -183,7 +183,7 @@ def test_the_commands_that_are_not_typed_here_have_valid_options():
 
 
 @pytest.mark.campaign
-@follows("README", "inspection", "sql", "upgrades", "troubleshooting", "compatibility")
+@follows("README", "inspection", "sql", "making-a-release", "troubleshooting", "CHANGELOG")
 def test_the_bank_and_its_history(reader: Reader):
     reader.follow(until="leftfold log")
     # A client does not wait for the entry that closes its session.
@@ -425,7 +425,7 @@ def test_message_classes_and_versions(reader: Reader):
     assert scenario.at(users.Address, "ann").show() == "Oslo"
 
 
-@follows("releases")
+@follows("build-checks")
 def test_a_migration_moves_timers_and_schedules(reader: Reader):
     reader.follow()
 
@@ -500,13 +500,6 @@ def test_a_bulk_load_resumes_after_a_bad_row(reader: Reader, monkeypatch):
     assert state(reader, "Load", "customers.csv") == {"rows_done": 1_000}
     assert state(reader, "Load", "postgresql") == {"rows_done": 500}
     assert state(reader, "Customer", "700") == {"email": "700@example.com"}
-
-
-@follows("import")
-def test_import(reader: Reader):
-    reader.follow()
-
-    assert state(reader, "Account", "ann") == {"cents": 7}
 
 
 @pytest.mark.campaign
@@ -646,6 +639,8 @@ def test_export(reader: Reader, tmp_path: Path, monkeypatch):
         assert wait_until(lambda: postgresql.call(query), "a row") == [("alice", 100)]
         reader.stop(3)
     reader.follow()
+
+    assert state(reader, "Account", "ann") == {"cents": 7}
 
 
 @pytest.mark.campaign

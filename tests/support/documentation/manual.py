@@ -36,6 +36,7 @@ from processes.turns import CLUSTER_TURNS
 
 from leftfold.tools.cli import EXIT_INTERRUPTED, call
 
+TESTS_README = ROOT / "tests/README.md"
 BLOCK = re.compile(
     r"^( *)```(\w*)\n(.*?)^\1```$|(?<=\n\n)((?:    [^\n]*\n)+)", re.MULTILINE | re.DOTALL
 )
@@ -81,19 +82,24 @@ class Step:
         return f"{self.page}: {self.text.strip().splitlines()[0]}"
 
 
+def name_of(page: Path) -> str:
+    return "tests" if page == TESTS_README else page.stem
+
+
 def steps_of(page: Path) -> list[Step]:
     """Everything on a page that is set as code, in order."""
+    name = name_of(page)
     steps: list[Step] = []
     for _, language, text, indented in BLOCK.findall(page.read_text()):
         if language == "console":
             assert text.startswith("$ "), text
-            steps += [Step(page.stem, "sh", *typed) for typed in COMMAND.findall(text)]
+            steps += [Step(name, "sh", *typed) for typed in COMMAND.findall(text)]
         elif language == "sh":
-            steps += [Step(page.stem, "sh", line) for line in text.replace("\\\n", "").splitlines()]
+            steps += [Step(name, "sh", line) for line in text.replace("\\\n", "").splitlines()]
         elif language == "text" and steps and is_script(steps[-1]) and steps[-1].output is None:
-            steps.append(Step(page.stem, "python", steps.pop().text, text))
+            steps.append(Step(name, "python", steps.pop().text, text))
         else:
-            steps.append(Step(page.stem, language, text or indented))
+            steps.append(Step(name, language, text or indented))
     return steps
 
 
@@ -317,5 +323,5 @@ class Reader:
 
 DOCS = sorted((ROOT / "docs").rglob("*.md"))
 TOP_LEVEL = ("README", "ARCHITECTURE", "CONTRIBUTING", "CHANGELOG")
-PAGES = [*(ROOT / f"{name}.md" for name in TOP_LEVEL), *DOCS]
-PAGE = {page.stem: page for page in PAGES}
+PAGES = [*(ROOT / f"{name}.md" for name in TOP_LEVEL), TESTS_README, *DOCS]
+PAGE = {name_of(page): page for page in PAGES}

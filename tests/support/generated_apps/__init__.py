@@ -1,5 +1,5 @@
 """Writes an app and a history from a seed, runs them, and compares everything that shows values
-with a model. CONTRIBUTING.md says how to run it and how to extend it.
+with a model. tests/README.md says how to run it and how to extend it.
 
 The case and the model, which import nothing from leftfold:
 

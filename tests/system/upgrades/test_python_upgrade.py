@@ -1,4 +1,4 @@
-"""A cluster moves from this Python to another one, as docs/operations/dependencies.md describes."""
+"""A cluster moves from this Python to another one, as docs/operations/upgrading.md describes."""
 
 import json
 import shutil
