@@ -123,7 +123,8 @@ class ThrottledPipeline(Pipeline):
             return
         missed_s = max(self.missed_deadline_s, *(request.deadline_s for request in late))
         self.missed_deadline_s, self._failed_s = missed_s, now_s
-        for request in numbered:
+        # The missed deadline now also holds back commands that were about to be sent.
+        for request in self._late_numbered(missed_s):
             # First, so that no interrupt lets a failed command be sent.
             self._commands[request.number] = filler(request.number)
             request.settle(None, overloaded(is_query=False))

@@ -2,7 +2,7 @@
 
 from leftfold import Overloaded
 from leftfold.actors.ledger import Deposit
-from leftfold.actors.protocol.slot_layout import SlotType
+from leftfold.actors.protocol.slot_layout import SlotType, Status
 from leftfold.runtime.client.batch import Batch
 from leftfold.runtime.client.errors import overloaded
 from leftfold.runtime.client.refusals import OVERLOADED
@@ -64,6 +64,21 @@ def test_a_lists_command_far_back_in_the_backlog_fails_with_the_earlier_ones():
 
     assert client.errors == [Overloaded, Overloaded]
     assert last.settled and not any(command.settled for command in patient)
+
+
+def test_a_lists_command_that_was_sent_after_the_recall_fails_with_the_earlier_ones():
+    client = Recalled()
+    session, last = client.session, Request(7, b"k", b"last")
+    last.deadline_s = 1.1
+    session.submit(last)
+    assert b"last" in session.outgoing()
+    client.refuse(1)
+    client.refuse(2)
+    session.receive(frames.Reply(0, session.id, 3, 2, 0, Status.OUT_OF_ORDER, b""))
+    session.pace(1)
+
+    assert client.errors == [Overloaded, Overloaded]
+    assert last.settled and b"last" not in session.outgoing()
 
 
 def test_a_list_submits_no_more_once_a_command_has_timed_out_in_the_backlog():
