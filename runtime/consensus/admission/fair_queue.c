@@ -6,6 +6,7 @@
 enum {
     BUCKET_BITS = 16,
     SESSION_BYTES = 16,
+    SHARE_BYTES = 8,                    /* SHARE_MARK and the name of the share */
     NS_PER_MS = 1000000,
     QUANTUM_NS = NS_PER_MS,             /* what a session earns in each turn */
     CHARGE_NS_MAX = 1000 * NS_PER_MS,   /* bounds the turns that one request needs */
@@ -18,6 +19,7 @@ enum {
     /* Twice a client's window. Only one that abandons queries without recalling them gets further. */
     SESSION_QUERIES_MAX = 8192
 };
+static const char SHARE_MARK[] = "shr/";
 
 struct queued_request {
     struct queued_request *next;
@@ -85,13 +87,21 @@ static void line_up(struct fair_queue *queue, struct session_queue *session)
     turns->last = session;
 }
 
+/* How many bytes of a session's id select its queue. */
+static size_t queue_name_bytes(const uint8_t *id)
+{
+    return memcmp(id, SHARE_MARK, strlen(SHARE_MARK)) == 0 ? SHARE_BYTES : SESSION_BYTES;
+}
+
 /* The link that points to the session, or at which it would be added. */
 static struct session_queue **find_session(const struct fair_queue *queue, const uint8_t *id)
 {
     const uint64_t golden_ratio = UINT64_C(0x9e3779b97f4a7c15);
-    uint64_t hash = ((wire_u64(id) ^ queue->seed) * golden_ratio ^ wire_u64(id + 8)) * golden_ratio;
+    size_t name_bytes = queue_name_bytes(id);
+    uint64_t second_half = name_bytes == SESSION_BYTES ? wire_u64(id + SHARE_BYTES) : 0;
+    uint64_t hash = ((wire_u64(id) ^ queue->seed) * golden_ratio ^ second_half) * golden_ratio;
     struct session_queue **link = &queue->buckets[hash >> (64 - BUCKET_BITS)];
-    while (*link && memcmp((*link)->id, id, SESSION_BYTES) != 0)
+    while (*link && memcmp((*link)->id, id, name_bytes) != 0)
         link = &(*link)->next_in_bucket;
     return link;
 }
@@ -250,7 +260,8 @@ static void recall(struct fair_queue *queue, const uint8_t *slot)
     for (struct queued_request *request = session->requests.first, *next; request; request = next) {
         uint64_t number = wire_u64(request->slot + WIRE_REQUEST_OFFSET);
         next = request->next;
-        if (wire_type(request->slot) == type && first <= number && number <= last) {
+        int is_same_session = !memcmp(request->slot + WIRE_SESSION_OFFSET, slot + WIRE_SESSION_OFFSET, SESSION_BYTES);
+        if (is_same_session && wire_type(request->slot) == type && first <= number && number <= last) {
             refuse(queue, session, previous, REFUSED_OVERLOADED);
             queue->recalled++;
         } else {
@@ -336,6 +347,22 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t 
     return 0;
 }
 
+static int64_t earliest_arrival_ns(const struct session_list *turns, int64_t earliest_ns)
+{
+    for (const struct session_queue *session = turns->first; session; session = session->next_in_turn) {
+        const struct queued_request *request = session->requests.first;
+        if (request && request->since_ns < earliest_ns)
+            earliest_ns = request->since_ns;
+    }
+    return earliest_ns;
+}
+
+int64_t fair_queue_longest_wait_ns(const struct fair_queue *queue, int64_t now_ns)
+{
+    int64_t own_ns = earliest_arrival_ns(&queue->own, now_ns);
+    return now_ns - earliest_arrival_ns(&queue->clients, own_ns);
+}
+
 /* Telling the clients */
 
 uint64_t fair_queue_refusals(struct fair_queue *queue, uint8_t *to, uint64_t room)
@@ -367,7 +394,7 @@ static uint64_t tell_sessions(const struct fair_queue *queue, const struct sessi
         uint32_t others_ms = notice->dear_ms > own_ms ? notice->dear_ms - own_ms : 0;
         uint32_t service_ms = notice->service_ms + own_ms + others_ms;
         wire_header(to + bytes, WIRE_QUEUED_BYTES, WIRE_QUEUED, (uint16_t)notice->is_paused);
-        memcpy(to + bytes + WIRE_SESSION_OFFSET, session->id, SESSION_BYTES);
+        memcpy(to + bytes + WIRE_SESSION_OFFSET, session->requests.first->slot + WIRE_SESSION_OFFSET, SESSION_BYTES);
         uint32_t times_ms[4] = {(uint32_t)(waited_ns / NS_PER_MS), service_ms, notice->overloaded_ms, others_ms};
         memcpy(to + bytes + WIRE_SESSION_OFFSET + SESSION_BYTES, times_ms, sizeof times_ms);
         bytes += WIRE_QUEUED_BYTES;

@@ -3,6 +3,8 @@
  * Guarantees:
  * - The requests of one session leave in the order in which they came.
  * - Sessions get equal shares of logic's time, by deficit round robin (Shreedhar and Varghese).
+ * - Sessions whose ids begin with "shr/" and agree in the next four bytes count as one. That keeps a web server's
+ *   many sessions for HTTP from taking a share each.
  * - A round may take a request of each session. So one that begins to wait with a cheap request gets a short
  *   *express turn* ahead of the others. Such turns have a small share of the time, so they starve nobody.
  * - leftfold's own requests, such as those of workers and operators, get up to half of that time.
@@ -52,6 +54,8 @@ int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t 
 /* Add requests to the split until they have used up `room_ns`. Returns 1 if the next one needs another
  * split: this one is full, or that request is dear, and would hold up the others' replies. */
 int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t room_ns, int64_t now_ns);
+/* How long the oldest request has waited; 0 if there is none. It visits every session that waits. */
+int64_t fair_queue_longest_wait_ns(const struct fair_queue *queue, int64_t now_ns);
 
 /* These two write slots for the gateway, as far as there is room, and return their size. */
 

@@ -155,3 +155,26 @@ def test_a_session_is_told_of_its_wait_at_intervals():
     queue.take(command(1, 1), command(1, 2))
     notices = [notice for now_ms in range(0, 200, 25) for notice in queue.notices(now_ms)]
     assert notices == [frames.Queued(session(1), waited, 60, 3000, True) for waited in (50, 150)]
+
+
+def in_share(name, who):
+    return b"shr/" + name + session(who)[:8]
+
+
+def command_of(id, number=1):
+    return padded(frames.command(CHEAP, id, number, 1, b"key", b""))
+
+
+def test_the_sessions_of_one_share_count_as_one():
+    queue = Queue()
+    for name in (b"east", b"west"):
+        queue.take(*(command_of(in_share(name, who)) for who in range(200)))
+    queue.take(*(command(1, number) for number in range(200)))
+    assert Counter(who for _, who, _ in queue.give(30 * MS)) == {1: 100, ord("s"): 200}
+
+
+def test_recalls_and_notices_concern_one_session_of_a_share():
+    queue, first, second = Queue(), in_share(b"east", 1), in_share(b"east", 2)
+    queue.take(command_of(first), command_of(second), frames.recall(SlotType.COMMAND, first, 1))
+    assert [refusal.session for refusal in queue.refusals()] == [first]
+    assert [notice.session for notice in queue.notices(50)] == [second]
