@@ -37,7 +37,7 @@ from ..protocol.assigned_ids import assign
 from ..protocol.build_record import BuildRecord, is_rollback, python_of
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
-from ..protocol.timer_pace import read_pace
+from ..protocol.timer_pace import read_pace, split_wait
 from ..schema.routes import Route
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
@@ -232,8 +232,10 @@ class Machine:
     def _pass_time(self, body: bytes) -> None:
         """Apply a TIME entry whose body is empty, a pace, a sweep or entropy."""
         state, rules = self.state, self.active_rules
+        body, wait_ns = split_wait(body) if rules.wills_wait_for_queue else (body, 0)
         pace = read_pace(body) if rules.timers_paced else None
-        if body and pace is None:
+        is_sweep_or_entropy = bool(body) and pace is None
+        if is_sweep_or_entropy:
             if rules.old_data_forgotten and (sweep := Sweep.read(body)):
                 sweeps.apply(state, sweep)
             elif rules.secure_random:
@@ -246,7 +248,8 @@ class Machine:
             self.fired = timers.take(self.limits.timers_per_entry)
         timers.fire(self.fired)
         state.receipts.expire(state.clock_ns)
-        WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
+        if not (is_sweep_or_entropy and rules.wills_wait_for_queue):
+            WebRequests(self.app, state, self._executor).run_wills(len(self.fired), wait_ns)
 
     def _change_build(self, kind: int, body: bytes) -> None:
         self._cursor.leave_commands()

@@ -4,13 +4,16 @@ Web servers report at intervals who is connected, and each report moves the owne
 Deadlines are on the session clock, which pauses during an election and while the cluster is
 stopped, so neither counts as leaving.
 
+A will runs only after every request that reached the leader before its deadline. During an overload,
+the owner's last commands may be among those, or a report that would move the deadline.
+
 An owner is a user or a page. Of the pages of one user that have the same will, the last one runs it.
 """
 
 from collections import Counter
 from typing import NamedTuple
 
-from attrs import Factory, define
+from attrs import Factory, define, field
 from msgspec import UNSET, UnsetType
 
 from ..errors import Rejected
@@ -72,11 +75,13 @@ class Wills:
     _by_deadline: dict[int, set[bytes]] = Factory(dict[int, set[bytes]])
     _bequests: Counter[tuple[Bequest, bool]] = Factory(Counter[tuple[Bequest, bool]])
     """With whether each is admitted."""
+    _retry_ns: int = field(default=0, init=False, eq=False)
+    """Spaces the TIME entries while wills wait for the leader's queue. It is not replicated."""
 
     @property
     def next_deadline_ns(self) -> int | None:
-        """On the session clock."""
-        return min(self._by_deadline, default=None)
+        """When to look for due wills again, on the session clock."""
+        return max(min(self._by_deadline), self._retry_ns) if self._by_deadline else None
 
     def holds(self, bequest: Bequest, *, is_admitted: bool) -> bool:
         """Whether any owner has this will. A guarded one cannot stand in for one that is admitted."""
@@ -133,14 +138,16 @@ class Wills:
             will_owner.deadline_ns = deadline_ns
             self._schedule(will_owner)
 
-    def take_due(self, clock_ns: int, count_max: int) -> list[WillOwner]:
-        """Remove and return those whose deadline has passed, by deadline and then by owner."""
+    def take_due(self, clock_ns: int, count_max: int, wait_ns: int = 0) -> list[WillOwner]:
+        """Remove and return the owners who were due `wait_ns` ago, by deadline and then by owner."""
         due = sorted(
             (deadline_ns, owner)
             for deadline_ns, owners in self._by_deadline.items()
-            if deadline_ns <= clock_ns
+            if deadline_ns <= clock_ns - wait_ns
             for owner in owners
         )
+        if wait_ns and len(due) <= count_max:
+            self._retry_ns = clock_ns + min(wait_ns, STEP_NS)
         return [self._remove(owner) for _, owner in due[:count_max]]
 
     def forget_admissions(self) -> None:

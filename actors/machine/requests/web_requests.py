@@ -114,11 +114,11 @@ class WebRequests:
             self.state.wills.postpone(request.owners[at : at + OWNER_BYTES], deadline_ns)
         return Done(True)
 
-    def run_wills(self, ordinal: int) -> None:
-        """Run the wills that are due, starting at this ordinal of a TIME entry. Replies are
-        dropped."""
+    def run_wills(self, ordinal: int, wait_ns: int = 0) -> None:
+        """Run the wills that were due `wait_ns` ago, starting at this ordinal of a TIME entry.
+        Replies are dropped."""
         wills, rules = self.state.wills, self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
-        due = wills.take_due(self.state.clock_ns, OWNERS_PER_ENTRY_MAX)
+        due = wills.take_due(self.state.clock_ns, OWNERS_PER_ENTRY_MAX, wait_ns)
         done: dict[Bequest, bool] = {}
         for testator in due:
             for number, command in enumerate(testator.commands):

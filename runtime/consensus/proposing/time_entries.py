@@ -10,7 +10,7 @@ from attrs import define, field
 
 from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
-from ....actors.protocol.timer_pace import encode_pace
+from ....actors.protocol.timer_pace import encode_pace, with_wait
 from ..admission.admission import Admission
 from ..idle_digest import IdleDigest
 from ..job_batches import JobBatches
@@ -70,14 +70,19 @@ class TimeEntries:
 
     def propose(self, now_ns: int) -> int:
         """Propose an entry for timers, if that is possible. Returns how many were proposed."""
-        if not (self.is_armed(now_ns) and self.proposer.has_room_for(len(self.pace))):
+        if not self.is_armed(now_ns):
             return 0
         upgrades = self.proposer.upgrades
         if upgrades.proposed > self.feed.applied_index:
             # The cluster version may be about to fall to one that would take the pace for entropy.
             self.newest = upgrades.proposed
             return 0
-        body = self.pace if Rules(upgrades.active.rules).timers_paced else b""
+        rules = Rules(upgrades.active.rules)
+        body = self.pace if rules.timers_paced else b""
+        if rules.wills_wait_for_queue:
+            body = with_wait(body, self.admission.longest_wait_ns(now_ns))
+        if not self.proposer.has_room_for(len(body)):
+            return 0
         self.newest = self.proposer.propose(EntryKind.TIME, body, now_ns)
         return 1
 

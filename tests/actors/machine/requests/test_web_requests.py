@@ -14,6 +14,7 @@ from leftfold.actors.message import message_version
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
+from leftfold.actors.protocol.timer_pace import encode_pace, with_wait
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import web_requests as requests
 from leftfold.actors.testing import CommandFailed, _session
@@ -102,6 +103,32 @@ def test_a_will_runs_once_after_the_last_report_and_an_election_does_not_trigger
 
     assert [event.message.text for event in fold.events] == ["None left"]
     fold.check_replay()
+
+
+def with_overdue_will(**options) -> Folded:
+    """The will has been due for two seconds."""
+    fold = Folded(app, **options)
+    fold.ask_system(requests.SetWill(OWNER, GRACE_NS, encoded(Leave())))
+    fold.time_ns += GRACE_NS + 2 * SECOND_NS
+    return fold
+
+
+def test_a_will_waits_for_the_requests_that_arrived_before_its_deadline() -> None:
+    fold = with_overdue_will()
+    fold.apply(EntryKind.TIME, with_wait(encode_pace({}), 3 * SECOND_NS))
+    assert not fold.events
+    assert fold.machine.next_deadline_ns == fold.time_ns + wills.STEP_NS
+
+    fold.apply(EntryKind.TIME, with_wait(encode_pace({}), SECOND_NS))
+    assert len(fold.events) == 1
+    fold.check_replay()
+
+
+@pytest.mark.parametrize(("rules", "count"), [(12, 1), (13, 0)])
+def test_an_entry_with_entropy_no_longer_runs_wills(rules: int, count: int) -> None:
+    fold = with_overdue_will(rules=rules)
+    fold.apply(EntryKind.TIME, b"wait".ljust(32))
+    assert len(fold.events) == count
 
 
 def test_wills_can_be_cancelled_and_are_limited() -> None:
