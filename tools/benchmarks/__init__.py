@@ -12,7 +12,7 @@ tpcc.py          a workload derived from TPC-C, against PostgreSQL
 effects.py       how soon an effect starts and what it costs, against Celery and Dramatiq
 
 The state machine alone:
-untuned.py       four apps that nobody has tuned, next to their own Python
+untuned.py       four whole apps against bare Python; profiling them chose our fast paths
 lookups.py       `find` and `count`, against SQLite
 everyday.py      Decimals, timers, effects, lookups and new actors, next to a deposit
 options.py       each option of a class, a method and a call, next to a plain transfer
