@@ -35,6 +35,8 @@ from ..client.codec import call
 from ..client.service_client import Outage
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
+from ..replica.host_address import address_text
+from ..replica.server_socket import ANY_HOST, server_socket
 from ..serving.certificate import Certificate
 from ..serving.reports import keep_reporting, reported_grace_ns
 from ..serving.token_bucket import Bucket
@@ -291,18 +293,16 @@ class Acceptor:
         if (log := self.message_log) is not None:
             work.append(lambda: self._watch_message_log(log))
         try:
+            where: dict[str, Any] = {"host": config.host, "port": config.port}
+            if config.host == ANY_HOST:
+                where = {"sock": server_socket(config.host, config.port)}
             server = await asyncio.get_running_loop().create_server(
-                self._accept,
-                config.host,
-                config.port,
-                backlog=1024,
-                ssl=tls,
-                ssl_handshake_timeout=handshake_s,
+                self._accept, **where, backlog=1024, ssl=tls, ssl_handshake_timeout=handshake_s
             )
         except OSError as error:
+            address = address_text((config.host, config.port))
             raise OperatorError(
-                f"Cannot listen on {config.host}:{config.port}: {error.strerror}. Choose another "
-                "port with --port."
+                f"Cannot listen on {address}: {error.strerror}. Choose another port with --port."
             ) from None
         tasks = [asyncio.create_task(function()) for function in work]
         try:

@@ -20,7 +20,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..errors import OperatorError
 from ..replica.config import ReplicaConfig
-from ..replica.host_address import host_and_port, is_loopback, is_numeric
+from ..replica.host_address import address_text, host_and_port, is_loopback, is_numeric
+from ..replica.server_socket import ANY_HOST, bind, bindable_host
 
 if TYPE_CHECKING:
     from .tls import TlsFiles
@@ -63,11 +64,7 @@ def listen_address(peer_address: str) -> tuple[str, int]:
             return resolved, port
     except (OSError, UnicodeError, OperatorError):
         pass
-    return _wildcard_address(), port
-
-
-def _wildcard_address() -> str:
-    return "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
+    return bindable_host(ANY_HOST), port
 
 
 def require_address(host: str, port: int, option: str = "--port") -> None:
@@ -130,16 +127,13 @@ def _bind(host: str, port: int, option: str) -> socket.socket:
         family, kind, protocol, _, address = _resolve(host, port)
         if not is_loopback(host) and is_loopback(str(address[0])):
             # Debian gives a machine's own name such an address, which nobody else can reach.
-            family, kind, protocol, _, address = _resolve(_wildcard_address(), port)
+            family, kind, protocol, _, address = _resolve(ANY_HOST, port)
         bound = socket.socket(family, kind, protocol)
     except (socket.gaierror, UnicodeError) as error:
         reason = error.strerror if isinstance(error, socket.gaierror) else "not a valid host name"
         raise OperatorError(f"{host!r} is not an address of this machine: {reason}.") from error
     try:
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if address[0] == "::":
-            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        bound.bind(address)
+        bind(bound, address)
     except OSError as error:
         bound.close()
         raise OperatorError(_listen_error(host, port, option, error)) from error
@@ -147,6 +141,7 @@ def _bind(host: str, port: int, option: str) -> socket.socket:
 
 
 def _resolve(host: str, port: int) -> "tuple[int, int, int, str, tuple[Any, ...]]":
+    host = bindable_host(host)
     return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
 
 
@@ -160,4 +155,5 @@ def _listen_error(host: str, port: int, option: str, error: OSError) -> str:
             option = "--host" if option == "--port" else option
             return f"{host} is not an address of this machine: choose another with {option}."
         case _:
-            return f"Cannot listen on {host}:{port}: {os.strerror(error.errno or 0)}."
+            address = address_text((host, port))
+            return f"Cannot listen on {address}: {os.strerror(error.errno or 0)}."

@@ -26,5 +26,6 @@ out_of_memory.py    whom the kernel kills when memory runs out, and whether it h
 cpu_time.py         tells from a process's CPU time whether it hangs
 clock.py            the wall clock, the monotonic clock and log time
 host_address.py     parses and formats host:port
+server_socket.py    listens on IPv4 and IPv6 at once
 shm_functions.[ch], .py  the functions of leftfold.shm, for the C of this package
 """

@@ -9,6 +9,7 @@ import re
 import socket
 
 from ..errors import OperatorError
+from .server_socket import unmapped
 
 NAME = re.compile(
     r"(?=.{1,246}$)([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?\.)*(?!\d+\.?$)[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?\.?",
@@ -73,7 +74,7 @@ def is_loopback(address: str) -> bool:
 
 def address_text(address: tuple[str, int]) -> str:
     """Format an address as host:port, or [host]:port for IPv6."""
-    host, port = address
+    host, port = unmapped(address[0]), address[1]
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 

@@ -14,6 +14,8 @@ from aiohttp import web
 from attrs import define, field
 
 from ..errors import OperatorError
+from ..replica.host_address import address_text
+from ..replica.server_socket import ANY_HOST, server_socket
 from .config import WebConfig
 from .overload import BacklogWatch
 from .routes import Routes
@@ -61,7 +63,7 @@ async def listening(
                 cleanup.callback(listener.close)
                 listener.start()
         except OSError as error:
-            problem = f"Cannot listen on {config.host}:{port}: {error.strerror}"
+            problem = f"Cannot listen on {address_text((config.host, port))}: {error.strerror}"
             raise OperatorError(f"{problem}. Choose another port with {option}.") from None
         return sockets[0].getsockname()[1]
 
@@ -75,6 +77,8 @@ async def listening(
 
 async def _bind(host: str, port: int) -> list[socket.socket]:
     """Return a socket for each usable address of the host."""
+    if host == ANY_HOST:
+        return [server_socket(host, port)]
     loop = asyncio.get_running_loop()
     server = await loop.create_server(asyncio.Protocol, host, port, start_serving=False)
     with closing(server):

@@ -12,6 +12,8 @@ from pathlib import Path
 from attrs import frozen
 
 from ...runtime.errors import OperatorError
+from ...runtime.replica.host_address import address_text
+from ...runtime.replica.server_socket import server_socket
 from ..replicas.admin_client import is_running
 
 
@@ -27,14 +29,13 @@ class WantedPort:
     def listen(self) -> socket.socket:
         """Raises OperatorError."""
         try:
-            family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
-            return socket.create_server((self.host, self.number), family=family, backlog=1024)
+            return server_socket(self.host, self.number)
         except OSError as error:
             is_taken = error.errno == errno.EADDRINUSE
             reason = "it is in use" if is_taken else error.strerror
+            address = address_text((self.host, self.number))
             raise OperatorError(
-                f"Cannot listen on {self.host}:{self.number}: {reason}. Choose another port with "
-                f"{self.option}."
+                f"Cannot listen on {address}: {reason}. Choose another port with {self.option}."
             ) from None
 
 

@@ -10,6 +10,7 @@ from rich.table import Table
 from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
+from ...runtime.replica.host_address import address_text
 from ..replicas.admin_client import Address
 from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import change_members, find_leader
@@ -87,7 +88,7 @@ def members(
         )
     for member in membership["members"]:
         if member["id"] == membership["id"]:
-            member["serves"] = member["serves"] or f"{leader[0]}:{leader[1]}"
+            member["serves"] = member["serves"] or address_text(leader)
     add_releases(membership)
     add_lags(membership)
     if json:
@@ -97,7 +98,7 @@ def members(
         if operation == "add":
             as_learner = " --learner" if learner else ""
             print(
-                f"Start it there: leftfold join {leader[0]}:{leader[1]} --peer-address {what} "
+                f"Start it there: leftfold join {address_text(leader)} --peer-address {what} "
                 f"--dir DIRECTORY{as_learner}"
             )
 

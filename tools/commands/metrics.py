@@ -8,14 +8,17 @@ replica is running; for a dead one, its last metrics are served. Needs prometheu
 import json as json_module
 import queue
 import sys
+import threading
 from importlib.resources import files
 from pathlib import Path
 
 from ...runtime.errors import OperatorError
+from ...runtime.replica.host_address import address_text
 from ...shm import die_with_parent
 from ..metrics.prometheus import Collector
 from ..replicas.find_cluster import find_cluster
 from ..replicas.lasting_path import lasting_path
+from ..replicas.threaded_server import ThreadedServer
 from ..terminal.option_ranges import Pid, Port
 from ..terminal.sigterm import on_sigterm
 
@@ -64,7 +67,7 @@ def metrics(
         print_file(ALERTS if alerts else DASHBOARD)
         return
     try:
-        from prometheus_client import CollectorRegistry, start_http_server
+        from prometheus_client import CollectorRegistry, MetricsHandler
     except ImportError:
         raise OperatorError(
             "prometheus-client is not installed: pip install prometheus-client."
@@ -77,17 +80,14 @@ def metrics(
         )
     registry = CollectorRegistry()
     registry.register(Collector(directory))
-    try:
-        server, thread = start_http_server(port, host, registry)
-    except OSError as error:
-        raise OperatorError(
-            f"Cannot listen on {host}:{port}: {error.strerror}. Choose another port with --port."
-        ) from None
+    server = ThreadedServer(host, port, MetricsHandler.factory(registry), "--port")
+    thread = threading.Thread(target=server.serve_forever, daemon=True)
+    thread.start()
     # Not an Event: its `set` would deadlock if the signal came while `wait` holds the lock.
     signals = queue.SimpleQueue[None]()
     try:
         with on_sigterm(lambda: signals.put(None)):
-            url = f"http://{host}:{server.server_port}/metrics"
+            url = f"http://{address_text((host, server.server_address[1]))}/metrics"
             print(json_module.dumps({"event": "ready", "url": url}) if json else url, flush=True)
             signals.get()
     finally:

@@ -15,6 +15,7 @@ from attrs import Factory, define, field, frozen
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB
+from ...runtime.replica.host_address import address_text
 from ...runtime.supervisor.supervisor import read_status
 from ..replicas.event_text import messages_of
 from ..terminal.log_lines import ERROR, INFO, LogLines, time_text
@@ -127,7 +128,7 @@ class Display:
             replayed = f", after {now_s - began_s:.1f} s of recovery"
         level = f"<{INFO}>" if self.stdout.journal else ""
         self.stdout.write_plain(
-            f"{level}Ready on {host}:{port}{resp}, data in {self.directory}, "
+            f"{level}Ready on {address_text((host, port))}{resp}, data in {self.directory}, "
             f"at index {fields['index']}{replayed} ({time_text(self.at_s)}; {pids}).\n"
         )
 

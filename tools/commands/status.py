@@ -26,6 +26,7 @@ from ...runtime.protocol.release import UNNUMBERED, Release
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.certificate_records import certificate_ends
 from ...runtime.replica.config import KIB, MIB, TransportLimits
+from ...runtime.replica.host_address import address_text
 from ...runtime.replica.topology import RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
@@ -326,7 +327,7 @@ def _headline(report: dict[str, Any]) -> Text:
     lines.extend(job_lines(report.get("jobs")))
     lines.extend(quarantine_lines(report["quarantined"]))
     if report["alive"] and report["port"]:
-        lines.append(f"listens on {report['address']}:{report['port']}")
+        lines.append(f"listens on {address_text((report['address'], report['port']))}")
     if len(report["members"] or ()) > 1:
         lines.extend(release_lines(report["members"]))
     else:

@@ -146,7 +146,7 @@ class Deployment:
     ) -> str:
         """A replica's leftfold.toml, without the sections of its services."""
         members = [f"{id}={address_text((host, 7800))}" for id, host in enumerate(self.hosts, 1)]
-        text = self.fill(
+        return self.fill(
             "leftfold.toml",
             app=self.app,
             data=data,
@@ -160,12 +160,6 @@ class Deployment:
             shared=_toml_lines({**BACKUP_DEFAULTS, **self.run_settings}),
             app_settings=_toml_lines(self.app_settings),
         )
-        return text.replace('"0.0.0.0"', f'"{self.any_host}"')
-
-    @property
-    def any_host(self) -> str:
-        """The address that stands for all of a machine's."""
-        return "::" if ":" in "".join(self.hosts) else "0.0.0.0"
 
     def fill(self, template: str, **values: str) -> str:
         """The text of a template, with the deployment's name and these values."""

@@ -21,14 +21,6 @@ FIX_MEMBERS = "fix-members.toml"
 
 
 @frozen
-class Machine:
-    """The name of a machine, and the address that stands for all of its own."""
-
-    host: str
-    any_host: str
-
-
-@frozen
 class Service:
     """One server. `name` is its section in leftfold.toml, and its command."""
 
@@ -46,10 +38,10 @@ class Service:
         writable: str,
         *,
         secrets: str = "",
-        machine: Machine | None = None,
+        machine: str | None = None,
     ) -> str:
         """Its part of the deployment's leftfold.toml. `secrets`: the folder of the token file.
-        Without a `machine`, it runs in a container."""
+        Without the name of a `machine`, it runs in a container."""
         own = self._own(app_directory, writable, secrets)
         return "\n".join([f"\n[{self.name}]", *self._listening(machine), *own, ""])
 
@@ -58,15 +50,15 @@ class Service:
         """The names of the settings that are not carried over."""
         return [name for name in self.settings if name in LOCAL | SECRET]
 
-    def _listening(self, machine: Machine | None) -> Iterator[str]:
+    def _listening(self, machine: str | None) -> Iterator[str]:
         yield f"port = {self.port}"
         if machine is None:
             yield "# Without TLS, so only a proxy that has a certificate may reach this port."
-            yield 'host = "0.0.0.0"\ninsecure-i-know = true'
+            yield 'host = "::"\ninsecure-i-know = true'
         elif self.name == WEB.name:
             yield "# With this machine's certificate, which a proxy checks against ca.pem."
-            yield f'host = "{machine.any_host}"'
-            yield f'tls-certificate = "{machine.host}.pem"\ntls-key = "{machine.host}.key"'
+            yield 'host = "::"'
+            yield f'tls-certificate = "{machine}.pem"\ntls-key = "{machine}.key"'
         else:
             yield "# For a proxy on this machine. Without one, set host, tls-certificate and tls-key."
             yield 'host = "127.0.0.1"'

@@ -4,7 +4,6 @@ import shlex
 
 from ...runtime.replica.host_address import address_text
 from .files import Deployment
-from .services import Machine
 
 JOINING = """\
 # To replace a lost replica with an empty one (`leftfold members` shows the lost one's id):
@@ -20,7 +19,7 @@ def systemd_files(deployment: Deployment) -> dict[str, str]:
         writable = f"ReadWritePaths=-{deployment.backup}"
     files = {
         f"{name}.service": deployment.fill("unit.service", writable=writable),
-        f"{name}-metrics.service": deployment.fill("metrics.service", any_host=deployment.any_host),
+        f"{name}-metrics.service": deployment.fill("metrics.service"),
     }
     if deployment.worker:
         arguments = shlex.join(deployment.worker_arguments)
@@ -32,8 +31,7 @@ def systemd_files(deployment: Deployment) -> dict[str, str]:
             f'tls-certificate = "{host}.pem"\ntls-key = "{host}.key"'
         )
         settings = deployment.settings(f"{state}/data", f"{state}/backups", per_host, JOINING)
-        machine = Machine(host, deployment.any_host)
         for service in deployment.services:
-            settings += service.section(f"/opt/{name}", state, machine=machine)
+            settings += service.section(f"/opt/{name}", state, machine=host)
         files[f"{host}/leftfold.toml"] = settings
     return files

@@ -11,6 +11,7 @@ replica_tokens.py     where the tokens of a replica come from
 own_credentials.py    a command beside a replica uses its CA and its tokens
 token_refusals.py     when a command gives up because its token is refused
 health.py             whether a replica is ready and is the leader, also over HTTP
+threaded_server.py    the server behind the health checks and the metrics
 admin_client.py       one connection for an operator's requests
 system_client.py      queries about effects, holds and sources
 effect_lists.py       the pending and the given-up effects, page by page

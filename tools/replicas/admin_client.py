@@ -28,7 +28,8 @@ from ...runtime.client.transport.greeting import BAD_TOKEN, Greeting, Trust
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.protocol.slots import CONTROL
-from ...runtime.replica.host_address import host_and_port
+from ...runtime.replica.host_address import address_text, host_and_port, is_unspecified
+from ...runtime.replica.server_socket import local_host
 from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.supervisor import read_status
 from .member_address import MemberAddress
@@ -46,8 +47,6 @@ REFUSALS = {
     3: "its disk is full",
     4: "it is stopping",
 }
-LOOPBACKS = {"0.0.0.0": "127.0.0.1", "::": "::1"}
-"""Where to reach a replica that listens on all addresses. No certificate names those."""
 Address = tuple[str, int]
 
 
@@ -82,10 +81,9 @@ def recorded_address(directory: Path) -> Address | None:
     if options.tls_certificate and options.peer_address:
         # The certificate is for the name that peers use, not for the address it resolves to.
         name, _ = host_and_port(options.peer_address)
-        if options.host == name or record["address"] in LOOPBACKS:
+        if options.host == name or is_unspecified(record["address"]):
             return name, record["port"]
-    address: str = record["address"]
-    return LOOPBACKS.get(address, address), record["port"]
+    return local_host(record["address"]), record["port"]
 
 
 @cache
@@ -256,4 +254,4 @@ class AdminClient:
 
     @property
     def _name(self) -> str:
-        return f"{self.address[0]}:{self.address[1]}"
+        return address_text(self.address)

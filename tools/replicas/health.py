@@ -15,8 +15,6 @@ serving, and need neither TLS nor a token.
 import contextlib
 import http.server
 import os
-import socket
-import socketserver
 import threading
 import time
 from collections.abc import Callable, Generator, Mapping
@@ -33,6 +31,7 @@ from ...runtime.supervisor.stalls import position_name
 from ...runtime.supervisor.supervisor import read_status
 from ..terminal.plurals import counted
 from .status_file import FINAL_STATES, is_leftfold, take_sample
+from .threaded_server import ThreadedServer
 
 LEADER = list(Role).index(Role.LEADER)
 """The value of consensus's `role` counter on a leader."""
@@ -131,12 +130,7 @@ def serve_health(
     directory: Path, host: str, port: int, missing_servers: Callable[[], list[str]] = list
 ) -> Generator[int]:
     """Answer probes in threads of the process that runs the replica. Yields the port."""
-    try:
-        server = HealthServer(host, port, directory, missing_servers)
-    except OSError as error:
-        raise OperatorError(
-            f"Cannot listen on {host}:{port}: {error.strerror}. Choose another port with --health."
-        ) from None
+    server = HealthServer(host, port, directory, missing_servers)
     thread = threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True)
     thread.start()
     try:
@@ -146,17 +140,12 @@ def serve_health(
         server.server_close()
 
 
-class HealthServer(socketserver.ThreadingTCPServer):
+class HealthServer(ThreadedServer):
     """Answers probes. Connections beyond REQUESTS_MAX at a time are closed."""
-
-    daemon_threads = True
-    allow_reuse_address = True
 
     def __init__(
         self, host: str, port: int, directory: Path, missing_servers: Callable[[], list[str]]
     ) -> None:
-        if ":" in host:
-            self.address_family = socket.AF_INET6
         self.directory = directory
         self.missing_servers = missing_servers
         self.stale_signature = self.signature()
@@ -164,7 +153,7 @@ class HealthServer(socketserver.ThreadingTCPServer):
         self.lock = threading.Lock()
         self.cached = Health(True, False, False, "starting")
         self.cached_until_s = 0.0
-        super().__init__((host, port), Probe)
+        super().__init__(host, port, Probe, "--health")
 
     def signature(self) -> tuple[int, int] | None:
         """Identifies the current version of replica.json."""

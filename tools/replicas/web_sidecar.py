@@ -15,6 +15,7 @@ from ...runtime.protocol.client_frames import (
 from ...runtime.replica.certificate_records import DIRECTORY_VARIABLE
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.host_address import address_text, host_of, is_unspecified
+from ...runtime.replica.server_socket import local_host
 from ...runtime.replica.settings_file import SettingsFile
 from .sidecar import OnEvent, Sidecar
 
@@ -118,4 +119,4 @@ def certified_address(config: ReplicaConfig, address: tuple[str, int]) -> str:
     if config.tls_certificate:
         advertised = host_of(config.peer_address) or "localhost"
         host = advertised if is_unspecified(config.host) else config.host
-    return address_text((host, port))
+    return address_text((local_host(host), port))

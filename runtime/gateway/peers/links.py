@@ -72,6 +72,7 @@ from ...replica.host_address import (
     is_numeric,
     is_unspecified,
 )
+from ...replica.server_socket import unmapped
 from ..python_sockets import IN, OUT, PythonSockets
 from ..tls import PeerContexts, PlainStream, Stream, StreamBroken, TlsStream
 from .address_book import AddressBook
@@ -510,7 +511,7 @@ class Peers:
                 return
             sock.setblocking(False)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            host = str(caller[0]).removeprefix("::ffff:")
+            host = unmapped(caller[0])
             stream = self._stream(accepted=True, host=host)
             self._add(Link(sock, stream, State.GREETING, 0, 0, host, self._now_ns, dialled=False))
             ungreeted = [link for link in self._links if not link.dialled and not link.peer]

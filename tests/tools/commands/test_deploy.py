@@ -49,7 +49,7 @@ def test_the_metrics_are_served_from_the_replicas_directory(platform, capsys) ->
     command = re.search(r"metrics /.*", text)[0].split()
 
     options = cli.parse_args(command)[1].arguments
-    assert f'dir = "{options["directory"]}"' in text and options["host"] == "0.0.0.0"
+    assert f'dir = "{options["directory"]}"' in text and options["host"] == "::"
 
 
 @pytest.mark.campaign
@@ -97,9 +97,9 @@ def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
 @pytest.mark.parametrize(
     ("platform", "config", "host", "static"),
     [
-        ("systemd", "d/bank-1/leftfold.toml", "0.0.0.0", "/opt/bank/site"),
-        ("compose", "d/leftfold.toml", "0.0.0.0", "/app/site"),
-        ("kubernetes", "d/leftfold.toml", "0.0.0.0", "/app/site"),
+        ("systemd", "d/bank-1/leftfold.toml", "::", "/opt/bank/site"),
+        ("compose", "d/leftfold.toml", "::", "/app/site"),
+        ("kubernetes", "d/leftfold.toml", "::", "/app/site"),
     ],
 )
 def test_the_web_section_is_carried_over_without_its_secret(platform, config, host, static):

@@ -5,6 +5,7 @@ kind: Service
 metadata:
   name: "@name-@service"
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector:
     app.kubernetes.io/name: "@name"
   ports:

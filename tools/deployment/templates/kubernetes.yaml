@@ -128,7 +128,7 @@ spec:
             - -c
             - |
               until [ -d /data/replica ]; do sleep 1; done
-              exec leftfold metrics /data/replica --host 0.0.0.0
+              exec leftfold metrics /data/replica --host ::
           ports:
             - {name: metrics, containerPort: 9464}
           resources:
