@@ -1,6 +1,12 @@
 """The formats of all messages: between processes, between replicas, and with clients.
 
-slots.h, slots.py         message types and sizes; the messages between the processes of a replica
+slots.py                  what a slot is; it exports the names of the next six modules
+slots.h, slot_types.py    the types and sizes of slots, and their common header
+log_slots.py              entries, and the messages that store, read and apply them
+recovered_slots.py        what the journal found on disk at the start
+snapshot_slots.py         the messages that take and restore snapshots
+control_slots.py          an operator's request
+peer_slots.py             what consensus and the gateway tell each other about the other replicas
 transfer_slots.py         messages that carry parts of the log and of snapshots
 wire.[ch]                 C functions that check, split and refuse whole batches of messages
 client_frames.py          the messages between a client and the gateway
@@ -23,6 +29,6 @@ kept_slots.py             how logic asks the journal to keep the state from befo
 oldest_copy.py            what keeps the oldest copy of deleted data
 log_line.py               a handler's log record, from logic to the supervisor
 release.py                the number of this release, and how a replica reports it
-restore_point.py    what the id of a restored cluster says about its origin
+restore_point.py          what the id of a restored cluster says about its origin
 snapshot_file.py          the format of a snapshot file
 """

@@ -1,0 +1,45 @@
+"""The slot that carries an operator's request from the gateway to consensus."""
+
+import struct
+
+from attrs import frozen
+
+from .._native import lib
+from .slot_types import (
+    CONTROL,
+    with_padding,
+)
+
+CONTROL_SNAPSHOT = lib.CONTROL_SNAPSHOT
+CONTROL_TRANSFER = lib.CONTROL_TRANSFER
+CONTROL_MEMBERS = lib.CONTROL_MEMBERS
+CONTROL_STATUS = lib.CONTROL_STATUS
+CONTROL_UPGRADE = lib.CONTROL_UPGRADE
+CONTROL_SKIP = lib.CONTROL_SKIP
+"""The tags of CONTROL: the operator's request."""
+
+
+_CONTROL = struct.Struct("<IHH16sQIHH")
+
+
+@frozen
+class Control:
+    """An operator's request to consensus; `body` is JSON."""
+
+    operation: int
+    session: bytes
+    request: int
+    body: bytes
+
+
+def pack_control(control: Control) -> bytes:
+    """The CONTROL slot, padded."""
+    length = _CONTROL.size + len(control.body)
+    fields = (control.operation, control.session, control.request, 0, 0, 0)
+    return with_padding(_CONTROL.pack(length, CONTROL, *fields) + control.body)
+
+
+def unpack_control(slot: memoryview) -> Control:
+    """Read a CONTROL slot."""
+    length, _, operation, session, request, _, key_bytes, _ = _CONTROL.unpack_from(slot)
+    return Control(operation, session, request, bytes(slot[_CONTROL.size + key_bytes : length]))
