@@ -3,12 +3,14 @@
 process.py            the main loop: committed entries in, replies and events out; begin here
 startup.py            builds the process for an imported application
 entry_io.[ch], .py    the fast path: takes an entry and passes on its outputs
+replay_guard.py       checks the entries that are applied before the replica serves
 build_check.py        whether this build may replay entries of one whose sources are missing
 replay_digests.py     whether a replay produces the replies that clients got
 replay_diagnosis.py   if not, what has differed, and what to do about it
 replay_output.py      marks what handlers print during a replay
 handler_logs.py       gives a handler's log records their position, actor and caller
 muting.py             keeps replays and followers from repeating log records and spans
+build_changes.py      reports that a build was activated or refused
 build_analysis.py     analyzes the offered build before the replica serves
 preparer.py           prepares the state for another build, between entries
 query_guard.py        interrupts a query that takes too long, and refuses one that has crashed
@@ -17,6 +19,7 @@ replay_check.py       whether this code can read the commands that an older buil
 recent_outputs.py     the last outputs, kept for comparison with other replicas
 culprits.py           finds the actor that caused a difference between replicas
 upgrade_reports.py    what a change of the build has done to the data and to older clients
+operator_reports.py   sends the reports for operators, between entries
 failure_reports.py    tells operators which handlers fail
 slow_calls.py         names the calls and pauses that go into the slow log
 backlogs.py           tells operators how many effects, held events and dead letters wait

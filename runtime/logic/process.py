@@ -10,11 +10,11 @@ answered before the restart, and a client that got no answer asks again. Entries
 answered by the leader; here they emit nothing, unless a client has subscribed to this replica's
 events.
 
-Until the replica serves, the outputs are checked against the digests in the log (replay_digests.py).
+Until the replica serves, the outputs are checked against the digests in the log (replay_guard.py).
 While they differ, logic emits nothing, answers no query and takes no snapshot.
 
 The log says which build of the application applies the entries (build_loader.py). Consensus and the
-operator are told when that changes.
+operator are told when that changes (build_changes.py).
 
 TAKE_SNAPSHOT forks a child that writes the state as it is after that entry, while logic continues
 (snapshots.py). RESTORE replaces the state by the snapshot that the journal sends on
@@ -27,18 +27,16 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from attrs import Factory, define, evolve, field
+from attrs import Factory, define, field
 
 from ...actors.errors import ActorsError
 from ...actors.machine.machine import Machine
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.recording.activities import Activity
 from ...actors.machine_state.state import State
-from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.comparison import Group
 from ...shm import Consumer, Counters, Producer, Waiter, monotonic_ns
-from ..builds.import_effects import in_child
 from ..errors import BuildUnavailable, OperatorError
 from ..protocol import slots
 from ..protocol.answer_parts import PART_BYTES
@@ -60,45 +58,32 @@ from ..protocol.forgetting_slots import pack_forgetting
 from ..protocol.kept_slots import AppRelease, pack_keep_state
 from ..protocol.memory_slots import pack_memory
 from ..protocol.preparation import pack_progress, unpack_request
-from ..protocol.replay_verdict import Finding, ReplayVerdict
+from ..protocol.replay_verdict import Finding
 from ..protocol.slots import pieces
 from ..replica.acknowledged import Acknowledged
 from ..replica.duty_cycle import Ends
-from ..replica.reporting import reporting
 from ..replica.request_costs import RequestCosts
 from ..replica.running_command import (
     APPLYING,
-    BUILD_ENTRY,
     EVENT_BYTES,
     IDLE,
-    MAY_ARCHIVE,
-    PREPARATION,
     RUNNING,
     RunningCommand,
 )
 from . import culprits
-from .active_build import active_build_of, may_archive
-from .backlogs import BacklogReports
-from .build_analysis import analyze_release
-from .build_check import BuildCheck
+from .build_changes import BUILD_ENTRIES, BuildChanges, FormerBuild
 from .digest_child import DigestChild
 from .entry_io import EntryIO
-from .failure_reports import FailureReports
 from .jobs import JobDriver
 from .long_polls import LongPolls
-from .preparer import Phase, Preparer
-from .quarantine_reports import QuarantineReports
+from .operator_reports import OperatorReports
 from .query_guard import QueryGuard
 from .recent_outputs import RecentOutputs
-from .replay_check import check_readable
-from .replay_diagnosis import diagnosed
-from .replay_digests import ReplayDigests
+from .replay_guard import ReplayGuard
 from .reusable_memory import reusable_bytes
 from .slow_calls import SlowCalls
 from .snapshots import Snapshots
 from .timer_pacing import TimerPacer
-from .upgrade_reports import describe_withdrawn_build, report_upgrade
-from .web_servers import WebServers
 
 APPLY_RUN_BYTES = 512 * 1024
 COLLECT_EVERY_BYTES = 1024 * 1024
@@ -112,6 +97,8 @@ generation is also collected this often, while there is work."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
 SLEEP_NS = 100_000_000
+CATCHING_UP_AS_FOLLOWER = slots.CATCH_UP | slots.SILENT
+"""The tag of an entry whose outputs no client can have seen on this replica."""
 ENTRY_ACTIVITIES: dict[int, Activity] = {
     EntryKind.TIME: Activity.TIMERS,
     EntryKind.TERM_START: Activity.RELEASE,
@@ -124,9 +111,8 @@ class Logic:
     """Process 4. Committed entries in, replies and events out."""
 
     machine: Machine
-    offered: BuildRecord
-    """The build that this replica was started with."""
-    build_check: BuildCheck
+    builds: BuildChanges
+    replay: ReplayGuard
     rebuild: Callable[[Iterable[bytes]], Machine]
     """Creates a machine from the content of a snapshot."""
     snapshots: Snapshots
@@ -140,56 +126,39 @@ class Logic:
     doorbell: Waiter
     counters: Counters
     report: Callable[[dict[str, Any]], None]
-    first_record: Callable[[Build], BuildRecord | None] = lambda _: None
-    """Returns the code of a build that the first release has named, if this code differs from it
-    only in leftfold's own apps."""
     has_peers: bool = True
     """Whether there may be other replicas, which compare digests."""
     spin_ns: int | None = None
     """If set, `work` also waits for further fast-path entries, and first spins for this long."""
     acknowledged: memoryview = field(factory=lambda: memoryview(bytearray(8)).cast("Q"))
     """The word of runtime/replica/acknowledged.py."""
-    replay_digests: ReplayDigests = field(factory=ReplayDigests)
     query_guard: QueryGuard = field(
         default=Factory(lambda logic: QueryGuard(logic.running_command), takes_self=True)
     )
     on_replay: Callable[[bool], None] = lambda _: None
     """Called before each entry that Python applies, with whether it is replayed."""
-    on_build: Callable[[Machine], None] = lambda _: None
-    """Called when another build has become active."""
-    changes: Callable[[BuildRecord], str] = lambda _: ""
-    """Returns a message that names the libraries that have changed since a build first ran."""
     clock_ns: Callable[[], int] = field(default=monotonic_ns, kw_only=True)
     """Paces jobs and timers, by way of the log."""
     slow_calls: SlowCalls = field(factory=SlowCalls, kw_only=True)
-    verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
-    """The last verdict on the replay that was sent to consensus."""
     swept: int = field(default=0, init=False)
     """The last sweep that consensus was told of."""
-    build_since: int = field(default=0, init=False)
     digests: "array[int]" = field(factory=lambda: array("I"), init=False)
     digests_first: int = field(default=0, init=False)
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
     uncollected_bytes: int = field(default=0, init=False)
     collected_ns: int = field(default=0, init=False)
     replaying: bool = field(default=True, init=False)
-    skips: list[tuple[int, int]] = field(factory=list[tuple[int, int]], init=False)
-    quarantine_reports: QuarantineReports = field(init=False)
-    failure_reports: FailureReports = field(init=False)
-    backlog_reports: BacklogReports = field(init=False)
-    web_servers: WebServers = field(init=False)
+    reports: OperatorReports = field(init=False)
     jobs: JobDriver = field(init=False)
     timer_pacer: TimerPacer = field(factory=TimerPacer, init=False)
     long_polls: LongPolls = field(init=False)
     watched: Ends = field(init=False)
-    watched_restoring: Ends = field(init=False)
 
     _progress: bytearray = field(factory=bytearray, init=False)
     """The slots that tell consensus about this run. They go in one write, because each write wakes
     consensus, which may take logic's core."""
     _request_costs: RequestCosts = field(init=False)
     _entry_io: EntryIO = field(init=False)
-    _preparer: Preparer = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._request_costs = RequestCosts(self.running_command.costs)
@@ -204,22 +173,11 @@ class Logic:
             self.acknowledged,
             self._request_costs,
         )
-        self.quarantine_reports = QuarantineReports(
-            self.counters.counters["quarantined"], self.report
-        )
-        self.failure_reports = FailureReports(
-            self.report, on_near_limit=self.counters.counters["limits_half_used"].add
-        )
-        self.backlog_reports = BacklogReports(self.report, self.clock_ns)
-        self.web_servers = WebServers(self.counters, self.clock_ns)
+        self.reports = OperatorReports(self.counters, self.report, self.clock_ns)
         self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
         self.long_polls = LongPolls(self.clock_ns)
-        is_stopped = PREPARATION in self.query_guard.crashed
-        phase = Phase.STOPPED if is_stopped else Phase.IDLE
-        self._preparer = Preparer(self.offered, self.running_command.words, self.clock_ns, phase)
         self.watched = (self.apply,)
-        self.watched_restoring = (self.restore,)
-        for part in pack_offered_build(self.offered.encode(), self.applied.capacity // 8):
+        for part in pack_offered_build(self.builds.offered.encode(), self.applied.capacity // 8):
             self._write(self.applied, part)
 
     def work(self) -> int:
@@ -228,16 +186,16 @@ class Logic:
         done = self._apply_run()
         if self.long_polls.count and self.long_polls.has_due(self.machine.state):
             self._answer_held(self.long_polls.take_due(self.machine.state))
-        if not self.replaying and not self.verdict.is_wrong:
+        if not self.replaying and not self.replay.verdict.is_wrong:
             self._progress += self.jobs.poll(self.machine)
         if self._progress:
             self._write(self.applied, bytes(self._progress))
             self._progress.clear()
         if not self.replaying:
             self.slow_calls.poll(self.machine, self.report)
-        if self._preparer.has_work:
+        if self.builds.preparer.has_work:
             self.machine.stopwatch.enter(Activity.RELEASE)
-        done += self._preparer.work(self.machine)
+        done += self.builds.preparer.work(self.machine)
         self.machine.stopwatch.enter(Activity.IDLE)
         return done
 
@@ -250,17 +208,8 @@ class Logic:
     def _apply_run(self) -> int:
         if self.snapshots.has_children or self.digest_child.pid:
             self._collect_children()
-        if not self.replaying and not self.verdict.is_wrong:
-            self.quarantine_reports.poll(self.machine)
-            self.failure_reports.poll(self.machine)
-            self.backlog_reports.poll(self.machine)
-            self.web_servers.poll(self.machine.web_loads)
-            while self.machine.dropped_holds:
-                name, reason = self.machine.dropped_holds.popitem()
-                message = (
-                    f"The hold {name!r} is dropped, since {reason}: its export may lose events."
-                )
-                self.report({"warning": message})
+        if not self.replaying and not self.replay.verdict.is_wrong:
+            self.reports.poll(self.machine)
             if self._entry_io.take():
                 self._apply_fast_path()
                 return 1
@@ -271,15 +220,13 @@ class Logic:
         last_index = 0
         for kind, tag, slot in self._answer_queries(run):
             if kind == slots.ENTRY:
-                if self.verdict.finding is not Finding.HALTED:
+                if self.replay.verdict.finding is not Finding.HALTED:
                     last_index = self._apply_entry(slot, tag)
             elif kind == slots.SUBSCRIBE:
-                if not self.verdict.is_wrong:
+                if not self.replay.verdict.is_wrong:
                     self._write(self.egress, self.machine.subscribe(slot))
             elif kind == slots.SKIP:
-                self.skips.append(slots.unpack_skip(slot))
-                self.machine.skip(*self.skips[-1])
-                self.replay_digests.skip(*self.skips[-1])
+                self.replay.skip(self.machine, *slots.unpack_skip(slot))
             elif kind == slots.TAKE_SNAPSHOT:
                 self._take_snapshot(slots.unpack_take_snapshot(slot))
             elif kind == slots.RESTORE:
@@ -305,22 +252,26 @@ class Logic:
             self._progress += self._take_digests()
         if last_index:
             self.counters.histograms["apply_ns"].record(monotonic_ns() - started_ns)
-            self.counters.counters["applied_index"].set(last_index)
-            self.counters.counters["apply_used_bytes"].set(self.apply.used())
-            machine = self.machine
-            self.running_command.words[EVENT_BYTES] = machine.state.events.kept.size_bytes
-            if (forgetting := machine.state.forgetting).swept.index != self.swept:
-                self.swept = forgetting.swept.index
-                self.failure_reports.expire(forgetting.expired.index)
-                self._progress += pack_forgetting(forgetting, self.applied.capacity // 8)
-                self._write_to_journal(pack_forgetting(forgetting, self.snapshot.capacity // 8))
-            deadline_ns = machine.next_deadline_ns
-            self._progress += slots.pack_applied(last_index, machine.digest, deadline_ns)
+            self._report_applied(last_index)
         return 1
+
+    def _report_applied(self, last_index: int) -> None:
+        """Publish how far the log is applied, and how far old data is forgotten."""
+        self.counters.counters["applied_index"].set(last_index)
+        self.counters.counters["apply_used_bytes"].set(self.apply.used())
+        machine = self.machine
+        self.running_command.words[EVENT_BYTES] = machine.state.events.kept.size_bytes
+        if (forgetting := machine.state.forgetting).swept.index != self.swept:
+            self.swept = forgetting.swept.index
+            self.reports.failures.expire(forgetting.expired.index)
+            self._progress += pack_forgetting(forgetting, self.applied.capacity // 8)
+            self._write_to_journal(pack_forgetting(forgetting, self.snapshot.capacity // 8))
+        deadline_ns = machine.next_deadline_ns
+        self._progress += slots.pack_applied(last_index, machine.digest, deadline_ns)
 
     def _report_preparation(self, request: memoryview) -> None:
         with self._timed(Activity.RELEASE):
-            progress = self._preparer.answer(self.machine, *unpack_request(request))
+            progress = self.builds.preparer.answer(self.machine, *unpack_request(request))
         self._write(self.applied, pack_progress(progress))
 
     def _apply_fast_path(self) -> None:
@@ -346,10 +297,9 @@ class Logic:
     def more(self) -> bool:
         """Whether there may be work that no ring shows: a child that exited just before the wait,
         a failure or a quarantine to report, or a slice of an upgrade."""
-        if self.failure_reports.is_pending(self.machine) or self._preparer.has_work:
+        if self.reports.is_pending(self.machine) or self.builds.preparer.has_work:
             return True
-        children = self.snapshots.has_children or self.digest_child.pid != 0
-        return children or len(self.machine.state.quarantined) != self.quarantine_reports.reported
+        return self.snapshots.has_children or self.digest_child.pid != 0
 
     def ends(self) -> Ends:
         """The one ring that it reads."""
@@ -361,176 +311,99 @@ class Logic:
         return max(0, min(SLEEP_NS, polls.due_ns - self.clock_ns())) if polls.count else SLEEP_NS
 
     def _apply_entry(self, slot: memoryview, tag: int) -> int:
+        """Apply one entry and pass on its outputs. Returns its index, or 0 if the replay halts."""
+        machine, words = self.machine, self.running_command.words
         entry = slots.unpack_entry(slot)
         body = slot[slots.ENTRY_HEADER_BYTES :]
-        self.on_replay(bool(tag & slots.REPLAY))
-        if tag & slots.REPLAY:
-            self._check_replayed(entry, body)
-        # With --accept-build the operator has accepted whatever differs.
-        is_checked = tag & (slots.REPLAY | slots.CATCH_UP) and not self.build_check.warning
-        if is_checked:
-            self.replay_digests.before(entry)
-        state, app, indexes = self.machine.state, self.machine.app, self.machine.indexes
-        build = state.build
-        words = self.running_command.words
+        is_replayed = bool(tag & slots.REPLAY)
+        self.on_replay(is_replayed)
+        is_checked = self.replay.before(machine, entry, body, tag)
+        former = FormerBuild.of(machine) if entry.kind in BUILD_ENTRIES else None
+
         words[RUNNING] = APPLYING
-        is_time = entry.kind == EntryKind.TIME
-        batch = self.machine.batch_in(body) if is_time else []
+        batch = machine.batch_in(body) if entry.kind == EntryKind.TIME else []
         began_ns = self.clock_ns()
-        if entry.kind == EntryKind.TERM_START and self.machine.build is None:
-            first = self.first_record(Build.read(body))
-            body = body if first is None else memoryview(first.encode())
-        if entry.kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
-            words[BUILD_ENTRY] = entry.index
-            self.machine.on_migrations = lambda names: self.report({"migrations": names})
-        self.machine.stopwatch.enter(ENTRY_ACTIVITIES.get(entry.kind, Activity.OVERHEAD))
+        if former is not None:
+            body = self.builds.before(machine, entry, body)
+        machine.stopwatch.enter(ENTRY_ACTIVITIES.get(entry.kind, Activity.OVERHEAD))
         try:
-            egress = self.machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+            egress = machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
         except BuildUnavailable as error:
             if not is_checked or not self.has_peers:
                 raise
             words[RUNNING] = IDLE
-            self.replay_digests.halt(entry.index, str(error))  # A peer's snapshot may not need it.
+            self.replay.digests.halt(entry.index, str(error))  # A peer's snapshot may not need it.
             self._report_verdict()
             return 0
         words[RUNNING] = IDLE
-        self.machine.stopwatch.enter(Activity.OVERHEAD)
+        machine.stopwatch.enter(Activity.OVERHEAD)
+
         self.snapshots.applied(self.clock_ns() - began_ns)
-        if batch:
-            may_lead = not tag & slots.SILENT
-            self.jobs.applied(self.machine, began_ns, len(egress), may_lead=may_lead)
-        elif is_time and self.machine.fired and not tag & slots.REPLAY:
-            self._progress += self.timer_pacer.applied(self.machine, began_ns, self.clock_ns())
-        if is_time:
-            self._request_costs.own_turn(began_ns, self.clock_ns())
-        if entry.kind == EntryKind.COMMANDS and not tag & slots.REPLAY:
+        if entry.kind == EntryKind.TIME:
+            self._pace(tag, began_ns, len(egress), has_jobs=bool(batch))
+        elif entry.kind == EntryKind.COMMANDS and not is_replayed:
             self._request_costs.applied(entry.index, body, began_ns, self.clock_ns())
+
         if is_checked:
-            self.replay_digests.after(entry, body, self.machine.digest, self.machine.app)
-            if self.replay_digests.verdict is not self.verdict:
-                self._report_verdict()
-        if self.verdict.is_wrong:
+            self.replay.after(machine, entry, body)
+            self._report_verdict()
+        if self.replay.verdict.is_wrong:
             tag |= slots.SILENT
-        elif not tag & slots.REPLAY and tag != slots.CATCH_UP | slots.SILENT:
-            self.acknowledged[0] = Acknowledged.pack(entry.index, self.machine.digest)
-        if entry.kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
-            if self.machine.state is not state:
-                self._keep_former_state(state)
-                self._preparer.retire(state, indexes)
-            self._build_changed(build, entry, body, replayed=bool(tag & slots.REPLAY))
-            if self.machine.app is not app and not tag & slots.REPLAY:
-                report_upgrade(app, self.machine, self.report)
+        elif not is_replayed and tag != CATCHING_UP_AS_FOLLOWER:
+            self.acknowledged[0] = Acknowledged.pack(entry.index, machine.digest)
+        if former is not None:
+            self._keep_former_state(former.state)
+            self.builds.after(machine, former, entry, body, self._announce, is_replayed=is_replayed)
+        self._pass_on(entry, body, tag, egress)
+        self._collect(len(slot) + JOB_STEP_BYTES * sum(steps for _, steps in batch))
+        self.counters.counters["entries"].add()
+        return entry.index
+
+    def _pace(self, tag: int, began_ns: int, egress_bytes: int, *, has_jobs: bool) -> None:
+        """Size the next batch of jobs or timers by how long this TIME entry took."""
+        if has_jobs:
+            may_lead = not tag & slots.SILENT
+            self.jobs.applied(self.machine, began_ns, egress_bytes, may_lead=may_lead)
+        elif self.machine.fired and not tag & slots.REPLAY:
+            self._progress += self.timer_pacer.applied(self.machine, began_ns, self.clock_ns())
+        self._request_costs.own_turn(began_ns, self.clock_ns())
+
+    def _pass_on(self, entry: slots.EntryHeader, body: memoryview, tag: int, egress: bytes) -> None:
+        """Send an entry's outputs to clients, and keep what the replicas compare."""
+        machine = self.machine
         if self.has_peers:
             self._settle(entry, body, tag)
             if not self.digests:
                 self.digests_first = entry.index
-            self.digests.append(self.machine.digest)
+            self.digests.append(machine.digest)
         if tag & slots.REPLAY:
-            self.failure_reports.ignore(self.machine)
+            self.reports.failures.ignore(machine)
         else:
             if self.replaying:
                 self._end_replay()
             if entry.kind == EntryKind.CHECK:
                 self._digest_state(Group.read(bytes(body)))
         if egress and not tag & (slots.REPLAY | slots.SILENT):
-            has_failures = self.machine.has_failed_reply
-            self._write(
-                self.egress, self.machine.failures.explain(egress) if has_failures else egress
-            )
+            explained = machine.failures.explain(egress) if machine.has_failed_reply else egress
+            self._write(self.egress, explained)
         if egress and self.has_peers:
             self.recent.keep(entry.index, egress)
-        self._collect(len(slot) + JOB_STEP_BYTES * sum(steps for _, steps in batch))
-        self.counters.counters["entries"].add()
-        return entry.index
 
     def _report_verdict(self) -> None:
         """Tell consensus if the verdict on the replay has changed."""
-        before, self.verdict = self.verdict, self.replay_digests.verdict
-        verdict, build = self.verdict, self.machine.build
-        if verdict == before:
-            return
-        if verdict.finding is Finding.ACCEPTED:
-            self.report({"warning": f"{verdict.message} The difference is accepted."})
-        elif verdict.finding is Finding.DIFFERS and build is not None:
-            with reporting("The diagnosis of a replay"):
-                verdict = diagnosed(self.replay_digests, self.machine, self.changes(build))
-        self._write(self.applied, verdict.pack(self.applied.capacity // 8))
+        if (verdict := self.replay.take_new_verdict(self.machine)) is not None:
+            self._write(self.applied, verdict.pack(self.applied.capacity // 8))
 
-    def _check_replayed(self, entry: slots.EntryHeader, body: memoryview) -> None:
-        """Refuse entries of another build whose sources the log does not have, unless the operator
-        has accepted them, and this code can read them."""
-        build = self.machine.build
-        if build is not None and build.sources:
-            return
-        check = self.build_check
-        if entry.kind == EntryKind.TERM_START:
-            check.open_term(Build.read(body))
-        elif entry.kind in (EntryKind.COMMANDS, EntryKind.TIME) and not check.fits:
-            warning = check.judge(entry.index)
-            if warning:
-                self.report({"warning": warning})
-            if entry.kind == EntryKind.COMMANDS:
-                app = self.machine.app
-                check_readable(app, entry.index, body, check.build, self.skips)
-
-    def _build_changed(
-        self, before: bytes, entry: slots.EntryHeader, body: memoryview, *, replayed: bool
-    ) -> None:
-        """Tell consensus and the operator if an entry has activated or refused a build."""
-        machine = self.machine
-        build, refused = machine.build, machine.refused_build
-        if build is None or (machine.state.build == before and not refused):
-            return
-        if machine.state.build != before:
-            self.build_check.build = Build.read(build.names)
-            self.on_build(machine)
-        former = BuildRecord.read(before)
-        if former is not None and former.names != build.names:
-            self.build_since = entry.index
-            self.counters.counters["build_activated_ms"].set(entry.time_ns // 1_000_000)
-        active = evolve(self._active_build(), is_first=not before and entry.index > 1)
-        self._write(self.applied, pack_active_build(active))
-        if replayed:
-            return
-        if refused:
-            proposed = BuildRecord.read(bytes(body))
-            if entry.kind == EntryKind.UPGRADE or (
-                proposed and proposed.name == machine.refused_name
-            ):
-                reason = f"{refused.removesuffix('.')}."
-                message = (
-                    f"Build {machine.refused_name} of the app is not activated: {reason} Build "
-                    f"{build.name} stays active."
-                )
-                self.report({"warning": message})
-            return  # Otherwise a new term began, and an earlier entry has reported it.
-        gc.freeze()  # All actors may be new objects, and live long.
-        if former is not None and former.name != build.name:
-            self.report(
-                {"notice": f"From entry {entry.index} on, build {build.name} of the app is active."}
-            )
-        elif former is not None and Build.read(former.names).data != Build.read(build.names).data:
-            self.report(
-                {"notice": f"From entry {entry.index} on, the app reads its new data files."}
-            )
+    def _announce(self, build: ActiveBuild) -> None:
+        self._write(self.applied, pack_active_build(build))
 
     def _keep_former_state(self, former: State) -> None:
         """Have the journal keep the state from before this release, if values may have changed."""
         state, build = self.machine.state, self.machine.build
-        if build is not None and self.machine.release.changes_values:
+        if state is not former and build is not None and self.machine.release.changes_values:
             release = AppRelease(state.index, state.time_ns, build.name, former.events.oldest_ns)
             self._write_to_journal(pack_forgetting(state.forgetting, self.snapshot.capacity // 8))
             self._write_to_journal(pack_keep_state(release))
-
-    def _active_build(self) -> ActiveBuild:
-        is_refused = self.offered.is_called(self.machine.refused_name)
-        self.counters.counters["build_refused"].set(is_refused)
-        active, offered = self.machine.build or self.offered, self.offered
-        is_active = offered.is_called(active.name) or active.is_called(offered.name)
-        self.counters.counters["build_waiting"].set(not (is_active or is_refused))
-        self.running_command.words[MAY_ARCHIVE] = may_archive(self.machine.app)
-        objection = "" if self.replaying else self._preparer.objection(self.machine)
-        return evolve(active_build_of(self.machine), since=self.build_since, objection=objection)
 
     def _take_digests(self) -> bytes:
         """Return slots with each new entry's digest, by which consensus finds replicas that differ."""
@@ -583,7 +456,9 @@ class Logic:
             done = slots.padded(len(slot))
             if kind != slots.QUERY:
                 yield kind, tag, slot
-            elif not self.verdict.is_wrong:  # Otherwise the client retries after our restart.
+            elif (
+                not self.replay.verdict.is_wrong
+            ):  # Otherwise the client retries after our restart.
                 part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
                 hold, began_ns = self.long_polls.hold, self.clock_ns()
                 answers, done = self.query_guard.answer(self.machine, run, part_bytes, hold)
@@ -594,14 +469,14 @@ class Logic:
             run = run[done:]
 
     def _answer_held(self, queries: list[bytes]) -> None:
-        for query in () if self.verdict.is_wrong else queries:
+        for query in () if self.replay.verdict.is_wrong else queries:
             self._write(self.egress, self.query_guard.answer_one(self.machine, memoryview(query)))
 
     # Snapshots
 
     def _take_snapshot(self, request: slots.TakeSnapshot) -> None:
         """Fork the child, or report at once why there will be no snapshot."""
-        assert not self.verdict.is_wrong, "only a replica that serves takes snapshots"
+        assert not self.replay.verdict.is_wrong, "only a replica that serves takes snapshots"
         self.snapshots.make_way(request)
         self._collect_children()
         self._collect_young()  # Frozen garbage would stay for good.
@@ -649,7 +524,7 @@ class Logic:
     def _restore(self, index: int, content_bytes: int, build: str) -> None:
         """Replace the state by the snapshot of `index`. Raises OperatorError if this code cannot
         read it."""
-        self.build_check.build = Build.read(build)
+        self.replay.build_check.build = Build.read(build)
         began_ns = self.clock_ns()
         try:
             with self._timed(Activity.RESTORE):
@@ -665,17 +540,13 @@ class Logic:
             self._write(self.egress, slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0))
         else:
             machine.note_sole_writer(build.encode())
-        self.failure_reports.collect(self.machine)
+        self.reports.failures.collect(self.machine)
         self.machine.stopwatch.enter(Activity.IDLE)  # The new machine has its own.
-        self.machine, self.build_since = machine, 0
-        self.on_build(machine)
-        if machine.state.build:
-            self._write(self.applied, pack_active_build(self._active_build()))
+        self.machine = machine
+        self.builds.restart(machine, self._announce)
         self.recent.restart(index)
-        self.replay_digests.restart(index)
+        self.replay.restart(machine)
         self._report_verdict()
-        for position in self.skips:
-            machine.skip(*position)
         gc.freeze()  # All of these objects live long.
 
     def _content(self, index: int, content_bytes: int) -> Iterator[bytes]:
@@ -686,7 +557,7 @@ class Logic:
         while not last:
             run = self.restore.peek(RESTORE_RUN_BYTES)
             if not run:
-                self.doorbell.wait(self.watched_restoring, 0, SLEEP_NS)
+                self.doorbell.wait((self.restore,), 0, SLEEP_NS)
                 continue
             contents: list[bytes] = []
             for kind, tag, slot in slots.slots_of(run):
@@ -707,34 +578,10 @@ class Logic:
         """The replay is over. Its objects are long-lived, so keep the garbage collector from
         rescanning them."""
         self.replaying = False
-        self.machine.dropped_holds.clear()
-        self.backlog_reports.ignore(self.machine)
-        if self._preparer.objection(self.machine):
-            self._write(self.applied, pack_active_build(self._active_build()))
-        self._check_rollback()
-        analyze_release(self.machine, self.offered)
-        if self.machine.build is not None and self.offered.is_called(
-            self.machine.state.withdrawn_build
-        ):
-            self.report({"notice": describe_withdrawn_build(self.machine)})
+        self.reports.end_replay(self.machine)
+        self.builds.end_replay(self.machine, self._announce)
         self.machine.collect_garbage()
         gc.freeze()
-
-    def _check_rollback(self) -> None:
-        """Tell consensus if the previous build can no longer be imported here. A library
-        may be gone, and rolling back would then stop all replicas."""
-
-        def trial() -> str:
-            try:
-                self.machine.check_previous_build()
-            except OperatorError as error:
-                return str(error)
-            return ""
-
-        if self.machine.state.previous_build and (reason := in_child(trial)):
-            self._write(
-                self.applied, pack_active_build(evolve(self._active_build(), no_way_back=reason))
-            )
 
     def _collect(self, request_bytes: int) -> None:
         """Collect garbage if that is due, after entries or queries of this size."""

@@ -18,15 +18,18 @@ from ..metrics.handler_names import handler_names
 from ..protocol.build_names import Build
 from ..replica import acknowledged
 from ..replica.reporting import reporting
-from ..replica.running_command import RunningCommand
+from ..replica.running_command import PREPARATION, RunningCommand
 from ..replica.wiring import Wiring
 from .build_analysis import analyze_app
+from .build_changes import BuildChanges
 from .build_check import BuildCheck
 from .digest_child import DigestChild
 from .forked_child import ForkedChild
+from .preparer import Phase, Preparer
 from .process import Logic
 from .query_guard import QueryGuard
 from .replay_digests import ReplayDigests
+from .replay_guard import ReplayGuard
 from .snapshot_child import SnapshotChild
 from .snapshots import Snapshots
 
@@ -77,10 +80,24 @@ def start_logic(
 
     analyze_app(app)
     _report_on_sources(loader, report)
+    phase = Phase.STOPPED if PREPARATION in crashed_queries else Phase.IDLE
+    preparer = Preparer(loader.offered, position.words, wiring.clock.monotonic_ns, phase)
+    digests = ReplayDigests(
+        acknowledged.Acknowledged.read(config.directory), config.accept_difference
+    )
     return Logic(
         Machine(app, limits, seed, position=position.words, figures=figures, load=loader.load),
-        loader.offered,
-        check,
+        BuildChanges(
+            loader.offered,
+            check,
+            preparer,
+            position,
+            wiring.counters,
+            report,
+            loader.first_record,
+            on_build,
+        ),
+        ReplayGuard(check, report, digests, loader.changes),
         rebuild,
         _snapshots(wiring, packets, build, child_for),
         DigestChild(child_for("state digest")),
@@ -93,17 +110,11 @@ def start_logic(
         wiring.bell,
         wiring.counters,
         report,
-        first_record=loader.first_record,
         has_peers=bool(config.peer_address),
         spin_ns=spin_ns,
         acknowledged=acknowledged.attach(config.directory),
-        replay_digests=ReplayDigests(
-            acknowledged.Acknowledged.read(config.directory), config.accept_difference
-        ),
         query_guard=QueryGuard(position, config.query_budget_ms, frozenset(crashed_queries)),
         on_replay=on_replay,
-        on_build=on_build,
-        changes=loader.changes,
         clock_ns=wiring.clock.monotonic_ns,
     )
 

@@ -390,7 +390,7 @@ def _run_logic(context: ProcessContext) -> int:
     os.register_at_fork(after_in_child=lambda: process.machine.stopwatch.detach())  # (I1)
     role = Counters.attach(directory / "counters", CONSENSUS, protected=True).counters["role"]
     leader = list(Role).index(Role.LEADER)
-    process.failure_reports.is_leader = lambda: role.value == leader
+    process.reports.failures.is_leader = lambda: role.value == leader
     logs = HandlerLogs(
         lambda: process.machine,
         position.words,

@@ -41,7 +41,7 @@ def add(cluster):
 
 
 def wait_until_active(cluster):
-    offered = cluster[1].logic.offered
+    offered = cluster[1].logic.builds.offered
     cluster.run_until(lambda: all(replica.machine.build == offered for replica in cluster))
     assert len(offered.sources) > LARGE_BYTES
 
@@ -59,7 +59,7 @@ def test_a_large_build_is_rolled_out_and_back():
         assert add(cluster) == 12
         index = cluster.control(cluster.leader(), "upgrade", operation="now")["index"]
         assert add(cluster) == 22
-        assert cluster.leader().logic.build_since == index
+        assert cluster.leader().logic.builds.since == index
 
 
 def test_a_lone_replica_and_the_tools_replay_with_the_sources_in_the_log():

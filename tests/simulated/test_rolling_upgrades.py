@@ -77,7 +77,7 @@ def roll_out(cluster, build, between):
         if cluster.rng.random() < 0.5:
             replica.kill()
         cluster.restart(replica, build)
-    offered = cluster[1].logic.offered.names
+    offered = cluster[1].logic.builds.offered.names
     cluster.run_until(lambda: all(r.machine.build.names == offered for r in cluster), "the upgrade")
 
 

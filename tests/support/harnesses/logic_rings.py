@@ -7,16 +7,19 @@ from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
+from leftfold.runtime.logic.build_changes import BuildChanges
 from leftfold.runtime.logic.build_check import BuildCheck
 from leftfold.runtime.logic.digest_child import DigestChild
 from leftfold.runtime.logic.forked_child import ForkedChild
+from leftfold.runtime.logic.preparer import Phase, Preparer
 from leftfold.runtime.logic.process import Logic
+from leftfold.runtime.logic.replay_guard import ReplayGuard
 from leftfold.runtime.logic.snapshot_child import SnapshotChild
 from leftfold.runtime.logic.snapshots import Snapshots
 from leftfold.runtime.metrics import definitions as metrics
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.runtime.replica.running_command import RunningCommand
-from leftfold.shm import Consumer, Counters, Producer, format_ring, ring_bytes
+from leftfold.shm import Consumer, Counters, Producer, format_ring, monotonic_ns, ring_bytes
 
 
 class LogicRings:
@@ -49,10 +52,12 @@ class LogicRings:
         offered = BuildRecord("a build", NEWEST) if loader is None else loader.offered
         app, load = (app, None) if loader is None else (loader.app, loader.load)
         build = Build.read(offered.names)
+        check = BuildCheck(build, Build(), accept_build)
+        preparer = Preparer(offered, position.words, monotonic_ns, Phase.IDLE)
         self.logic = Logic(
             Machine(app, Limits(), 7, position=position.words, load=load),
-            offered,
-            BuildCheck(build, Build(), accept_build),
+            BuildChanges(offered, check, preparer, position, self.counters, self.reports.append),
+            ReplayGuard(check, self.reports.append),
             lambda content: Machine.restore(app, Limits(), 7, content, load=load),
             Snapshots(
                 SnapshotChild(self.own, None, build.text, ForkedChild("snapshot")),

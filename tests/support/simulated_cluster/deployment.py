@@ -143,7 +143,7 @@ class Deployment:
         if leader is None:
             return False
         names = leader.machine.refused_name, leader.machine.state.withdrawn_build
-        if any(map(leader.logic.offered.is_called, names)):
+        if any(map(leader.logic.builds.offered.is_called, names)):
             return True
         stopped = leader.said("has stopped preparing")
         require(not stopped, f"no upcaster hangs, but replica {leader.id} says {stopped}")

@@ -375,7 +375,7 @@ async def transfer(chaos):
 @operation
 async def upgrade(chaos):
     cluster = chaos.cluster
-    if not chaos.leader().logic.offered.sources:
+    if not chaos.leader().logic.builds.offered.sources:
         return
     chaos.build_number = (chaos.build_number + 1) % BUILDS
     cluster.build = tallies(chaos.build_number)

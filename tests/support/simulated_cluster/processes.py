@@ -346,9 +346,9 @@ class LogicProcess(Process):
         if self.logic is None:
             wiring, position = self.generation.wiring("logic", clock=self), self.generation.position
             self.logic = start_logic(wiring, self._loader, position, self, self._child_for)
-            self.logic.failure_reports.clock_ns = wiring.clock.monotonic_ns
-            self.logic.failure_reports.is_leader = lambda: self.replica.is_leader
-            self.logic.quarantine_reports.clock_ns = wiring.clock.monotonic_ns
+            self.logic.reports.failures.clock_ns = wiring.clock.monotonic_ns
+            self.logic.reports.failures.is_leader = lambda: self.replica.is_leader
+            self.logic.reports.quarantines.clock_ns = wiring.clock.monotonic_ns
             self._time_fast_path()
         self._show_due()  # Later in this instant, it would hide what this step writes.
         interpreter.logic = self

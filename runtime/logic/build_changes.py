@@ -1,0 +1,186 @@
+"""Follows which build of the app is active, and tells consensus and the operator when that changes.
+
+The machine decides whether an entry activates a build. This module only reports the outcome.
+"""
+
+import gc
+from collections.abc import Callable
+from typing import Any
+
+from attrs import define, evolve, field, frozen
+
+from ...actors.app import App
+from ...actors.machine.machine import Machine
+from ...actors.machine.upgrade.converting.build_change import Indexes
+from ...actors.machine_state.state import State
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.slot_layout import EntryKind
+from ...shm import Counters
+from ..builds.import_effects import in_child
+from ..errors import OperatorError
+from ..protocol import slots
+from ..protocol.build_names import Build
+from ..protocol.build_slots import ActiveBuild
+from ..replica.running_command import (
+    BUILD_ENTRY,
+    MAY_ARCHIVE,
+    RunningCommand,
+)
+from .active_build import active_build_of, may_archive
+from .build_analysis import analyze_release
+from .build_check import BuildCheck
+from .preparer import Preparer
+from .upgrade_reports import describe_withdrawn_build, report_upgrade
+
+BUILD_ENTRIES = (EntryKind.TERM_START, EntryKind.UPGRADE)
+"""The kinds of entries that can activate a build."""
+
+Announce = Callable[[ActiveBuild], None]
+"""Sends a description of the active build to consensus."""
+
+
+@frozen
+class FormerBuild:
+    """What the machine held before an entry that may have activated another build."""
+
+    record: bytes
+    app: App
+    state: State
+    indexes: Indexes | None
+
+    @classmethod
+    def of(cls, machine: Machine) -> "FormerBuild":
+        return cls(machine.state.build, machine.app, machine.state, machine.indexes)
+
+
+@define(eq=False)
+class BuildChanges:
+    """Call `before` and `after` around each of the BUILD_ENTRIES."""
+
+    offered: BuildRecord
+    """The build that this replica was started with."""
+    build_check: BuildCheck
+    preparer: Preparer
+    running_command: RunningCommand
+    counters: Counters
+    report: Callable[[dict[str, Any]], None]
+    first_record: Callable[[Build], BuildRecord | None] = lambda _: None
+    """Returns the code of a build that the first release has named, if this code differs from it
+    only in leftfold's own apps."""
+    on_build: Callable[[Machine], None] = lambda _: None
+    """Called when another build has become active."""
+    since: int = field(default=0, init=False)
+    """The entry at which the active build replaced another, or 0 if that is unknown."""
+    _has_replayed: bool = field(default=False, init=False)
+
+    def before(self, machine: Machine, entry: slots.EntryHeader, body: memoryview) -> memoryview:
+        """Return the body that the machine should apply for this entry."""
+        if entry.kind == EntryKind.TERM_START and machine.build is None:
+            first = self.first_record(Build.read(body))
+            body = body if first is None else memoryview(first.encode())
+        self.running_command.words[BUILD_ENTRY] = entry.index
+        machine.on_migrations = lambda names: self.report({"migrations": names})
+        return body
+
+    def after(
+        self,
+        machine: Machine,
+        former: FormerBuild,
+        entry: slots.EntryHeader,
+        body: memoryview,
+        announce: Announce,
+        *,
+        is_replayed: bool,
+    ) -> None:
+        """Tell consensus and the operator if the entry has activated or refused a build."""
+        if machine.state is not former.state:
+            self.preparer.retire(former.state, former.indexes)
+        build = machine.build
+        if build is not None and (machine.state.build != former.record or machine.refused_build):
+            replaced = BuildRecord.read(former.record)
+            if machine.state.build != former.record:
+                self.build_check.build = Build.read(build.names)
+                self.on_build(machine)
+            if replaced is not None and replaced.names != build.names:
+                self.since = entry.index
+                self.counters.counters["build_activated_ms"].set(entry.time_ns // 1_000_000)
+            is_first = not former.record and entry.index > 1
+            announce(evolve(self._active_build(machine), is_first=is_first))
+            if is_replayed:
+                return
+            if machine.refused_build:
+                self._report_refusal(machine, build, entry, body)
+            else:
+                gc.freeze()  # All actors may be new objects, and live long.
+                self._report_activation(replaced, build, entry.index)
+        if machine.app is not former.app and not is_replayed:
+            report_upgrade(former.app, machine, self.report)
+
+    def restart(self, machine: Machine, announce: Announce) -> None:
+        """Continue with a machine that was restored from a snapshot."""
+        self.since = 0
+        self.on_build(machine)
+        if machine.state.build:
+            announce(self._active_build(machine))
+
+    def end_replay(self, machine: Machine, announce: Announce) -> None:
+        """Report whatever stands in the way of the offered build, or of a rollback."""
+        self._has_replayed = True
+        if self.preparer.objection(machine):
+            announce(self._active_build(machine))
+        if reason := _obstacle_to_rollback(machine):
+            announce(evolve(self._active_build(machine), no_way_back=reason))
+        analyze_release(machine, self.offered)
+        if machine.build is not None and self.offered.is_called(machine.state.withdrawn_build):
+            self.report({"notice": describe_withdrawn_build(machine)})
+
+    def _active_build(self, machine: Machine) -> ActiveBuild:
+        """Describe the active build, and update the metrics on the offered one."""
+        active, offered = machine.build or self.offered, self.offered
+        is_refused = offered.is_called(machine.refused_name)
+        is_active = offered.is_called(active.name) or active.is_called(offered.name)
+        self.counters.counters["build_refused"].set(is_refused)
+        self.counters.counters["build_waiting"].set(not (is_active or is_refused))
+        self.running_command.words[MAY_ARCHIVE] = may_archive(machine.app)
+        objection = self.preparer.objection(machine) if self._has_replayed else ""
+        return evolve(active_build_of(machine), since=self.since, objection=objection)
+
+    def _report_refusal(
+        self, machine: Machine, active: BuildRecord, entry: slots.EntryHeader, body: memoryview
+    ) -> None:
+        proposed = BuildRecord.read(bytes(body))
+        is_proposed_here = proposed is not None and proposed.name == machine.refused_name
+        if entry.kind == EntryKind.TERM_START and not is_proposed_here:
+            return  # An earlier entry has reported the refusal.
+        reason = machine.refused_build.removesuffix(".")
+        message = (
+            f"Build {machine.refused_name} of the app is not activated: {reason}. Build "
+            f"{active.name} stays active."
+        )
+        self.report({"warning": message})
+
+    def _report_activation(
+        self, replaced: BuildRecord | None, build: BuildRecord, index: int
+    ) -> None:
+        if replaced is None:
+            return
+        if replaced.name != build.name:
+            self.report(
+                {"notice": f"From entry {index} on, build {build.name} of the app is active."}
+            )
+        elif Build.read(replaced.names).data != Build.read(build.names).data:
+            self.report({"notice": f"From entry {index} on, the app reads its new data files."})
+
+
+def _obstacle_to_rollback(machine: Machine) -> str:
+    """Say why the previous build can no longer be imported here, or return "". A library may be
+    gone, and rolling back would then stop all replicas."""
+
+    def trial() -> str:
+        try:
+            machine.check_previous_build()
+        except OperatorError as error:
+            return str(error)
+        return ""
+
+    return in_child(trial) if machine.state.previous_build else ""
