@@ -1,6 +1,10 @@
 """The supervisor starts the four processes of a replica, watches them, and restarts them.
 
 supervisor.py     the supervisor itself, which `leftfold run` starts; begin here
+child.py          one of the four processes, and the pipes that it writes to
+reports.py        passes on what they report
+status_record.py  writes and reads `replica.json`
+progress_rate.py  the rate and the remaining time of a replay or a restore
 forked_process.py starts the template, and makes its forks children of the supervisor
 started_code.py   keeps the code that the replica was started with, for use after a crash
 offered_build.py  loads that code within a process

@@ -9,8 +9,7 @@ If a process reports a fatal error (a failed fsync, a full disk, a port in use),
 and is not restarted. If the same command crashes logic three times, the replica is parked
 (crash_counter.py). Consensus may ask for a restart, after a skip or a repair. What the four print,
 such as tracebacks, reaches the supervisor through a pipe and is passed on as events, so no outside
-reader can block them. The supervisor publishes the replica's status in `replica.json`, which it
-replaces atomically unless the disk is full.
+reader can block them. The replica's status goes to `replica.json` (status_record.py).
 
 A graceful shutdown drains the replica: it answers the commands that it has accepted, takes a
 snapshot so that the next start replays nothing, and has the journal mark its end. A second signal
@@ -27,7 +26,6 @@ import socket
 import subprocess
 import termios
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -40,13 +38,10 @@ from ..errors import LeftfoldReplaced, OperatorError
 from ..gateway.listeners import Ports, require_addresses, reserved_ports
 from ..metrics import definitions as metrics
 from ..metrics.recording import slow_ms_of
-from ..metrics.slow_events import SlowEvent
-from ..protocol import log_line
-from ..protocol.release import Release
 from ..replica import acknowledged, start_options
 from ..replica.config import ReplicaConfig
 from ..replica.durable_files import NO_SPACE
-from ..replica.environment import clean_environment, environment_warnings
+from ..replica.environment import clean_environment
 from ..replica.identity import (
     IDENTITY_NAME,
     Identity,
@@ -55,7 +50,6 @@ from ..replica.identity import (
     new_identity,
     open_identity,
 )
-from ..replica.member_key_file import save_member_keys
 from ..replica.placement import Placement, has_local_peers, is_local
 from ..replica.reporting import reporting
 from ..replica.running_command import RunningCommand
@@ -63,19 +57,16 @@ from ..replica.shared_memory import SharedMemory, remove_leftovers
 from ..replica.token_file import Token
 from ..replica.topology import GATEWAY, JOURNAL, LOGIC, PROCESSES
 from . import crash_counter
-from .audit_log import erase_keys, write_audit
-from .forked_process import ForkedProcess, Template, fork_processes, pidfd_open
+from .child import Child
+from .forked_process import Template, fork_processes, pidfd_open
+from .reports import Observer, Reports
 from .sd_notify import Notifier
 from .slow_log import SlowLog
 from .stalls import Stalls
 from .started_code import APP_REPLACED, StartedCode
+from .status_record import StatusRecord
+from .status_record import read_status as read_status  # noqa: PLC0414 - tools import it from here
 from .watchdog import Watchdog
-
-Observer = Callable[[str, dict[str, Any]], None]
-"""A function that the supervisor calls with (event, fields). The events are starting, restoring,
-replaying, ready, role, snapshot, warning, notice, handler_failed, quarantined, died, overrun,
-breakpoint, draining, snapshotting, output, parked and stopped. It must not block.
-"""
 
 DECISIVE = frozenset(("listening", "ready", "restart", "fatal"))
 """The reports that start or stop the replica. An error in handling one must not be ignored."""
@@ -92,62 +83,6 @@ REPAIRS_IN_ROW_MAX = 3
 EXIT_STOPPED, EXIT_PARKED = 0, 3
 EXIT_REPLACED = 75
 """leftfold was replaced on disk. This is EX_TEMPFAIL, after which systemd restarts the replica."""
-PRINTED_BYTES_MAX = 16 * 1024
-"""The longest line that is passed on in one piece."""
-MEASURED_S_MIN = 0.2
-"""The shortest time over which a rate is computed."""
-
-
-@define
-class ProgressRate:
-    """Computes the rate of a long task since its first report, and the remaining time.
-
-    The total may grow, as it does for a follower that catches up under load. So the remaining time
-    is based on how fast the backlog has shrunk since its peak, and is unknown at a new peak.
-    """
-
-    began_s: float = field(default=0.0, init=False)
-    began_at: int | None = field(default=None, init=False)
-    peak_s: float = field(default=0.0, init=False)
-    peak_backlog: int = field(default=0, init=False)
-
-    def details(self, done: int, of: int) -> dict[str, Any]:
-        """Return the rate per second and the seconds left, which are None while unknown."""
-        now_s, backlog = time.monotonic(), of - done
-        if self.began_at is None or done < self.began_at:
-            self.began_s, self.began_at = now_s, done
-            self.peak_s, self.peak_backlog = now_s, backlog
-        elif backlog > self.peak_backlog:
-            self.peak_s, self.peak_backlog = now_s, backlog
-        rate = _per_second(done - self.began_at, now_s - self.began_s)
-        gain = _per_second(self.peak_backlog - backlog, now_s - self.peak_s)
-        left_s = round(backlog / gain, 1) if gain and backlog >= 0 else None
-        return {"rate": round(rate, 1), "left_s": left_s}
-
-
-def _per_second(count: int, elapsed_s: float) -> float:
-    return count / elapsed_s if elapsed_s >= MEASURED_S_MIN else 0.0
-
-
-@define
-class Child:
-    """One of the four processes, with the supervisor's descriptors for it."""
-
-    name: str
-    process: "ForkedProcess | subprocess.Popen[bytes]"
-    pidfd: int
-    reports: int
-    output: int
-    """What it prints, on stdout and stderr."""
-    buffer: bytes = b""
-    printed: bytes = b""
-    """The start of an unfinished line."""
-
-    def close(self) -> None:
-        """Close the descriptors. The process must have ended."""
-        os.close(self.pidfd)
-        os.close(self.reports)
-        os.close(self.output)
 
 
 @define
@@ -157,15 +92,12 @@ class Supervisor:
     config: ReplicaConfig
     observer: Observer = field(default=lambda event, fields: None)
     notifier: Notifier = field(factory=Notifier)
-    generation: int = field(default=0, init=False)
     children: dict[str, Child] = field(factory=dict[str, Child], init=False)
     selector: selectors.BaseSelector = field(factory=selectors.DefaultSelector, init=False)
     stopping: bool = field(default=False, init=False)
     skip_drain: bool = field(default=False, init=False)
     ports: Ports = field(init=False)
     """Where the gateway of each generation listens."""
-    address: tuple[str, int] | None = field(default=None, init=False)
-    state: str = field(default="starting", init=False)
     failure: str | None = field(default=None, init=False)
     listening: bool = field(default=False, init=False)
     """Whether the gateway of this generation accepts connections."""
@@ -175,22 +107,6 @@ class Supervisor:
     settled: bool = field(default=False, init=False)
     """Whether the drain is complete and no snapshot is being written, so that the journal may
     close."""
-    resp_port: int | None = field(default=None, init=False)
-    snapshotting: int = field(default=0, init=False)
-    jobs: dict[str, Any] | None = field(default=None, init=False)
-    backlogs: dict[str, Any] | None = field(default=None, init=False)
-    """The last report on jobs (runtime/logic/jobs.py)."""
-    failures: dict[str, Any] | None = field(default=None, init=False)
-    """The last report on failed handlers (runtime/logic/failure_reports.py)."""
-    quarantined: dict[str, Any] | None = field(default=None, init=False)
-    """The last report on quarantined actors (runtime/logic/quarantine_reports.py)."""
-    ids: dict[str, int] = field(factory=dict[str, int], init=False)
-    """The ids that the log has assigned to the active build, by which the metrics count calls."""
-    handlers: dict[str, Any] = field(factory=dict[str, Any], init=False)
-    """Their names (handler_names.py). The counters of earlier builds remain, and so do theirs."""
-    details: dict[str, Any] = field(factory=dict[str, Any], init=False)
-    """The details that were published with the state."""
-    progress_rate: ProgressRate = field(factory=ProgressRate, init=False)
     lock: int = field(default=-1, init=False)
     position: int = field(default=-1, init=False)
     """The descriptor of the memory that `running_command` maps, writable even on a full disk."""
@@ -208,9 +124,16 @@ class Supervisor:
     placement: Placement = field(init=False)
     wake: int = field(default=-1, init=False)
     slow_log: SlowLog = field(init=False)
+    status: StatusRecord = field(init=False)
+    reports: Reports = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.slow_log = SlowLog(self.config.directory, slow_ms_of(self.config), self._show_slow)
+        directory = self.config.directory
+        self.slow_log = SlowLog(directory, slow_ms_of(self.config), self._show_slow)
+        self.status = StatusRecord(
+            directory, self.config.app, self._describe_processes, self._is_displaced, self._warn
+        )
+        self.reports = Reports(directory, self.observer, self.status, self.slow_log)
 
     def run(self) -> int:
         """Run until a signal or a failure stops the replica.
@@ -244,7 +167,7 @@ class Supervisor:
                     crash_counter.forget(directory)
                 crash_counter.refuse_if_parked(directory)
                 self._prepare(directory)
-                self.generation = self._last_generation()
+                self.status.generation = self.status.last_generation()
                 with self._signals():
                     return self._run_generations(identity)
         except LeftfoldReplaced as error:
@@ -278,8 +201,7 @@ class Supervisor:
     def _run_generations(self, identity: Identity) -> int:
         restarts = 0
         while True:
-            self.generation += 1
-            self.failures = self.jobs = self.backlogs = None
+            self.status.begin_generation()
             self.served = self.settled = self.listening = self.restart = False
             self.recovered = None
             try:
@@ -318,8 +240,8 @@ class Supervisor:
     def _start(self, identity: Identity) -> None:
         self.stalls.reset()
         self._publish("starting")
-        self.observer("starting", {"generation": self.generation})
-        self.memory = SharedMemory.create(self.config, self.generation)
+        self.observer("starting", {"generation": self.status.generation})
+        self.memory = SharedMemory.create(self.config, self.status.generation)
         if not self.config.lazy_rings and (shortage := self.memory.shortage()):
             self.observer("notice", {"sentence": shortage})
         logic, journal = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -372,7 +294,7 @@ class Supervisor:
             "descriptors": passed,
             "printing": printing,
             "config": json.loads(self.config.to_json()),
-            "generation": self.generation,
+            "generation": self.status.generation,
             "reports": writing,
             "eventfd": self.memory.eventfd,
             "memory": memory,
@@ -420,7 +342,7 @@ class Supervisor:
                         status = self.died_status = child.process.wait()
                         if child.name == LOGIC:
                             assert self.memory is not None
-                            self.stalls.logic_died(status, self.memory, self.generation)
+                            self.stalls.logic_died(status, self.memory, self.status.generation)
                         self.observer("died", {"process": child.name, "status": status})
                     return child.name
             if self._is_displaced():
@@ -443,7 +365,7 @@ class Supervisor:
                 self.children[GATEWAY].process.send_signal(signal.SIGTERM)
             if draining and (self.skip_drain or now > deadline):
                 return None
-            if drained and self.snapshotting:
+            if drained and self.reports.snapshotting:
                 with reporting("The progress of the snapshot", self._warn):
                     self._show_snapshot_progress()
             if now >= check_at:
@@ -454,26 +376,26 @@ class Supervisor:
                 watchdog.poll({name: child.process for name, child in self.children.items()})
             if self.gateway_spins != watchdog.gateway_spins:
                 self.gateway_spins = watchdog.gateway_spins
-                self._write_record()
+                self.status.write()
             self._poll_stalls(now)
 
     def _poll_stalls(self, now_s: float) -> None:
         before = self.stalls.stuck, self.stalls.migration
         self.stalls.poll(now_s, self.children[LOGIC].process.send_signal, served=self.served)
         if (self.stalls.stuck, self.stalls.migration) != before:
-            self._write_record()
+            self.status.write()
 
     def _is_displaced(self) -> bool:
         return self.lock >= 0 and is_displaced(self.config.directory, self.lock)
 
     def _show_snapshot_progress(self) -> None:
         """Report the progress of the last snapshot, which is all that the stop still waits for."""
-        if self.state != "snapshotting":
-            self._publish("snapshotting", index=self.snapshotting)
+        if self.status.state != "snapshotting":
+            self._publish("snapshotting", index=self.reports.snapshotting)
         # `Counters.read` would copy every histogram too.
         with Counters.attach(self.config.directory / "counters", JOURNAL) as metrics:
             written = metrics.counters["snapshot_written_bytes"].value
-        self.observer("snapshotting", {"index": self.snapshotting, "bytes": written})
+        self.observer("snapshotting", {"index": self.reports.snapshotting, "bytes": written})
 
     def _close_journal(self) -> None:
         """Tell the journal to mark its end, after the drain."""
@@ -483,94 +405,34 @@ class Supervisor:
             journal.wait(self.config.drain_s)
 
     def _read_reports(self, child: Child) -> None:
-        while True:
-            try:
-                data = os.read(child.reports, 65536)
-            except BlockingIOError:
-                return
-            if not data:
-                with contextlib.suppress(KeyError):
-                    self.selector.unregister(child.reports)
-                return
-            *lines, child.buffer = (child.buffer + data).split(b"\n")
-            for line in lines:
-                decisive = None
-                with reporting(f"A report from {child.name}", self._warn):
-                    if DECISIVE.isdisjoint(report := json.loads(line)):
-                        self._take_report(child, report)
-                    else:
-                        decisive = report
-                if decisive is not None:
-                    self._take_report(child, decisive)
+        for line in child.read_reports(self.selector):
+            decisive = None
+            with reporting(f"A report from {child.name}", self._warn):
+                if DECISIVE.isdisjoint(report := json.loads(line)):
+                    self._take_report(child, report)
+                else:
+                    decisive = report
+            if decisive is not None:
+                self._take_report(child, decisive)
 
     def _warn(self, sentence: str) -> None:
         self.observer("warning", {"sentence": sentence})
 
     def _show_slow(self, fields: dict[str, Any]) -> None:
-        self._write_record()
+        self.status.write()
         self.observer("slow", fields)
 
     def _read_output(self, child: Child) -> None:
-        """Pass on the lines that a process has printed."""
-        while True:
-            try:
-                data = os.read(child.output, 65536)
-            except BlockingIOError:
-                return
-            *lines, child.printed = (child.printed + data).split(b"\n")
-            is_record = log_line.MARK.encode() in child.printed
-            bytes_max = log_line.LINE_BYTES_MAX if is_record else PRINTED_BYTES_MAX
-            if child.printed and (not data or len(child.printed) > bytes_max):
-                lines.append(child.printed)
-                child.printed = b""
-            for line in lines:
-                for fields in log_line.unpack(line.decode(errors="backslashreplace")):
-                    self.observer("output", {"process": child.name, **fields})
-            if not data:
-                with contextlib.suppress(KeyError):
-                    self.selector.unregister(child.output)
-                return
+        for fields in child.read_output(self.selector):
+            self.observer("output", {"process": child.name, **fields})
 
     def _take_report(self, child: Child, report: dict[str, Any]) -> None:
         match report:
             case {"listening": [str(host), int(port)], "resp": resp_port}:
-                self.address, self.resp_port, self.listening = (host, port), resp_port, True
+                self.status.address = host, port
+                self.status.resp_port = resp_port
+                self.listening = True
                 self._serve()
-            case {"replayed": applied, "of": last}:
-                if self.state != "replaying":
-                    self.state, self.progress_rate = "replaying", ProgressRate()
-                pace = self.progress_rate.details(applied, last)
-                self.observer("replaying", {"applied": applied, "last": last, **pace})
-            case {"restored": done, "of": of, "index": index}:
-                if self.state != "restoring":
-                    self.state, self.progress_rate = "restoring", ProgressRate()
-                pace = self.progress_rate.details(done, of)
-                self.observer("restoring", {"index": index, "bytes": done, "of": of, **pace})
-            case {"snapshotting": index}:
-                self.snapshotting = index
-            case {"snapshot": index, "bytes": size, "seconds": seconds}:
-                self.snapshotting = 0
-                fields = {"index": index, "bytes": size, "seconds": round(seconds, 3)}
-                self.observer("snapshot", fields)
-            case {"role": fields}:
-                self.observer("role", fields)
-            case {"jobs": fields}:
-                self.jobs = fields
-                self._write_record()
-            case {"backlogs": fields}:
-                self.backlogs = fields
-                self._write_record()
-            case {"failures": fields}:
-                self.failures = fields
-                self._write_record()
-            case {"handler_failed": fields}:
-                self.observer("handler_failed", fields)
-            case {"breakpoint": fields}:
-                self.observer("breakpoint", fields)
-            case {"quarantined": fields}:
-                self.quarantined = fields
-                self._write_record()
-                self.observer("quarantined", fields)
             case {"settled": _}:
                 self.settled = True
             case {"ready": fields}:
@@ -580,31 +442,13 @@ class Supervisor:
                 self._serve()
             case {"restart": message}:
                 self._restart(message, report.get("unless_repeated"))
-            case {"warning": message}:
-                self._warn(message)
-            case {"notice": message}:
-                self.observer("notice", {"sentence": message})
-            case {"audit": records}:
-                for level, message in write_audit(self.config.directory, records):
-                    self.observer(level, {"sentence": message})
             case {"file_tokens": reloaded}:
                 tokens = tuple(Token(**token) for token in reloaded)
                 self.config = attrs.evolve(self.config, file_tokens=tokens, reloads_tokens=True)
                 self.observer("tokens_reloaded", {})
-            case {"member_keys": encoded}:
-                save_member_keys(self.config.directory, bytes.fromhex(encoded))
-            case {"expired_ns": time_ns}:
-                self._expire(time_ns)
             case {"fatal": message}:
                 if self.failure is None:
                     self.failure = message
-            case _:
-                self._take_report_on_the_app(child, report)
-
-    def _take_report_on_the_app(self, child: Child, report: dict[str, Any]) -> None:
-        match report:
-            case {"slow": fields}:
-                self.slow_log.add(SlowEvent(**fields))
             case {"started": fields}:
                 self.code.keep(**fields)
             case {"code_changed": _}:
@@ -613,22 +457,8 @@ class Supervisor:
                 self.stalls.names = names
             case {"migrations": names}:
                 self.stalls.migrations = names
-            case {"ids": ids, "handlers": handlers}:
-                self.ids = ids
-                self.handlers |= handlers
-                self._write_record()
-            case {"variables": reads}:
-                for message in environment_warnings(reads):
-                    self._warn(message)
             case _:
-                raise AssertionError(f"{child.name} reported {report}")
-
-    def _expire(self, time_ns: int) -> None:
-        for message in erase_keys(self.config.directory, time_ns):
-            self._warn(message)
-        self.slow_log.expire(time_ns)
-        self._write_record()
-        self.observer("expired", {})
+                self.reports.take(child, report)
 
     def _restart(self, message: str, failure: str | None) -> None:
         """Start a new generation. A repair passes the `failure` to report if repairs do not
@@ -655,7 +485,7 @@ class Supervisor:
         with reporting("The start of the slow log", self._warn):
             self.slow_log.begin(pids)
         self._publish("ready", **fields)
-        self.observer("ready", {**fields, "address": self.address})
+        self.observer("ready", {**fields, "address": self.status.address})
 
     # Stopping
 
@@ -692,48 +522,19 @@ class Supervisor:
     # Publishing the status
 
     def _publish(self, state: str, **fields: Any) -> None:
-        self.state, self.details = state, fields
-        self._write_record()
+        self.status.state, self.status.details = state, fields
+        self.status.write()
         self.notifier.publish(state)
 
-    def _write_record(self) -> None:
-        if self._is_displaced():  # The file may be another replica's.
-            return
-        record = {
-            "state": self.state,
-            "generation": self.generation,
-            "app": self.config.app,
-            **attrs.asdict(Release.running()),
-            "address": self.address[0] if self.address else None,
-            "port": self.address[1] if self.address else None,
-            "resp_port": self.resp_port,
-            "pids": {"supervisor": os.getpid()}
-            | {name: child.process.pid for name, child in self.children.items()},
-            "failures": self.failures,
-            "jobs": self.jobs,
-            "backlogs": self.backlogs,
-            "quarantined": self.quarantined,
-            "ids": self.ids,
-            "handlers": self.handlers,
+    def _describe_processes(self) -> dict[str, Any]:
+        pids = {name: child.process.pid for name, child in self.children.items()}
+        return {
+            "pids": {"supervisor": os.getpid()} | pids,
             "slow": self.slow_log.latest(),
             "stuck": self.stalls.stuck,
             "gateway_spins": self.gateway_spins,
             "migration": self.stalls.migration,
-            **self.details,
         }
-        path = self.config.directory / "replica.json"
-        with reporting(f"An update of {path}", self._warn):
-            try:
-                _write_status(path, json.dumps(record).encode())
-            except OSError as error:  # Even on a full disk, the supervisor must end its children.
-                self._warn(f"Cannot write {path}: {error.strerror}.")
-
-    def _last_generation(self) -> int:
-        try:
-            record = json.loads((self.config.directory / "replica.json").read_text())
-            return int(record["generation"])
-        except (OSError, ValueError, KeyError):
-            return 0
 
     @contextlib.contextmanager
     def _signals(self):
@@ -779,20 +580,6 @@ def _create_counters(path: Path) -> None:
         Counters.create(path, metrics.schema())
 
 
-def _write_status(path: Path, content: bytes) -> None:
-    """Replace the file atomically, or on a full disk overwrite it. Raises OSError."""
-    temporary = path.with_suffix(".new")
-    try:
-        temporary.write_bytes(content)
-        temporary.replace(path)
-    except OSError as error:
-        if error.errno not in NO_SPACE or not path.exists():
-            raise
-        with path.open("r+b") as file:
-            file.write(content)
-            file.truncate()
-
-
 def _leave_closed_terminal() -> None:
     """Write to /dev/null from now on, if the terminal is gone: each write to it would fail."""
     for descriptor in (1, 2):
@@ -803,24 +590,3 @@ def _leave_closed_terminal() -> None:
                 devnull = os.open(os.devnull, os.O_RDWR)
                 os.dup2(devnull, descriptor)
                 os.close(devnull)
-
-
-def read_status(directory: Path) -> dict[str, Any]:
-    """Return the replica's last published status. Raises OperatorError if there is none."""
-    try:
-        record: dict[str, Any] = json.loads((directory / "replica.json").read_text())
-    except FileNotFoundError:
-        if (directory / IDENTITY_NAME).exists():  # As after a restore.
-            raise OperatorError(
-                f"The replica in {directory} has never run: start it with `leftfold run`."
-            ) from None
-        nested = sorted(str(path.parent) for path in directory.glob("*/replica.json"))
-        where = (
-            f"name one of {', '.join(nested)}"
-            if nested
-            else "start one with `leftfold run module:app`, or name the directory of one"
-        )
-        raise OperatorError(f"{directory} holds no replica: {where}.") from None
-    except (OSError, ValueError) as error:
-        raise OperatorError(f"Cannot read {directory}/replica.json: {error}.") from None
-    return record

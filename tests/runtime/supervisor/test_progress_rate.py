@@ -5,8 +5,9 @@ from pathlib import Path
 import pytest
 
 from leftfold.runtime.replica.config import ReplicaConfig
-from leftfold.runtime.supervisor import supervisor as pace
-from leftfold.runtime.supervisor.supervisor import ProgressRate, Supervisor
+from leftfold.runtime.supervisor import progress_rate as pace
+from leftfold.runtime.supervisor.progress_rate import ProgressRate
+from leftfold.runtime.supervisor.supervisor import Supervisor
 
 
 @pytest.fixture

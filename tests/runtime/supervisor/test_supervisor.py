@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any
 
 from leftfold.runtime.replica.config import ReplicaConfig
+from leftfold.runtime.supervisor.child import PRINTED_BYTES_MAX, Child
 from leftfold.runtime.supervisor.forked_process import pidfd_open
-from leftfold.runtime.supervisor.supervisor import PRINTED_BYTES_MAX, Child, Supervisor
+from leftfold.runtime.supervisor.supervisor import Supervisor
 
 PRINTS = "import os; os.write(1, b'one\\ntw\\xe9\\n' + b'x' * 20_000 + b'\\nhalf')"
 
