@@ -255,8 +255,11 @@ class Context:
     _named_starts: set[str] = attrs.field(factory=set[str], init=False, repr=False)
     _now: datetime | None = attrs.field(default=None, init=False, repr=False)
     _now_ns: int = attrs.field(default=0, init=False, repr=False)
-    # The command that has drawn its first UUID without making `_rng` (machine/first_uuid.c).
+    # The command that last drew UUIDs from another source than `_rng`, and how many it drew.
     _uuid_position: tuple[int, int] = attrs.field(default=(-1, -1), init=False, repr=False)
+    _uuid_count: int = attrs.field(default=0, init=False, repr=False)
+    # The UUIDs that a test wants next, the first one last (`Scenario.given_uuids`).
+    _given_uuids: list[UUID] = attrs.field(factory=list[UUID], init=False, repr=False)
     _secure_rng: SecureRandom | None = attrs.field(default=None, init=False, repr=False)
     _timer_routes: dict[type, Route] = attrs.field(
         factory=dict[type, Route], init=False, repr=False
@@ -319,21 +322,23 @@ class Context:
             self._rng = seeded(self._seed << 96 | self._index << 32 | position[1])
             self._rng_position = position
             if self._uuid_position == position:
-                self._rng.getrandbits(128)
+                for _ in range(self._uuid_count):
+                    self._rng.getrandbits(128)
         return self._rng
 
     @property
     def secure_rng(self) -> Random:
-        """Random numbers that clients cannot predict, for games with stakes. They are still
+        """Random numbers that clients cannot predict, for secrets and stakes. They are still
         deterministic: a secret key in the replicated state seeds them."""
         self._check_handler("secure_rng")
         origin = (*self.position, self.time_ns)
         if self._secure_rng is None or self._secure_rng.origin != origin:
-            self._secure_rng = SecureRandom(self._state.random_key, origin)
+            self._secure_rng = SecureRandom(self._state.random_key or self._state.uuid_key, origin)
         return self._secure_rng
 
     def uuid(self) -> UUID:
-        """A version 4 UUID drawn from `rng`."""
+        """A version 4 UUID that clients cannot guess, and that a restored backup does not repeat.
+        In `Folded`, and before cluster version 13, it is drawn from `rng`."""
         return UUID(int=self.rng.getrandbits(128), version=4)
 
     def send(self, key: Key, message: object) -> None:

@@ -18,7 +18,10 @@ class Hazard(NamedTuple):
 CLOCK = Hazard("the clock", "use context.time_ns")
 CALENDAR_REMEDY = "use context.now"
 """For the clock of `datetime`, wherever the text is not replicated."""
-RANDOMNESS = Hazard("randomness", "use context.rng or context.uuid()")
+RANDOMNESS = Hazard(
+    "randomness", "use context.uuid() or context.secure_rng, or context.rng if it is no secret"
+)
+RANDOMNESS_BEFORE_13 = RANDOMNESS._replace(remedy="use context.rng or context.uuid()")
 THREADS = Hazard("a thread", "for later work use context.set_timer")
 OUTSIDE = Hazard("I/O", "start an effect, or send the data in the command")
 READING = OUTSIDE._replace(may_be_cached=True)

@@ -38,7 +38,16 @@ from ..own_packages import is_declared_own
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import RefusedCall
 from ..protocol.file_paths import is_installed
-from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, READING, THREADS, Hazard
+from .advice import (
+    CLOCK,
+    ENVIRONMENT,
+    OUTSIDE,
+    RANDOMNESS,
+    RANDOMNESS_BEFORE_13,
+    READING,
+    THREADS,
+    Hazard,
+)
 from .breakpoints import BREAKPOINTS
 from .caching import fills_cache
 from .handler_code import STORE_GLOBAL
@@ -245,6 +254,8 @@ def _check(source: Hazard, call: str) -> None:
     locations = (f"{frame.f_code.co_filename}:{frame.f_lineno}" for frame in ends)
     # Lambdas and comprehensions count as their function: not every Python gives them a frame.
     function = app_frames[0].f_code.co_qualname.partition(".<locals>")[0] if app_frames else "it"
+    if source is RANDOMNESS and not RUNNING_ENTRY.rules.uuids_secret:
+        source = RANDOMNESS_BEFORE_13
     refusal = RefusedCall(
         f"{function} uses {source.name}, which differs on each replica and at each replay: "
         f"{source.remedy}"

@@ -49,12 +49,10 @@ _NAMES = (
     ("urllib.request", "urlopen", OUTSIDE),
     ("uuid", "uuid1 uuid4 getnode", RANDOMNESS),
 )
-SECRETS = "; a secret must come with the command"
 REFUSED: dict[str, dict[str, str]] = {}
 """The remedy for each name that handlers may not use, by module."""
 for _module, _names, _source in _NAMES:
-    _remedy = _source.remedy + (SECRETS if _module == "secrets" else "")
-    REFUSED.setdefault(_module, {}).update(dict.fromkeys(_names.split(), _remedy))
+    REFUSED.setdefault(_module, {}).update(dict.fromkeys(_names.split(), _source.remedy))
 
 STORE_GLOBAL = dis.opmap["STORE_GLOBAL"]
 UNKNOWN = object()

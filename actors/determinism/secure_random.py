@@ -5,15 +5,17 @@ accepts commands, in the body of a TIME entry, and the machine mixes it into the
 backup does not repeat the numbers that followed it. A command's numbers are keyed BLAKE2b over its
 position and a counter. Anyone who can read the log or a snapshot can compute them.
 
-Only the logs of apps that use these numbers get such entries (`uses_secure_rng`).
+UUIDs have a second key, which the entropy in a build's record creates (protocol/build_record.py).
+Both kinds of entry refresh it. So a leader that has written a record adds a TIME entry only if the app
+`uses_secure_rng`. Without the second key, as in old logs and in tests, UUIDs come from `context.rng`.
 """
 
 import gc
 import sys
 from collections.abc import Iterable, Iterator
-from hashlib import blake2b
+from hashlib import blake2b, blake2s
 from random import Random
-from struct import pack
+from struct import Struct, pack
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NoReturn, Self
 
@@ -28,12 +30,22 @@ WRAPPERS_MAX = 4
 """How many decorators and descriptors the search unwraps to find a function."""
 REFERENTS_MAX = 256
 """An object with more referents is treated as data, and is not searched for functions."""
+UUID_VERSION_4 = 0x4000_8000 << 48
+UUID_RANDOM_BITS = (1 << 128) - 1 - (0xF000_C000 << 48)
+_pack_uuid_origin = Struct("<4s32sQIQ").pack
 OWN = __name__.partition(".")[0]
 
 
 def mix_entropy(key: bytes, entropy: bytes) -> bytes:
     """The next key."""
     return blake2b(entropy, key=key, digest_size=KEY_BYTES, person=b"leftfold key").digest()
+
+
+def secret_uuid(key: bytes, index: int, ordinal: int, count: int) -> int:
+    """The UUID, as an integer, that a command draws after `count` others."""
+    # BLAKE2 resists length extension, so the key may share one block with the position.
+    digest = blake2s(_pack_uuid_origin(b"uuid", key, index, ordinal, count)).digest()
+    return int.from_bytes(digest) & UUID_RANDOM_BITS | UUID_VERSION_4
 
 
 class SecureRandom(Random):

@@ -240,6 +240,8 @@ class Machine:
                 sweeps.apply(state, sweep)
             elif rules.secure_random:
                 state.random_key = mix_entropy(state.random_key, body)
+                if state.uuid_key:
+                    state.uuid_key = mix_entropy(state.uuid_key, body)
         state.sessions.expire(state.clock_ns)
         timers = DueTimers(self.app, state, self._executor, rules)
         if body and rules.timers_paced:
@@ -253,9 +255,13 @@ class Machine:
 
     def _change_build(self, kind: int, body: bytes) -> None:
         self._cursor.leave_commands()
+        if (record := BuildRecord.read(body)) and record.entropy:
+            self.state.uuid_key = mix_entropy(self.state.uuid_key, record.entropy)
         body = self.state.take_build_entry(body)
         is_skipped = (self.state.index, 0) in self._cursor.skips
         activation.change_build(self, kind, body, is_skipped=is_skipped)
+        if not self.active_rules.uuids_secret:  # An older snapshot has no place for the key.
+            self.state.uuid_key = b""
         # A rollback names no build, and has the same leader as the entries before it.
         if not is_rollback(body) or kind == EntryKind.TERM_START:
             self._note_writer(body)

@@ -7,7 +7,7 @@ garbage collection.
 """
 # pyright: reportPrivateUsage=false
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
@@ -23,6 +23,7 @@ from ..codec.message_codec import codec_for
 from ..codec.subclasses import may_hold_subclasses
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, JobSteps, Lifetime, Output, SetTimer, hash_of
+from ..determinism.secure_random import secret_uuid
 from ..effect import Effect
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
 from ..fields.constraints import StateCheck
@@ -129,11 +130,21 @@ class TransactionContext(Context):
 
     def uuid(self) -> UUID:
         index, ordinal = position = self._index, self._position[1]
-        if self._mode == "query" or position in (self._uuid_position, self._rng_position):
+        if self._mode == "query":
+            self._check_handler("rng")
+        count = self._uuid_count if position == self._uuid_position else 0
+        has_rng = position == self._rng_position
+        if key := self._state.uuid_key:
+            number = secret_uuid(key, index, ordinal, count)
+        elif self._given_uuids:
+            number = self._given_uuids.pop().int
+        elif count or has_rng or (number := _native.first_uuid(self._seed, index, ordinal)) is None:
             return Context.uuid(self)
-        if (number := _native.first_uuid(self._seed, index, ordinal)) is None:
-            return Context.uuid(self)
+        # Whatever its source, a UUID uses up 128 bits of `rng`: now, or when that is created.
+        if has_rng:
+            self.rng.getrandbits(128)
         self._uuid_position = position
+        self._uuid_count = count + 1
         # The constructor would take several times as long.
         uuid = _new_object(UUID)
         _set_field(uuid, "int", number)
@@ -585,3 +596,15 @@ def check_actor(shape: _native.Shape, name: str, instance: object) -> int:
 
 def _named(actor: ActorType, key: bytes) -> str:
     return f"{actor.name} {decode_key(actor.key, key)!r}"
+
+
+def secret_uuids_of(context: Context, position: tuple[int, int]) -> list[UUID]:
+    """The secret UUIDs of the command at this position, which has just run."""
+    key = context._state.uuid_key
+    drawn = context._uuid_count if key and position == context._uuid_position else 0
+    return [UUID(int=secret_uuid(key, *position, count)) for count in range(drawn)]
+
+
+def supply_uuids(context: Context, uuids: Sequence[UUID]) -> None:
+    """Make these the next UUIDs of a context that has no secret key."""
+    context._given_uuids = list(reversed(uuids))

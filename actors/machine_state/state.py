@@ -110,6 +110,8 @@ class State:
     build_parts: bytes = field(default=b"", repr=False, kw_only=True)
     # The secret behind `context.secure_rng`; empty if the log holds no entropy.
     random_key: bytes = field(default=b"", repr=False, kw_only=True)
+    # The secret behind `context.uuid()`; empty before cluster version 13, and in `Folded`.
+    uuid_key: bytes = field(default=b"", repr=False, kw_only=True)
     # None before cluster version 11.
     history: HistoryId | None = field(default=None, repr=False, kw_only=True)
     receipts: Receipts = field(factory=Receipts, repr=False)

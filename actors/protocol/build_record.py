@@ -14,7 +14,9 @@ bit of `rules` is set, or a rollback has the body DROPPING_ROLLBACK. From versio
 rollback may go on with the classes whose actors it drops, each after DROPPING_ACTORS.
 
 From version 11 on, a leader also proposes a random id for the log's history. Then the second highest
-bit of `rules` is set, and the id precedes the sources. The first such entry of a log decides.
+bit of `rules` is set, and the id precedes the sources. The first such entry of a log decides. From
+version 13 on, the id is followed by entropy for `context.uuid()`. In an entry of its own, that would
+come too late for the build's migrations.
 
 Once all voters know version 9, a leader whose preparation has failed says so in an UPGRADE entry:
 
@@ -31,11 +33,14 @@ from struct import Struct
 import msgspec
 from attrs import evolve, field, frozen
 
+from .rules import Rules
+
 END_OF_NAMES = b"\0"
 DROPPING_ROLLBACK = b"back, dropping values"
 DROPPING_ACTORS = b"\ndropping the actors of "
 REFUSING = b"refusing, because "
 HISTORY_ID_BYTES = 8
+ENTROPY_BYTES = 32
 _RULES = Struct("<H")
 _MAY_DROP = 1 << 15
 _HAS_HISTORY_ID = 1 << 14
@@ -63,6 +68,8 @@ class BuildRecord:
     """The application's sources, packed; empty if they cannot be stored."""
     history_id: bytes = field(default=b"", eq=False, repr=False, kw_only=True)
     """Only in an entry. It is no part of the build."""
+    entropy: bytes = field(default=b"", eq=False, repr=False, kw_only=True)
+    """Only in an entry that has a history id."""
 
     @classmethod
     def read(cls, body: bytes) -> "BuildRecord | None":
@@ -75,21 +82,26 @@ class BuildRecord:
         names, end, rest = body.partition(END_OF_NAMES)
         if not end or len(rest) < _RULES.size:
             return None
-        (rules,) = _RULES.unpack_from(rest)
-        has_id = rules & _HAS_HISTORY_ID and len(rest) >= _RULES.size + HISTORY_ID_BYTES
-        sources_at = _RULES.size + (HISTORY_ID_BYTES if has_id else 0)
+        (marked_rules,) = _RULES.unpack_from(rest)
+        rules = marked_rules & ~(_MAY_DROP | _HAS_HISTORY_ID)
+        entropy_at = _RULES.size + HISTORY_ID_BYTES
+        sources_at = entropy_at + entropy_bytes_under(rules)
+        if not marked_rules & _HAS_HISTORY_ID or len(rest) < sources_at:
+            entropy_at = sources_at = _RULES.size
         return cls(
             names.decode(errors="replace"),
-            rules & ~(_MAY_DROP | _HAS_HISTORY_ID),
+            rules,
             rest[sources_at:],
-            history_id=rest[_RULES.size : sources_at],
+            history_id=rest[_RULES.size : entropy_at],
+            entropy=rest[entropy_at:sources_at],
         )
 
     def encode(self) -> bytes:
         """The bytes that `read` reads."""
-        assert len(self.history_id) in (0, HISTORY_ID_BYTES)
-        rules = _RULES.pack(self.rules | (_HAS_HISTORY_ID if self.history_id else 0))
-        return self.names.encode() + END_OF_NAMES + rules + self.history_id + self.sources
+        drawn = self.history_id + self.entropy
+        assert len(drawn) in (0, HISTORY_ID_BYTES + entropy_bytes_under(self.rules & ~_MAY_DROP))
+        rules = _RULES.pack(self.rules | (_HAS_HISTORY_ID if drawn else 0))
+        return self.names.encode() + END_OF_NAMES + rules + drawn + self.sources
 
     @property
     def name(self) -> str:
@@ -101,12 +113,18 @@ class BuildRecord:
         return bool(name) and name in self.names.split("\n")
 
 
+def entropy_bytes_under(rules: int) -> int:
+    """How much entropy follows the history id in an entry of this cluster version."""
+    return ENTROPY_BYTES if Rules(rules).uuids_secret else 0
+
+
 def split_history_id(body: bytes) -> tuple[bytes, bytes]:
-    """The id that an entry with this body proposes, which may be empty, and the body without it."""
+    """The id that an entry with this body proposes, which may be empty, and the body without the id
+    and the entropy."""
     record = BuildRecord.read(body)
     if record is None or not record.history_id:
         return b"", body
-    rest = evolve(record, history_id=b"").encode()
+    rest = evolve(record, history_id=b"", entropy=b"").encode()
     return record.history_id, dropping_values(rest) if may_drop_values(body) else rest
 
 

@@ -387,6 +387,13 @@ class Rules:
     """A TIME entry may say how long requests have waited at the leader (timer_pace.py), and wills are
     due that much later. One with a sweep or entropy runs no will. Before, a will could overtake the
     commands of its own page."""
+    uuids_secret = Rule(13)
+    """A leader's entry with a build record holds entropy, from which `context.uuid()` draws
+    (determinism/secure_random.py), and the advice against other randomness names `secure_rng`.
+    Before, UUIDs came from `context.rng`, which follows from the cluster id."""
+    session_callers_checked = Rule(13)
+    """A command that is marked WITHOUT_CALLER does not find a session that has a caller. Before, any
+    token that could send commands could go on using such a session."""
 
 
 def __getattr__(name: str) -> int:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
+from uuid import UUID
 
 from attrs import evolve, frozen
 
@@ -19,6 +20,7 @@ from ..invariants import Invariant, Invariants
 from ..limits import Limits
 from ..machine.interruptions import Checkpoint
 from ..machine.machine import Machine
+from ..machine.transaction_context import supply_uuids
 from ..machine_state.jobs import Job, StoredCall, StoredJob, encode_keys
 from ..machine_state.pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phase
 from ..machine_state.timers import Timer
@@ -321,6 +323,12 @@ class Scenario(Folded):
         self._invariants = None
         self._ensure_session(caller)
         self.machine.state.index, self._padding = index - 1, IGNORED_SLOT * ordinal
+
+    def given_uuids(self, *uuids: UUID) -> None:
+        """Make `context.uuid()` return these in the next step. A cluster's UUIDs depend on its secret
+        key, so no seed reproduces them."""
+        self._note("given_uuids", *uuids)
+        supply_uuids(self.machine.context, uuids)
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         """Apply one entry, then check the invariants."""

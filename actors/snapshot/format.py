@@ -22,7 +22,8 @@
     SCHEDULES    a msgpack array of `Schedule`; from cluster version 6 on
     JOBS         a msgpack array of (is running, `StoredJob` without its keys); from version 8 on
     JOB_KEYS     a msgpack array of (job id, kind of keys, a run of keys); from version 8 on
-    RANDOM_KEY   32 bytes; from cluster version 6 on, if the app uses `context.secure_rng`
+    RANDOM_KEY   32 bytes; from cluster version 6 on, if a TIME entry has held entropy
+    UUID_KEY     32 bytes; from cluster version 13 on
     BUILD_PARTS  the sources of a build whose record has yet to follow, if any (build_parts.py)
     STREAMS      a msgpack map: `Streams`; missing if it is empty
     RECEIPTS     a msgpack array of `Receipt`, oldest first; from cluster version 6 on
@@ -108,6 +109,7 @@ class Kind(IntEnum):
     JOB_KEYS = 41
     RANDOM_KEY = 31
     BUILD_PARTS = 32
+    UUID_KEY = 33
     RECEIPTS = 20
     WILLS = 21
     CREATIONS = 17
@@ -125,6 +127,7 @@ ORDER: tuple[int, ...] = (
     Kind.JOBS,
     Kind.JOB_KEYS,
     Kind.RANDOM_KEY,
+    Kind.UUID_KEY,
     Kind.BUILD_PARTS,
     Kind.STREAMS,
     Kind.RECEIPTS,

@@ -136,6 +136,7 @@ class Reader:
             Kind.JOBS: self._jobs,
             Kind.JOB_KEYS: self._job_keys,
             Kind.RANDOM_KEY: self._random_key,
+            Kind.UUID_KEY: self._uuid_key,
             Kind.BUILD_PARTS: self._build_parts,
             Kind.STREAMS: self._streams,
             Kind.RECEIPTS: self._receipts,
@@ -363,6 +364,9 @@ class Reader:
 
     def _random_key(self, payload: memoryview) -> None:
         self.state.random_key = bytes(payload)
+
+    def _uuid_key(self, payload: memoryview) -> None:
+        self.state.uuid_key = bytes(payload)
 
     def _streams(self, payload: memoryview) -> None:
         self.state.streams = records.decode_streams(payload)

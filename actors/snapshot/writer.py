@@ -187,6 +187,8 @@ class Writer:
         yield from self._items(Kind.JOB_KEYS, jobs.keys_of(state.jobs), jobs.decode_job_keys)
         if state.random_key:
             yield records.record(Kind.RANDOM_KEY, state.random_key)
+        if state.uuid_key:
+            yield records.record(Kind.UUID_KEY, state.uuid_key)
         if state.build_parts:
             yield records.record(Kind.BUILD_PARTS, state.build_parts)
         if state.streams != Streams():

@@ -424,5 +424,6 @@ class Assembly:
             peers.offers,
             self.report,
             part_bytes=part_bytes_for(self.config.limits.entry_bytes_max),
+            random_bytes=self.startup.random_bytes,
             history_id=self.startup.random_bytes(HISTORY_ID_BYTES),
         )

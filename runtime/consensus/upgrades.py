@@ -13,13 +13,19 @@ Logic may object to a strict build, and the leader then records a refusal instea
 the active build for that, so at the start of a term, such a build waits until the log is applied.
 """
 
+import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from attrs import define, evolve, field
 
 from ...actors.protocol.build_parts import PART_BYTES_MAX, split_build
-from ...actors.protocol.build_record import BuildRecord, dropping_values, refusing
+from ...actors.protocol.build_record import (
+    BuildRecord,
+    dropping_values,
+    entropy_bytes_under,
+    refusing,
+)
 from ...actors.protocol.rules import Rules
 from ...raft import Raft
 from ..protocol.build_names import Build
@@ -43,6 +49,7 @@ class Upgrades:
     report: Callable[[dict[str, Any]], None]
     part_bytes: int = field(default=PART_BYTES_MAX, kw_only=True)
     """How much of the sources fits into one entry."""
+    random_bytes: Callable[[int], bytes] = field(default=os.urandom, kw_only=True)
     history_id: bytes = field(default=b"", kw_only=True)
     """This replica's random proposal, which counts only if the log has no id yet."""
     active: ActiveBuild = field(factory=ActiveBuild, init=False)
@@ -59,7 +66,9 @@ class Upgrades:
         """The record of the offered build, with these rules."""
         sources = self.offered.sources if self._can_keep_sources(rules) else b""
         history_id = self.history_id if Rules(rules).histories_identified else b""
-        return evolve(self.offered, rules=rules, sources=sources, history_id=history_id).encode()
+        entropy = self.random_bytes(entropy_bytes_under(rules)) if history_id else b""
+        record = evolve(self.offered, rules=rules, sources=sources)
+        return evolve(record, history_id=history_id, entropy=entropy).encode()
 
     def _can_keep_sources(self, rules: int) -> bool:
         return len(self.offered.sources) <= self.part_bytes or Rules(rules).builds_in_parts

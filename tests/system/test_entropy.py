@@ -2,8 +2,11 @@
 
 import shutil
 from pathlib import Path
+from uuid import UUID
 
+import pytest
 from dealer import Deal
+from invitations import Host
 from processes.replica import replica
 
 from leftfold import BlockingClient
@@ -34,3 +37,19 @@ def test_a_restored_copy_deals_different_cards(tmp_path: Path) -> None:
     assert len({first, deal(original), deal(restored)}) == 3
     (shared, own), (copied, other) = entropy_in(original), entropy_in(restored)
     assert shared == copied and len({shared, own, other}) == 3
+
+
+def invite(directory: Path) -> UUID:
+    with replica(directory, "invitations:app") as running:
+        with BlockingClient("127.0.0.1", running.port) as client:
+            code = client.ask("acme", Host.invite())
+        assert running.stop() == 0
+    return code
+
+
+@pytest.mark.campaign
+def test_a_restored_copy_draws_different_uuids(tmp_path: Path) -> None:
+    original, restored = tmp_path / "original", tmp_path / "restored"
+    first = invite(original)
+    shutil.copytree(original, restored)
+    assert len({first, invite(original), invite(restored)}) == 3

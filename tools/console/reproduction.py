@@ -10,6 +10,7 @@ from contextlib import suppress
 from decimal import Decimal
 from math import isnan
 from typing import Any
+from uuid import UUID
 
 from attrs import define, evolve, field
 
@@ -18,6 +19,7 @@ from ...actors.effect import Cancelled, GaveUp
 from ...actors.errors import ContextMisuse
 from ...actors.machine.machine import Machine
 from ...actors.machine.requests.system import DECODERS
+from ...actors.machine.transaction_context import secret_uuids_of
 from ...actors.machine_state.jobs import Job
 from ...actors.machine_state.pending_effects import CANCELLED_NS, EFFECT, Outcome, decode_effect
 from ...actors.machine_state.timers import Timer
@@ -103,6 +105,8 @@ class Reproduction:
     """The timers and effects that the step has left."""
     _late_timer: str = field(default="", init=False)
     """The line that replaces the last of `_given` if the step depends on when its timer was due."""
+    _uuids: list[UUID] = field(factory=list[UUID], init=False)
+    """The UUIDs that the step drew. A test must not hold the key that they came from."""
     _refusal: str = field(default="", init=False)
 
     def before(self) -> None:
@@ -128,6 +132,7 @@ class Reproduction:
     def after(self) -> None:
         """Record the actors that changed, and the new timers and effects."""
         source, timers = self._source, timers_of(self.machine, self.actors)
+        self._uuids = secret_uuids_of(self.machine.context, (self.entry.index, self.ordinal))
         self._new_timers = [timer for timer in timers if timer.id >= self._first_timer_id]
         for actor in () if self._refusal else self.actors:
             instance = self._instance(actor)
@@ -156,7 +161,9 @@ class Reproduction:
         time = f"time_ns={self.entry.time_ns:_}"
         caller = f", caller={source.of(self._caller)}" if self._caller else ""
         position = f"scenario.given_position({self.entry.index}, {self.ordinal}{caller})"
+        uuids = ", ".join(map(source.of, self._uuids))
         rest = [
+            *([f"scenario.given_uuids({uuids})"] if uuids else ()),
             "# What happened in the log. Change it to what should have happened.",
             *self._outcome(step, action),
             *self._asserts,

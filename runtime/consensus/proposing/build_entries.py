@@ -9,6 +9,7 @@ from collections.abc import Callable
 from attrs import define
 
 from ....actors.determinism.secure_random import KEY_BYTES
+from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
 from ...protocol.build_names import Build
 from ..lifecycle import Lifecycle
@@ -63,10 +64,12 @@ class BuildEntries:
             self.proposer.follow_up(EntryKind.BUILD_PART, part, now_ns)
         return self.proposer.follow_up(kind, last, now_ns)
 
-    def add_entropy(self, now_ns: int) -> int:
-        """Refresh the key of `context.secure_rng`, if the app uses it. Returns the entry's index,
-        or 0."""
-        if not self.build.needs_entropy:
+    def add_entropy(self, now_ns: int, *, for_uuids: bool = False) -> int:
+        """Refresh the secret keys, if the app uses `context.secure_rng`. Returns the entry's index,
+        or 0. `for_uuids`: the term has begun without a record, and so without its entropy."""
+        # The active cluster version is unknown until the log is applied. All accept the entry.
+        may_draw_uuids = for_uuids and Rules(self.upgrades.offered.rules).uuids_secret
+        if not (self.build.needs_entropy or may_draw_uuids):
             return 0
         return self.proposer.follow_up(EntryKind.TIME, self.random_bytes(KEY_BYTES), now_ns)
 

@@ -64,7 +64,8 @@ class Term:
             self.feed.proposed(len(body))
         if record is not None and parts:
             last = builds.follow_up(EntryKind.TERM_START, record, now_ns)
-        last = builds.add_entropy(now_ns) or last
+        lacks_record = record is None and not self.upgrades.awaits_screening
+        last = builds.add_entropy(now_ns, for_uuids=lacks_record) or last
         for position in self.skips:
             last = self.proposer.propose(EntryKind.SKIP, slots.pack_skip_body(*position), now_ns)
         self.serve_from = last
@@ -89,13 +90,14 @@ class Term:
         upgrades, builds = self.upgrades, self.build_entries
         upgrades.awaits_screening = False
         record = upgrades.at_term_start(is_alone=self.lifecycle.is_alone)
-        if record is None:
-            return
-        if refusal := upgrades.noting_failure():
+        index, lacks_record = upgrades.proposed, True
+        if record is not None and (refusal := upgrades.noting_failure()):
             index = self.proposer.follow_up(EntryKind.UPGRADE, refusal, now_ns)
-        else:
+        elif record is not None:
             index = builds.follow_up(EntryKind.TERM_START, record, now_ns)
-        upgrades.proposed = self.serve_from = builds.add_entropy(now_ns) or index
+            lacks_record = False
+        index = builds.add_entropy(now_ns, for_uuids=lacks_record) or index
+        upgrades.proposed = self.serve_from = index
 
     def keep_time(self, now_ns: int) -> None:
         """Compare the clocks, and keep a leader's log time in step with the wall clock."""

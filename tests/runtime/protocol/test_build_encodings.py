@@ -5,7 +5,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
+from leftfold.actors.protocol.build_record import BuildRecord, dropping_values, entropy_bytes_under
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.runtime.protocol.build_offer import BuildOffer
@@ -26,10 +26,12 @@ NAMES = st.lists(
 
 @given(NAMES, st.integers(0, 16_383), st.binary(max_size=300), st.sampled_from([b"", b"12345678"]))
 def test_a_record_round_trips(names: list[str], rules: int, sources: bytes, id: bytes) -> None:
-    record = BuildRecord("\n".join(names), rules, sources, history_id=id)
+    entropy = b"e" * entropy_bytes_under(rules) if id else b""
+    record = BuildRecord("\n".join(names), rules, sources, history_id=id, entropy=entropy)
     encoded = record.encode()
 
     assert BuildRecord.read(encoded) == BuildRecord.read(dropping_values(encoded)) == record
+    assert BuildRecord.read(dropping_values(encoded)).entropy == entropy
     assert Build.read(encoded).names == tuple(names), "the names can be read on their own"
     assert record.name == (names[0] if names else "")
 

@@ -108,6 +108,7 @@ def test_every_kind_of_record_is_in_these_tests() -> None:
     state.forgetting.period_ns = 10**15
     state.build_parts = b"the first part of the next build"
     state.random_key = bytes(range(32))
+    state.uuid_key = bytes(range(32, 64))
     state.receipts.by_key[b"key"] = Receipt(b"key", b"", "ann", 10**18, 0, 0, 0, b"")
     state.wills.add(b"owner", "ann", EncodedCommand("str", b"a", 1, 0, b"\x80"), 10**18)
     call = StoredCall(timer.actor_type, timer.message_id, 0, timer.body)
