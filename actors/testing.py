@@ -66,9 +66,9 @@ from .protocol.slot_layout import (
     CALLER_BYTES_MAX,
     CALLER_FOLLOWS,
     EVENT,
-    FRAME_BYTES_MAX,
     HEADER,
     REPLY,
+    SMALL_FRAME_BYTES_MAX,
     EntryKind,
     SlotType,
     Status,
@@ -290,7 +290,7 @@ class Folded:
         __tracebackhide__ = True
         length, type_, _ = HEADER.unpack_from(slot)
         length += 0 if type_ == SlotType.QUERY else len(caller.encode())
-        allowed = max(FRAME_BYTES_MAX, self.machine.limits.message_bytes_max)
+        allowed = max(SMALL_FRAME_BYTES_MAX, self.machine.limits.message_bytes_max)
         if length > allowed:
             problem = f"the request has {length} bytes, and {allowed} are allowed"
             raise self._error(Status.BAD_REQUEST, f"{problem}: {REQUEST_REMEDY}", 0, 0)

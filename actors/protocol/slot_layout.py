@@ -42,6 +42,7 @@ class SlotType(IntEnum):
     SECRET = 28
     PROGRESS = 29
     QUEUED = 30
+    FRAME_LIMIT = 31
     # Between the processes of a replica. runtime/protocol/slots.h defines these and the later ones;
     # they are here only because `leftfold.actors.testing` has released them. Add none.
     ENTRY = 32
@@ -147,7 +148,10 @@ AUDIENCE_SHIFT: Final = 16
 CALLER_FOLLOWS: Final = 1 << 31
 
 # What a replica takes, for `Folded`. A test compares them with the runtime's.
-FRAME_BYTES_MAX: Final = 64 << 10
+FRAME_BYTES_MAX: Final = 272 << 10
+"""The largest message, with room for its key, its caller and any request that encloses it."""
+SMALL_FRAME_BYTES_MAX: Final = 64 << 10
+"""The limit before cluster version 13. The batches that leftfold itself makes still keep to it."""
 CALLER_BYTES_MAX: Final = 256
 
 # PADDINGS[length & 7] pads a slot of that length to a multiple of 8 bytes.

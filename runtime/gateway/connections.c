@@ -29,6 +29,7 @@ static const char *const REASONS[] = {
     [WIRE_OUT_OF_MEMORY] = "this replica is out of memory",
     [WIRE_BAD_TOKEN] = "this replica requires a valid token",
     [WIRE_NO_ANSWER] = "the replica did not answer in time; the outcome is unknown",
+    [WIRE_TOO_MANY_LARGE_FRAMES] = "too many large requests are arriving at this replica: send this one again",
     [WIRE_FORBIDDEN] = "the token's role does not permit this subscription: it needs the role gateway",
 };
 
@@ -256,7 +257,8 @@ void connection_send(struct gateway *gateway, struct connection *connection, con
         connection_flush(gateway, connection);
         waiting = connection->output_end - connection->output_start;
     }
-    if (waiting + length > gateway->limits.output_bytes_max) {
+    if (waiting + length > gateway->limits.output_bytes_max &&
+        waiting + length > connection_output_limit(gateway, connection)) {
         connection_fail(gateway, connection, WIRE_SLOW_READER);
         return;
     }
@@ -274,6 +276,7 @@ void connection_consume_output(struct gateway *gateway, struct connection *conne
     gateway->report.output_bytes -= bytes;
     if (connection->output_start == connection->output_end) {
         connection->output_start = connection->output_end = 0;
+        connection->has_large_output = 0;
         if (connection->output_capacity > 64 * 1024) {
             free(connection->output);
             connection->output = NULL;
@@ -299,6 +302,7 @@ static void end(struct gateway *gateway, struct connection *connection, uint8_t 
     connection->leftover = NULL;
     connection->leftover_bytes = 0;
     connection_drop_ahead(gateway, connection);
+    connection_end_reservation(gateway, connection);
     connection_make_dirty(gateway, connection);
 }
 
@@ -377,9 +381,11 @@ static void expire_client(struct gateway *gateway, struct connection *connection
         connection_fail(gateway, connection, WIRE_NO_ANSWER);
     else if (wait == NOT_WAITING && connection_waits_for_reader(connection))
         check_slow_reader(gateway, connection, is_overdue);
-    else if (wait == WAITING || connection->in_ready || (!greeting && !limit_ns))
+    else if (wait == WAITING || connection->in_ready)
         return; /* The replica has not answered, or the gateway has not read. */
-    else if (has_elapsed(gateway->now_ns, since_ns, limit_ns) &&
+    else if (connection_has_late_frame(gateway, connection))
+        connection_fail(gateway, connection, WIRE_TOO_MANY_LARGE_FRAMES);
+    else if ((greeting || limit_ns) && has_elapsed(gateway->now_ns, since_ns, limit_ns) &&
              !connection_has_unread(gateway, connection))
         connection_fail(gateway, connection, greeting ? WIRE_NO_HELLO : WIRE_IDLE);
 }
@@ -425,7 +431,8 @@ int connection_may_read(struct connection *connection)
 
 uint64_t connection_input_room(const struct gateway *gateway, const struct connection *connection)
 {
-    uint64_t room = gateway->scratch_bytes - connection->leftover_bytes;
+    uint64_t frame_bytes = connection->reserved_bytes ? connection->reserved_bytes : gateway_small_frame_bytes(gateway);
+    uint64_t room = frame_bytes + RECEIVE_BYTES_MAX - connection->leftover_bytes;
     return room < RECEIVE_BYTES_MAX ? room : RECEIVE_BYTES_MAX;
 }
 

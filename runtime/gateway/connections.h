@@ -199,6 +199,7 @@ void gateway_flush(struct gateway *gateway);
 #ifndef CFFI_CDEF
 enum {
     RECEIVE_BYTES_MAX = 128 * 1024,
+    SMALL_FRAME_BYTES_MAX = 64 * 1024,
     SPARE_CONNECTIONS = 64,       /* for clients beyond connections_max, which get an error */
     PROTOCOLS_MAX = 8,
     SESSIONS_TO_CLOSE_MAX = 4096  /* the replica expires any others */
@@ -224,7 +225,12 @@ struct connection {
     uint8_t reads_roster;                /* it gets each new ROSTER */
     uint8_t reads_progress;              /* it gets PROGRESS while it has subscriptions */
     uint8_t reads_queued;                /* it gets QUEUED */
+    uint8_t reads_frame_limit;           /* it gets FRAME_LIMIT */
+    uint8_t has_large_output;            /* a large frame was queued since `output` was last empty */
     uint8_t has_challenged;              /* its first HELLO held a challenge */
+    uint32_t known_frame_limit;          /* the highest that it was told */
+    uint32_t reserved_bytes;             /* the length of the large frame in its leftover, or 0 */
+    uint64_t reserved_ns;                /* when that frame began to arrive */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
     uint64_t queued_ns;                  /* when it was last known to wait in a queue that advances */
@@ -267,6 +273,7 @@ struct gateway {
     uint8_t *scratch;         /* the leftover of a connection, and the bytes read after it */
     uint64_t scratch_bytes;   /* its capacity */
     uint64_t read_ahead_bytes;  /* of all connections */
+    uint64_t reserved_bytes;    /* likewise */
     uint64_t event_serial;
     struct event_position progress;  /* all events up to here have been delivered */
     uint64_t progress_ns;     /* when the subscribers were last told */
@@ -288,6 +295,13 @@ struct gateway {
 struct destination { uint8_t *at; uint64_t room, bytes; };
 
 /* For the protocols */
+
+/* The longest frame that needs no reservation (large_frames.c). */
+static inline uint32_t gateway_small_frame_bytes(const struct gateway *gateway)
+{
+    uint32_t limit = gateway->limits.frame_bytes_max;
+    return limit < SMALL_FRAME_BYTES_MAX ? limit : SMALL_FRAME_BYTES_MAX;
+}
 
 /* Add a protocol, which gateway_free frees. Returns its number, or -1: there are too many. */
 int gateway_add_protocol(struct gateway *gateway, const struct client_protocol *protocol);
@@ -351,6 +365,21 @@ void connection_read_ahead(struct gateway *gateway, struct connection *connectio
 uint64_t connection_take_ahead(struct gateway *gateway, struct connection *connection, uint8_t *to,
                                uint64_t room);
 void connection_drop_ahead(struct gateway *gateway, struct connection *connection);
+
+/* large_frames.c */
+
+/* The limit that clients are told. */
+uint32_t gateway_frame_limit(const struct gateway *gateway);
+void gateway_announce_frame_limit(struct gateway *gateway, uint32_t limit);
+/* Send FRAME_LIMIT, if the client reads it and knows only a lower one. */
+void connection_send_frame_limit(struct gateway *gateway, struct connection *connection);
+/* Reserve room for the frame that begins the leftover, if it is large. Returns a wire_error. */
+int connection_reserve_frame(struct gateway *gateway, struct connection *connection, uint32_t length);
+void connection_end_reservation(struct gateway *gateway, struct connection *connection);
+/* Whether its large frame must give up its room to others. */
+int connection_has_late_frame(const struct gateway *gateway, const struct connection *connection);
+/* How many bytes may be queued for it now. */
+uint64_t connection_output_limit(const struct gateway *gateway, const struct connection *connection);
 
 /* answer_parts.c */
 

@@ -235,6 +235,11 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
             publish_roster(gateway, slot);
             note_leader(gateway, wire_u64(gateway->roster + WIRE_ROSTER_LEADER_AT));
             break;
+        case WIRE_FRAME_LIMIT:
+            if (wire_length(slot) != WIRE_FRAME_LIMIT_BYTES)
+                return -1;
+            gateway_announce_frame_limit(gateway, wire_u32(slot + WIRE_HEADER_BYTES));
+            break;
         case WIRE_DRAIN:
             gateway->report.drained = 1;
             break;

@@ -58,6 +58,7 @@ static int greet(struct gateway *gateway, struct connection *connection, const u
     if (gateway->limits.tokens_count && !connection->token)
         return take_challenge(gateway, connection, frame);
     connection->state = CONNECTION_OPEN;
+    connection->known_frame_limit = gateway_frame_limit(gateway);
     connection_send(gateway, connection, gateway->limits.welcome, WIRE_WELCOME_BYTES);
     return WIRE_FINE;
 }
@@ -77,6 +78,8 @@ static void pong(struct gateway *gateway, struct connection *connection, const u
     connection->reads_parts |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PARTS) != 0;
     connection->reads_progress |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PROGRESS) != 0;
     connection->reads_queued |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_QUEUED) != 0;
+    connection->reads_frame_limit |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_FRAME_LIMIT) != 0;
+    connection_send_frame_limit(gateway, connection);
     if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_SECRET)
         send_secret(gateway, connection);
     if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_ROSTER) {
@@ -185,10 +188,13 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
     }
     gateway->report.sessions = gateway->routes.count;
     gateway->report.subscriptions = gateway->subscriptions.count;
+    connection->stalled = error < 0;
+    if (at)
+        connection_end_reservation(gateway, connection);
+    if (error <= 0 && bytes - at >= WIRE_HEADER_BYTES)
+        error = connection_reserve_frame(gateway, connection, wire_length(start + at));
     if (error > 0)
         connection_fail(gateway, connection, error);
-    else
-        connection->stalled = error < 0;
     return at;
 }
 
@@ -199,6 +205,7 @@ static void deliver(struct gateway *gateway, struct connection *connection, cons
     if (wire_type(slot) == WIRE_REFUSED && (tag & 0xff) == REFUSED_DEPOSED) {
         tag = (uint16_t)((tag & 0xff00) | REFUSED_NOT_LEADER);
     } else if (length == wire_length(slot)) {
+        connection->has_large_output |= length > SMALL_FRAME_BYTES_MAX;
         connection_send(gateway, connection, slot, length);
         return;
     }

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, NoReturn, Protocol
 from attrs import Factory, define, evolve, field, frozen
 
 from ...actors.limit_warnings import NEAR_LIMIT
+from ...actors.protocol.slot_layout import SMALL_FRAME_BYTES_MAX
 from ...shm import Consumer, Counters, Histogram, Producer, Waiter
 from .._native import ffi, lib
 from ..metrics.definitions import GATEWAY_COUNTERS
@@ -461,7 +462,7 @@ def _native_limits(limits: GatewayLimits, identity: Identity) -> "CData":
         lib.WIRE_WELCOME,
         lib.WIRE_VERSION,
         identity.cluster_id,
-        limits.frame_bytes_max,
+        min(limits.frame_bytes_max, SMALL_FRAME_BYTES_MAX),  # Until consensus raises it.
         identity.window,
         identity.replica_id,
     )

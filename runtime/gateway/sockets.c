@@ -182,6 +182,11 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
         connection->stalled = 1;
         return 0;
     }
+    /* Stop at the end of a large frame, so that the next one reserves no room before its turn. */
+    if (connection->reserved_bytes > connection->leftover_bytes) {
+        uint64_t missing = connection->reserved_bytes - connection->leftover_bytes;
+        room = missing < room ? missing : room;
+    }
     uint8_t *to = gateway->scratch + connection->leftover_bytes;
     if (connection->first_input)
         return connection_take_ahead(gateway, connection, to, room);
@@ -264,7 +269,8 @@ int64_t gateway_receive(struct gateway *gateway, uint8_t *destination, uint64_t 
             connection->stalled = 0;
             if (connection_waits_for_reader(connection))
                 connection_read_ahead(gateway, connection);
-        } else if (connection->stalled) { /* it is the first to continue when there is room */
+        } else if (connection->stalled || (connection->reserved_bytes && connection->readable)) {
+            /* It is the first to continue: when there is room, or to finish its large frame. */
             connection->in_ready = 1;
             queue_push_front(&gateway->ready, number);
         } else if (connection->readable && connection->state != CONNECTION_DONE) {

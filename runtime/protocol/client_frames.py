@@ -50,6 +50,8 @@ DETACH = 1
 """The tag of an UNSUBSCRIBE that frees its session's route."""
 READS_QUEUED = 0x400
 """The client wants Queued while its requests wait for admission."""
+READS_FRAME_LIMIT = 0x200
+"""The client wants FrameLimit when the limit in its Welcome has risen."""
 ANY_CLUSTER = bytes(16)
 LAST_REQUEST_MAX = 1 << 62
 """No session gets this far, and a client's signed 64-bit numbers can still count on from it."""
@@ -74,6 +76,7 @@ ROSTER = Struct("<IHHQQQ")
 SECRET = Struct("<IHH8s32s")
 PROGRESS = Struct("<IHHQII")
 QUEUED = Struct("<IHH16sIIII")
+FRAME_LIMIT = Struct("<IHHI4x")
 RECALL = Struct("<IHH16sQQ")
 
 Position: TypeAlias = tuple[int, int, int]
@@ -124,6 +127,17 @@ class Welcome:
     frame_bytes_max: int
     window: int
     replica_id: int
+
+
+@define
+class FrameLimit:
+    """A new cluster version has changed the limit in Welcome. Older replicas send none."""
+
+    frame_bytes_max: int
+
+    def encode(self) -> bytes:
+        """The frame, which is also the slot in which consensus tells the gateway."""
+        return FRAME_LIMIT.pack(FRAME_LIMIT.size, SlotType.FRAME_LIMIT, 0, self.frame_bytes_max)
 
 
 @define
@@ -304,6 +318,7 @@ class Roster:
 
 Frame: TypeAlias = (
     Welcome
+    | FrameLimit
     | Reply
     | Answer
     | EventFrame
@@ -383,6 +398,8 @@ def decode(frame: bytes) -> Frame:
             return _event(frame)
         case SlotType.WELCOME:
             return Welcome(tag, *WELCOME.unpack_from(frame)[3:])
+        case SlotType.FRAME_LIMIT:
+            return FrameLimit(FRAME_LIMIT.unpack_from(frame)[3])
         case SlotType.SUBSCRIBED:
             _, _, _, session, request, index, size, count = SUBSCRIBED.unpack_from(frame)
             return Subscribed(session, request, index, size, count, bool(tag & 1))
@@ -415,6 +432,7 @@ def decode(frame: bytes) -> Frame:
 
 FIXED_BYTES: dict[int, int] = {
     SlotType.WELCOME: WELCOME.size,
+    SlotType.FRAME_LIMIT: FRAME_LIMIT.size,
     SlotType.REPLY: REPLY.size,
     SlotType.ANSWER: REPLY.size,
     SlotType.EVENT: EVENT.size,
@@ -464,7 +482,7 @@ def greeting(
 ) -> bytes:
     """HELLO, and then the features that this client supports. They are in the tag of a PING, which
     older gateways ignore."""
-    features = READS_DETAILS | READS_PARTS | READS_ROSTER | READS_PROGRESS
+    features = READS_DETAILS | READS_PARTS | READS_ROSTER | READS_PROGRESS | READS_FRAME_LIMIT
     if reads_secret:
         features |= READS_SECRET
     if reads_queued:

@@ -37,6 +37,7 @@ enum wire_type {
     WIRE_SECRET = 28,
     WIRE_PROGRESS = 29,
     WIRE_QUEUED = 30,
+    WIRE_FRAME_LIMIT = 31,
     /* between the processes of a replica */
     WIRE_ENTRY = 32,
     WIRE_HARD_STATE = 33,
@@ -135,6 +136,7 @@ enum raft_message_tag {
 enum {
     WIRE_HEADER_BYTES = 8,
     WIRE_COMMAND_BYTES = 40,   /* also QUERY and CONTROL; the full size of OPEN and CLOSE */
+    WIRE_FRAME_LIMIT_BYTES = 16,
     WIRE_REPLY_BYTES = 48,     /* also ANSWER */
     WIRE_EVENT_BYTES = 40,
     WIRE_SUBSCRIBE_BYTES = 56,
@@ -185,6 +187,7 @@ enum {
     WIRE_READS_SECRET = 0x1000,  /* likewise: it wants the SECRET for its token */
     WIRE_READS_PROGRESS = 0x800, /* likewise: it wants PROGRESS for its subscriptions */
     WIRE_READS_QUEUED = 0x400,   /* likewise: it wants QUEUED while its requests wait for admission */
+    WIRE_READS_FRAME_LIMIT = 0x200, /* likewise: it wants FRAME_LIMIT when the limit in WELCOME has risen */
     WIRE_RECALL_LAST_AT = 32,
     WIRE_ROSTER_LEADER_AT = 16,
     WIRE_ROSTER_BYTES_MAX = 2048,

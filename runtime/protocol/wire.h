@@ -37,7 +37,8 @@ enum wire_error {
     WIRE_OUT_OF_MEMORY = 14,
     WIRE_BAD_TOKEN = 15,
     WIRE_NO_ANSWER = 16,       /* to RESP clients only */
-    WIRE_FORBIDDEN = 17
+    WIRE_FORBIDDEN = 17,
+    WIRE_TOO_MANY_LARGE_FRAMES = 18
 };
 
 enum {

@@ -13,6 +13,7 @@ from typing import Any
 import attrs
 from attrs import field, frozen
 
+from ...actors.protocol.slot_layout import FRAME_BYTES_MAX
 from ..errors import OperatorError
 from ..protocol.client_frames import KEY_BYTES_MAX, TOKEN_BYTES_MAX
 from .host_address import host_and_port
@@ -41,6 +42,9 @@ time of a restart."""
 MESSAGE_BYTES = 128
 """An upper limit for the size of a Raft message without its entries."""
 
+ENTRY_OVERHEAD_BYTES = 64
+"""What an entry adds to its body, as in runtime/protocol/slots.h."""
+
 IN_FLIGHT_ENTRIES_MAX = 32_768
 """The maximum number of entries that a leader may have proposed and not yet passed to logic."""
 
@@ -53,8 +57,9 @@ class TransportLimits:
     """The sizes of the rings, and the limits of frames, entries and connections. Sizes are
     bytes."""
 
-    frame_bytes_max: int = 64 * KIB
-    entry_bytes_max: int = 256 * KIB
+    frame_bytes_max: int = FRAME_BYTES_MAX
+    entry_bytes_max: int = FRAME_BYTES_MAX + 4 * KIB
+    """It also bounds a batch of entries. A peer closes its link at a message above 512 KiB."""
     ingress_bytes: int = 4 * MIB
     egress_bytes: int = 8 * MIB
     receive_bytes: int = 4 * MIB
@@ -72,10 +77,10 @@ class TransportLimits:
     sessions_routed_max: int = 262_144
     connection_output_bytes_max: int = 4 * MIB
     segment_bytes: int = 64 * MIB
-    queries_waiting_bytes_max: int = 1 * MIB
+    queries_waiting_bytes_max: int = 1 * MIB + FRAME_BYTES_MAX
 
     def __attrs_post_init__(self) -> None:
-        entry = self.entry_bytes_max + 64
+        entry = self.entry_bytes_max + ENTRY_OVERHEAD_BYTES
         for ring, slot_bytes in (
             ("ingress", self.frame_bytes_max),
             ("egress", self.frame_bytes_max),
@@ -92,7 +97,10 @@ class TransportLimits:
             assert slot_bytes * SLOT_SHARE <= capacity, (
                 f"{ring}_bytes must be at least {SLOT_SHARE} x its largest slot ({slot_bytes})"
             )
-        assert self.frame_bytes_max <= self.entry_bytes_max, "an entry must hold any frame"
+        # Consensus takes no request unless it has this much room for both commands and queries.
+        request_bytes = self.frame_bytes_max + ENTRY_OVERHEAD_BYTES
+        assert request_bytes <= self.entry_bytes_max, "an entry must hold any frame"
+        assert request_bytes <= self.queries_waiting_bytes_max, "any query must be able to wait"
         assert self.receive_bytes == self.bulk_receive_bytes, (
             "a link's messages must fit either ring"
         )

@@ -19,7 +19,7 @@ from zlib import crc32
 
 from attrs import define
 
-from ...actors.protocol.slot_layout import COMMAND, SlotType, Status, reply_slot
+from ...actors.protocol.slot_layout import COMMAND, FRAME_BYTES_MAX, SlotType, Status, reply_slot
 
 WORDS = 10
 (
@@ -38,7 +38,7 @@ WORDS = 10
 whether the app both emits events and has commands that free memory. BUILD_ENTRY is the index of the
 last entry that may change the build. GATEWAY_TURNS is the gateway's heartbeat, which is not among the
 metrics because those stand still on a full disk."""
-QUERY_BYTES_MAX = 64 * 1024
+QUERY_BYTES_MAX = FRAME_BYTES_MAX
 COSTS_AT = WORDS * 8 + QUERY_BYTES_MAX
 COSTS_BYTES_MAX = 64 * 1024
 SIZE_BYTES = COSTS_AT + COSTS_BYTES_MAX

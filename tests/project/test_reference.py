@@ -5,6 +5,7 @@ import re
 from paths import ROOT
 
 from leftfold.actors import limits
+from leftfold.actors.protocol.slot_layout import SMALL_FRAME_BYTES_MAX
 from leftfold.raft.membership import MEMBERS_MAX
 from leftfold.runtime.replica.config import TransportLimits
 from leftfold.tools.api_reference import stub
@@ -24,7 +25,7 @@ def constant_in_c(header, name):
 def test_the_page_of_limits_has_the_values_of_the_source():
     replicated = limits.Limits()
     expected = {
-        "A client's request": f"{TransportLimits().frame_bytes_max >> 10} KiB",
+        "A client's request": f"{SMALL_FRAME_BYTES_MAX >> 10} KiB",
         "A reply, an event": f"{replicated.message_bytes_max >> 10} KiB",
         "The answer": f"{limits.ANSWER_BYTES_MAX >> 20} MiB",
         "A key": f"{replicated.key_bytes_max:,} bytes",

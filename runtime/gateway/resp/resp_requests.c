@@ -383,7 +383,7 @@ static enum taken add_app(struct gateway *gateway, struct resp_client *client,
                           ? "ERR the key is too long"
                           : resp_pack_arguments(&packed, command, request);
     uint64_t slot_bytes = wire_padded(WIRE_COMMAND_BYTES + (uint64_t)packed.length);
-    if (!reason && slot_bytes + WIRE_COMMAND_BYTES > gateway->limits.frame_bytes_max)
+    if (!reason && slot_bytes + WIRE_COMMAND_BYTES > gateway_small_frame_bytes(gateway))
         reason = "ERR the request is too large";
     if (reason || batch->bytes + slot_bytes > batch->room) {
         text_free(&packed);

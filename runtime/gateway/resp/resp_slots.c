@@ -20,7 +20,7 @@ static void head(uint8_t *at, uint32_t length, uint16_t type, uint16_t tag, cons
 uint32_t resp_payload_room(const struct gateway *gateway, const struct resp_server *server)
 {
     /* An OPEN may precede the slot. */
-    return gateway->limits.frame_bytes_max - 2 * WIRE_COMMAND_BYTES - server->limits.key_bytes -
+    return gateway_small_frame_bytes(gateway) - 2 * WIRE_COMMAND_BYTES - server->limits.key_bytes -
            BODY_HEAD_BYTES;
 }
 

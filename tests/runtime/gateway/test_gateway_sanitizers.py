@@ -24,6 +24,7 @@ SOURCES = c_sources(
     "session_routes",
     "event_subscribers",
     "answer_parts",
+    "large_frames",
     "request_times",
     "read_ahead",
 )

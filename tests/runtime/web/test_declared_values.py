@@ -256,7 +256,7 @@ def test_folded_has_the_limits_of_a_replica(release, tmp_path):
     module = release(source)
     fold = Folded(module.app)
     account = fold.at(module.Account, "a", caller="ann")
-    room = limits.frame_bytes_max - slot_layout.COMMAND.size - len("a" + "ann") - 10
+    room = slot_layout.SMALL_FRAME_BYTES_MAX - slot_layout.COMMAND.size - len("a" + "ann") - 10
     for method in account.take, account.read:
         with pytest.warns(AppWarning, match="W501"):
             method("x" * room)

@@ -352,7 +352,11 @@ def test_a_replica_stops_when_its_directory_is_gone(
 # Full disks
 
 LARGER = attrs.evolve(
-    TransportLimits(), entry_bytes_max=128 * KIB, persist_bytes=2 * MIB, segment_bytes=4 * MIB
+    TransportLimits(),
+    frame_bytes_max=64 * KIB,
+    entry_bytes_max=128 * KIB,
+    persist_bytes=2 * MIB,
+    segment_bytes=4 * MIB,
 )
 
 

@@ -45,7 +45,11 @@ pytestmark = [
 
 APP = "hoarding:app"
 LIMITS = attrs.evolve(
-    TransportLimits(), entry_bytes_max=128 * KIB, persist_bytes=2 * MIB, segment_bytes=4 * MIB
+    TransportLimits(),
+    frame_bytes_max=64 * KIB,
+    entry_bytes_max=128 * KIB,
+    persist_bytes=2 * MIB,
+    segment_bytes=4 * MIB,
 )
 TEXT_BYTES = 40_000
 DISK_BYTES = 160 * MIB

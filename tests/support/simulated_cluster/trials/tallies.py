@@ -39,7 +39,7 @@ class Tallies(Trial):
         if self.may_expire:
             self.settings["replicated"] = {"session_timeout_ns": 2 * SECOND}
         self.clients = rng.choice((1, 2, 3))
-        self.padding_bytes = rng.choice((0, limits.frame_bytes_max * 3 // 4))
+        self.padding_bytes = rng.choice((0, min(limits.frame_bytes_max, 64 * KIB) * 3 // 4))
         commands = 2 * self.clients * BURST_MAX
         self.backlog = Backlog(commands, commands * (self.padding_bytes + 100))
 
