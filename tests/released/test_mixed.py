@@ -116,7 +116,9 @@ class Work:
 class CliReplica(RunningReplica):
     """A replica started by `leftfold run`, from a release or from the current code."""
 
-    def __init__(self, release: Path | None, directory: Path, *options: str) -> None:
+    def __init__(
+        self, release: Path | None, directory: Path, *options: str, app: str = "clumsy:app"
+    ) -> None:
         self.directory = directory
         self.log = directory.with_suffix(".log")
         with self.log.open("ab") as log:
@@ -126,7 +128,7 @@ class CliReplica(RunningReplica):
                     "-m",
                     "leftfold.tools",
                     "run",
-                    "clumsy:app",
+                    app,
                     "--dir",
                     str(directory),
                     *options,
@@ -154,6 +156,7 @@ class Mixed(Cluster):
             self.path(id),
             *("--host", host, "--port", str(port), "--peer-address", self.peers[id]),
             *("--cluster", self.cluster_id.hex(), "--replica", str(id), *members),
+            app=self.app,
         )
         return self.replicas[id]
 
