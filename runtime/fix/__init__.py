@@ -16,5 +16,11 @@ message_log.py   the files of all messages
 connection.py    one socket: its flow control, and its commands to the cluster
 process.py       the listener, the client, events and wills
 
-The sessions themselves are actors (actors/fix/).
+The sessions themselves are actors (actors/fix/), which hold both sequence numbers and the messages
+that may be resent. Each incoming message is one command, which acts only if its number is the next.
+If that command fails, the acceptor sends a second one, which rejects the message. Outgoing messages
+are private events.
+
+For each connection, the acceptor registers a *will*: a command that ends the connection if the
+acceptor stops reporting. A second Logon ends it sooner, if its acceptor no longer answers.
 """

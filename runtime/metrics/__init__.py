@@ -9,6 +9,12 @@ member_rows.py  each member's round trip and sync time
 entry_times.py  when each of the last entries was sequenced, durable and applied
 hop_times.[ch], .py  when each of them passed each ring
 
+Every latency includes the requests that wait. The gateway times requests from arrival to answer
+(runtime/gateway/request_times.c), and a ring stamps its runs (shm/ring.h). As a backlog grows, both
+let one measurement stand for several. The logic process always charges its time to exactly one method
+or activity, so the times add up (actors/machine/recording/stopwatch.h). The supervisor logs the slow
+ones (runtime/supervisor/slow_log.py). None of this is replicated.
+
 The processes map the file and write to it. Tools can read it at any time, even after the replica
 has died: `leftfold stat`, `top`, `profile`, `trace` and `metrics`.
 

@@ -10,5 +10,10 @@ rotated_files.py the last event in the files that logrotate has left
 stream.py        what a sink and a source have to do, and which one an address names
 jetstream.py (with jetstream_reader.py), redis_stream.py, postgresql.py, json_lines.py   one for each kind of stream
 
-Both are stateless. The sink records an export's progress, and the cluster an import's.
+Both are stateless. The sink records an export's progress, and the cluster an import's. Their requests
+and the exporter's long polls work like a worker's (runtime/worker/). A post is stored as an event.
+
+A restore does not take other shards back in time, so a shard remembers which of its posts have been
+returned (actors/machine_state/returned_posts.py). tools/backups/forgotten.py lists what is left for
+the operator to reconcile.
 """

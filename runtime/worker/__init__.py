@@ -14,4 +14,11 @@ watchdog.py         ends the process if its event loop is blocked, or if it cann
 trials.py          when an effect that may kill workers runs alone
 webhook.py          the function of the effect that comes with leftfold
 webhook_secrets.py  the keys that sign a webhook, by its receiver
+
+A worker is stateless: a pending effect is stored as a timer of its actor. The worker's requests have
+message id 0, and the machine handles them itself (actors/machine/requests/system.py), so leases and
+results are in the log.
+
+An idle worker sends a long poll (runtime/logic/long_polls.py), and repeats it when the roster names
+another leader. The answer is only a hint, since a lease goes through the log.
 """
