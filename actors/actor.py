@@ -237,7 +237,7 @@ def returned(posted: object, /) -> Callable[[F], F]:
             def refund(self, command: Any, returned: Returned) -> None:
                 self.cents += command.cents
 
-    Within the class of that method, and below it, write `@returned(deposit)`.
+    If the command is defined earlier in the same class, write `@returned(deposit)`.
     """
 
     def decorate(method: Any) -> Any:

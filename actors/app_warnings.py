@@ -62,7 +62,7 @@ class AppWarning(UserWarning):
 
 class ReleaseWarning(UserWarning):
     """In `Folded`, a release has dropped values without declaring that, or may not do what its author
-    meant. It is no `AppWarning`, so a test fails for it only if you ask for that:
+    meant. It is not an `AppWarning`, so it needs its own filter to fail a test:
 
     ```python
     import warnings

@@ -81,8 +81,8 @@ def migration(
 
     `after`: the names of the migrations that run first, if a cluster gets them in the same release.
 
-    `was`: its former name, after a rename. `again`: it is meant to run although a migration with
-    the same code has run before. Without one of these, such a build is refused.
+    `was`: its former name, after a rename. `again`: run it even though the same code has run under
+    another name. Such a duplicate needs `was` or `again`.
 
     With `App(strict_releases=True)`, two more options each overrule a refusal. `overtakes`: the
     migrations whose unfinished backfills it need not wait for. `after_rollback`: whether to "run" it
@@ -177,15 +177,15 @@ def former(actor: object) -> Any:
             for user in User.all():
                 user.cities = [former(user).city]
 
-    Each value is a copy, made of the new build's classes of the same names. An object whose class
-    is gone, or has lost fields, is a `SimpleNamespace`, and a member of an enum that is gone is its
-    value. Asking for a value that an upcaster has changed refuses the build, since it would be the
-    unconverted one.
+    Each value is a copy, made of the new build's classes of the same names. An object becomes a
+    `SimpleNamespace` if its class is gone or has lost fields. A member of a removed enum becomes
+    its plain value. If an upcaster has changed a field, read it from the actor, or the build is
+    refused.
 
     In a strict app, the members of an enum and the fields of a NamedTuple are found by name.
 
-    There is no copy of a field that the upgrade leaves as it is. Asking for one refuses a strict
-    build, and gives any other the value that the actor holds now.
+    Read unchanged fields from the actor too. If you ask `former` for one, a strict build is
+    refused, and other builds get the current value.
     """
     return _previous("former").fields_of(actor)
 

@@ -26,8 +26,7 @@ class Guest:
         def who(token: str) -> str | Guest | None:
             return user_of(token) if token else Guest()
 
-    Handlers see no `context.caller`. Each guest's page has limits of its own, and so has each
-    address that sends HTTP requests.
+    Handlers see no `context.caller`. Limits apply per page, or over HTTP per IP address.
     """
 
     group: str = ""

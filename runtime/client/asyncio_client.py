@@ -182,8 +182,8 @@ class Client(ClusterClient):
         caller: str | None = None,
     ) -> Any:
         """Execute the command exactly once on the actor with this key, and return its reply:
-        `cents = await client.ask("alice", Account.deposit(100))`. With `caller`, it is sent for
-        that user; so are the other calls."""
+        `cents = await client.ask("alice", Account.deposit(100))`. Like the other calls, it takes a
+        `caller` to act for that user."""
         request = self._submit(key, command, False, deadline_s, caller)
         del key, command  # Freeing them is cheaper now, while they are in the CPU cache.
         try:  # As `_wait`, without the cost of a second coroutine.

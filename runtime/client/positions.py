@@ -15,8 +15,8 @@ class ClusterPosition(tuple[int, int, int]):
         saved = next(client.events(actor=Account)).position.text
         later_events = client.events(actor=Account, after=ClusterPosition.parse(saved))
 
-    Save its `text` rather than its numbers: a restored cluster uses the positions after its backup
-    again, and only this form lets a subscription raise `EventsLost` for those.
+    Save its `text` rather than its numbers: a restored cluster reuses positions, and only the text
+    lets a subscription detect that.
     """
 
     __slots__ = ()

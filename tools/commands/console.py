@@ -53,8 +53,8 @@ def console(
         Browse the state that is kept from before this release: its build, its entry, or `last`.
         `leftfold kept` lists them.
     since
-        Leave out the history that is not needed to reach this entry or time, such as
-        '2026-12-23 14:00', which makes indexing faster. Default: all that is kept.
+        Skip the history before this entry or time, such as '2026-12-23 14:00', which makes indexing
+        faster. Default: all that is kept.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at
         each entry.

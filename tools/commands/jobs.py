@@ -76,7 +76,7 @@ def jobs(
         Visit the actors that this cancelled job has left. Its final method is then called again,
         unless that has already run without reading `context.job`.
     retry
-        Visit again the actors of this ended job whose command failed or was rejected, and then call
+        Repeat the failed and rejected visits of this ended job, and then call
         its final method again.
     discard
         Forget this ended job, and with it the actors that it has missed.

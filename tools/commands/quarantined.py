@@ -50,7 +50,7 @@ def quarantined(
     delete
         Delete them with their timers and effects. Their keys can then be used again.
     force
-        With --release: also those of which each replica has its own state (A108).
+        With --release: include actors whose state differs between replicas (A108).
     json
         Print one JSON object.
     """

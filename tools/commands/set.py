@@ -77,9 +77,9 @@ def set(
         Remove this item of a dict or a list. It may be repeated.
     from_
         Set the values in this JSON or CSV file, such as `leftfold sql` writes. The column `key` names
-        the actor, and each other one a place. A place is set only if it holds its default, or else
-        the value in a column `if PLACE`. Each row is one transaction. After an interruption or a failed
-        row, the rows that were not applied are written to a new file: resume with that one.
+        the actor, and each other one a place. A place is set only if it equals the column
+        `if PLACE`, or its default if there is no such column. Each row is one transaction. After an
+        interruption or a failed row, the remaining rows are written to a new file: resume with that.
     overwrite
         With --from: set the places that have no `if` column, whatever they hold.
     allow_exponents

@@ -94,7 +94,7 @@ def _waits(window: Window) -> Iterator[str]:
     if (ran := window.cpu_percent(LOGIC)) is not None:
         blocked = 100 * busy_share(window) - ran - waits[LOGIC]
         if blocked >= max(NOTABLE_PERCENT, ran / 2):
-            yield f"Logic was blocked, not computing, {blocked:.0f} % of the time."
+            yield f"The logic process was blocked, not computing, {blocked:.0f} % of the time."
     waited, process = max((waited, process) for process, waited in waits.items())
     if waited >= STARVED_PERCENT:
         yield f"{process.capitalize()} waited most for a core ({waited:.0f} %)."
@@ -132,7 +132,7 @@ def _disk_delays_ns(window: Window) -> list[int]:
 def _logic(window: Window) -> str:
     times = measure_logic(window)
     if not times or busy_share(window) < 0.01:
-        return "logic was nearly idle"
+        return "the logic process was nearly idle"
     first, *others = times
     if not window.seconds:
         return f"{100 * first.share:.0f} % of logic's work was in {_name(first)}"
@@ -140,7 +140,7 @@ def _logic(window: Window) -> str:
     share_min = min(NOTABLE_PERCENT / 100, first.share / 2)
     named = [first, *(row for row in others[:1] if row.share >= share_min)]
     shares = " and ".join(f"{100 * row.share:.0f} % in {_name(row)}" for row in named)
-    return f"logic was {100 * busy_share(window):.0f} % busy, {shares}"
+    return f"the logic process was busy {100 * busy_share(window):.0f} % of the time, {shares}"
 
 
 def _name(row: HandlerTime) -> str:

@@ -65,7 +65,7 @@ class Result:
     truncated: bool
     """Whether there are more rows than were asked for."""
     index: int
-    """The entry of the log that the tables are as of."""
+    """The last log entry that the tables reflect."""
     time_ns: int
     notes: list[str]
     """What the user should know about the tables, such as where the retained log begins."""

@@ -21,18 +21,33 @@ COLLECTION = TimeRow(Activity.GARBAGE.id, 1, 120 * MS)
 @pytest.mark.parametrize(
     ("slow", "row", "core_wait_ms", "expected"),
     [
-        (["logic apply_service"], SLOW_CALL, 0, "logic was 30 % busy, 30 % in Cart.checkout"),
+        (
+            ["logic apply_service"],
+            SLOW_CALL,
+            0,
+            "the logic process was busy 30 % of the time, 30 % in Cart.checkout",
+        ),
         (["logic apply_wait"], SLOW_CALL, 900, "logic waited for a core 90 % of the time"),
         (["journal fsync", "journal persist_wait"], SLOW_CALL, 0, "the disk took up to 300 ms"),
         (["consensus ingress_wait", "journal fsync"], TimeRow(), 0, "the disk took up to 300 ms"),
         (["consensus ingress_wait"], TimeRow(), 0, "consensus held them for up to 300 ms"),
         (["logic apply_service"], SLOW_CALL, 0, "blocked, not computing, 25 % of the time"),
         (["journal fsync"], SLOW_CALL, 350, "checkout. Logic waited most for a core (35 %)"),
-        (["consensus ingress_wait"], SLOW_CALL, 0, ": logic was 30 % busy, 30 % in Cart.checkout;"),
-        (["journal fsync", "journal persist_wait"], SLOW_CALL, 0, "batch; logic was 30 % busy"),
+        (
+            ["consensus ingress_wait"],
+            SLOW_CALL,
+            0,
+            ": the logic process was busy 30 % of the time, 30 % in Cart.checkout;",
+        ),
+        (
+            ["journal fsync", "journal persist_wait"],
+            SLOW_CALL,
+            0,
+            "batch; the logic process was busy 30 % of the time",
+        ),
         ([], TimeRow(1, 2, answer_bytes=1 << 20), 0, "checkout has large replies, of 512 KiB"),
         ([], SLOW_CALL + COLLECTION, 0, "30 % in Cart.checkout and 12 % in garbage collection"),
-        ([], TimeRow(), 0, "waiting for admission; logic"),
+        ([], TimeRow(), 0, "waiting for admission; the logic process"),
         ([], TimeRow(1, 1, running_since_ns=100 * MS), 0, "90 % in Cart.checkout"),
     ],
 )
