@@ -30,7 +30,7 @@ def serve_replicas() -> None:
     from ..runtime.builds.source_archive import preload_schedules
     from ..runtime.supervisor.started_code import imported_checksum
     from .cli import cli
-    from .commands.dev_replica import dev_replica
+    from .commands.parts.dev_replica import dev_replica
     from .replicas.fork_server import Invocation, next_fork
 
     del cli["run"]

@@ -59,6 +59,10 @@ GROUPED = {
     ),
     f"{RUNTIME}.consensus.compaction": "forgetting_schedule log_compaction snapshot_schedule",
     f"{RUNTIME}.consensus.admin": "admin_replies admin_requests skips",
+    f"{TOOLS}.commands.parts": (
+        "demo_cluster demo_fx demo_web dev_check dev_files dev_ports dev_processes dev_replica "
+        "run_display run_membership upgrade_report upgrade_wait"
+    ),
     f"{TOOLS}.history.searching": "condition narrowing search value_names",
     f"{TOOLS}.history.comparing": (
         "actor_digests answer_difference build_difference change_counts check_worker comparison "

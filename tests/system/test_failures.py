@@ -14,7 +14,7 @@ from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.tools.cli import call
-from leftfold.tools.commands.run_display import Display
+from leftfold.tools.commands.parts.run_display import Display
 from leftfold.tools.metrics.prometheus import Collector
 
 APP = "shaky_bank:app"

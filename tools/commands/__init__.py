@@ -23,13 +23,8 @@ sql.py                                       reports over state and log
 snapshot.py  backup.py  restore.py  schema.py         preserve data
 bench.py  doctor.py                          measure and check this machine
 
-Some files are parts of a command: run_membership.py bootstraps or joins a cluster, run_display.py
-shows a replica's events, dev_files.py and dev_processes.py are what `leftfold dev` watches and runs,
-dev_ports.py finds its port clashes, dev_check.py checks a save, dev_replica.py serves it,
-upgrade_report.py prints the result of `leftfold upgrade --check`, upgrade_wait.py is its `--wait`,
-log_stat.py is `leftfold log stat`,
-demo_cluster.py is the three-replica demo, demo_web.py and demo_fx.py are the browser demos, which
-share demo.css and demo.js, and profile.html is the page that `leftfold profile` fills in.
+log_stat.py is `leftfold log stat`. parts/ holds the helpers and pages of the larger commands, and
+new_project/ holds the templates of `leftfold new`, which is in new.py.
 
 To add a command, write its file and add a line to TASKS in tools/cli.py. The function's signature
 defines its options, and its docstring is its help. When the operator has to act, it raises

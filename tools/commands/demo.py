@@ -43,7 +43,7 @@ from ..terminal.console import stdout_console
 from ..terminal.option_ranges import SEED_MAX, Port, between
 from ..terminal.progress_bar import progress
 from ..terminal.sigterm import run_until_sigterm, sigterm_as_interrupt
-from .demo_cluster import demo_cluster, print_source
+from .parts.demo_cluster import demo_cluster, print_source
 
 APP = "leftfold.actors.exchange:app"
 GENERATED_ORDERS = 50_000
@@ -104,8 +104,8 @@ def demo(
     if web and fx:
         raise OperatorError("--web and --fx are two demos: choose one.")
     if web or fx:
-        from .demo_fx import demo_fx
-        from .demo_web import demo_web
+        from .parts.demo_fx import demo_fx
+        from .parts.demo_web import demo_web
 
         with (
             sigterm_as_interrupt(),

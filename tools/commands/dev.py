@@ -40,11 +40,11 @@ from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
-from .dev_check import Check, EndlessCommand, check_server, unfinished
-from .dev_files import forget_compiled, is_save, set_aside, type_files
-from .dev_ports import WantedPort, require_free
-from .dev_processes import Processes
-from .upgrade_report import print_different_actors, print_effects_on_data
+from .parts.dev_check import Check, EndlessCommand, check_server, unfinished
+from .parts.dev_files import forget_compiled, is_save, set_aside, type_files
+from .parts.dev_ports import WantedPort, require_free
+from .parts.dev_processes import Processes
+from .parts.upgrade_report import print_different_actors, print_effects_on_data
 
 REPLIES_SHOWN_MAX = 40
 COMMAND_S_MAX = 3_600

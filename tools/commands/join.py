@@ -16,8 +16,8 @@ from ..replicas.find_leader import find_leader
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import SHARED, configured
 from ..terminal.option_ranges import ElectionMs, Pid, Port, Priority, ReplicaId
+from .parts.run_membership import join_cluster
 from .run import run
-from .run_membership import join_cluster
 
 
 def join(

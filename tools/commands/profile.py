@@ -31,7 +31,7 @@ from ..metrics.sample import END_TO_END, HOPS, Reading, Window, summarize, take_
 from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
 
-PAGE = Path(__file__).with_name("profile.html")
+PAGE = Path(__file__).with_name("parts") / "profile.html"
 PLACEHOLDER = '{"data": null}'
 """The text in the page that is replaced by the data."""
 STEPS = 80

@@ -46,8 +46,8 @@ from ..terminal.option_ranges import (
 )
 from ..terminal.periods import parse_forget_after, parse_keep_history, parse_period_or_never
 from ..terminal.servers import raise_file_limit
-from .run_display import Display
-from .run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
+from .parts.run_display import Display
+from .parts.run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
 
 if TYPE_CHECKING:
     from ...actors import App

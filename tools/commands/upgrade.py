@@ -29,9 +29,9 @@ from ..replicas.find_leader import ask, find_leader, statuses
 from ..terminal.option_ranges import between
 from ..terminal.progress_bar import progress, waiting
 from ..terminal.spellings import Connect, Directory
+from .parts.upgrade_report import print_check
+from .parts.upgrade_wait import build_named, wait_for_build
 from .schema import DEFAULT_FILE, read_schema
-from .upgrade_report import print_check
-from .upgrade_wait import build_named, wait_for_build
 
 UNKNOWN = str(Build())
 """What replicas report for a build whose name they do not know."""

@@ -7,7 +7,7 @@ from processes.cluster import STEADY, cluster
 from processes.console_server import console
 from processes.web_server import web_server
 
-from leftfold.tools.commands import demo_fx, demo_web
+from leftfold.tools.commands.parts import demo_fx, demo_web
 
 FAILED_REQUESTS = """performance.getEntriesByType("resource")
   .filter(request => request.responseStatus >= 400).map(request => request.name)"""

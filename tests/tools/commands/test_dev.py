@@ -23,12 +23,12 @@ from leftfold.actors.schema.compatibility import Incompatibility
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.journal.segments import READ_BYTES
 from leftfold.tools.cli import call
-from leftfold.tools.commands import dev_ports
 from leftfold.tools.commands.dev import Session
-from leftfold.tools.commands.dev_check import Check, check_server
-from leftfold.tools.commands.dev_files import forget_compiled, is_save, is_source
-from leftfold.tools.commands.dev_processes import Processes
-from leftfold.tools.commands.run_display import PROGRESS
+from leftfold.tools.commands.parts import dev_ports
+from leftfold.tools.commands.parts.dev_check import Check, check_server
+from leftfold.tools.commands.parts.dev_files import forget_compiled, is_save, is_source
+from leftfold.tools.commands.parts.dev_processes import Processes
+from leftfold.tools.commands.parts.run_display import PROGRESS
 from leftfold.tools.history.comparing.answer_groups import AnswerGroups
 from leftfold.tools.history.comparing.upgrade_check import UpgradeCheck
 from leftfold.tools.replicas.status_file import is_leftfold

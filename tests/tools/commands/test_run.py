@@ -20,7 +20,7 @@ from processes.turns import CLUSTER_TURNS
 from samples.written_log import WrittenLog
 
 from leftfold.tools.cli import call
-from leftfold.tools.commands.run_display import Display
+from leftfold.tools.commands.parts.run_display import Display
 from leftfold.tools.replicas.local_cluster import free_ports
 from leftfold.tools.replicas.status_file import is_leftfold
 

@@ -21,8 +21,8 @@ from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.testing import UpgradeRefused, import_release
 from leftfold.tools.cli import call
-from leftfold.tools.commands import upgrade_wait
-from leftfold.tools.commands.upgrade_wait import obstacle_to
+from leftfold.tools.commands.parts import upgrade_wait
+from leftfold.tools.commands.parts.upgrade_wait import obstacle_to
 
 APP = "stays:app"
 TRIPLE, ADD = "fields['cents'] *= 3", "fields['cents'] += 1"

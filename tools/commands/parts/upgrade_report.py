@@ -7,16 +7,16 @@ from typing import Any
 
 from rich.console import Console
 
-from ...actors.machine.upgrade.report import Drop
-from ...actors.protocol.plain_text import one_line
-from ...actors.protocol.rules import NEWEST
-from ..history.comparing.backfill_trial import Backfill
-from ..history.comparing.invariant_trial import InvariantResult
-from ..history.comparing.replay_check import ReplayCheck, Span
-from ..history.comparing.upgrade_check import UpgradeCheck
-from ..terminal.console import stdout_console
-from ..terminal.plurals import counted
-from .diff import print_fields
+from ....actors.machine.upgrade.report import Drop
+from ....actors.protocol.plain_text import one_line
+from ....actors.protocol.rules import NEWEST
+from ...history.comparing.backfill_trial import Backfill
+from ...history.comparing.invariant_trial import InvariantResult
+from ...history.comparing.replay_check import ReplayCheck, Span
+from ...history.comparing.upgrade_check import UpgradeCheck
+from ...terminal.console import stdout_console
+from ...terminal.plurals import counted
+from ..diff import print_fields
 
 SHOWN_MAX = 40
 LISTED_MAX = 10

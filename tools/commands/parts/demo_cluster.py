@@ -17,15 +17,15 @@ from typing import Any
 from attrs import define, field
 from rich.console import Console
 
-from ...actors.errors import Rejected
-from ...actors.exchange import DepthOf, OrderBook
-from ...actors.exchange import app as exchange
-from ...actors.testing import Folded
-from ...runtime.errors import OperatorError
-from ...runtime.protocol.slots import CONTROL_STATUS
-from ..history.comparing.digest_worker import digest_log
-from ..orders.order_source import OrderSource
-from ..orders.send_orders import (
+from ....actors.errors import Rejected
+from ....actors.exchange import DepthOf, OrderBook
+from ....actors.exchange import app as exchange
+from ....actors.testing import Folded
+from ....runtime.errors import OperatorError
+from ....runtime.protocol.slots import CONTROL_STATUS
+from ...history.comparing.digest_worker import digest_log
+from ...orders.order_source import OrderSource
+from ...orders.send_orders import (
     DEPTH_LEVELS,
     PIPELINE,
     SESSIONS,
@@ -35,11 +35,11 @@ from ..orders.send_orders import (
     query_books,
     send,
 )
-from ..replicas.find_leader import ask
-from ..replicas.local_cluster import Layout, Members, consensus_counters, kill, leader_of
-from ..terminal.console import stdout_console
-from ..terminal.progress_bar import progress
-from ..terminal.sigterm import run_until_sigterm
+from ...replicas.find_leader import ask
+from ...replicas.local_cluster import Layout, Members, consensus_counters, kill, leader_of
+from ...terminal.console import stdout_console
+from ...terminal.progress_bar import progress
+from ...terminal.sigterm import run_until_sigterm
 
 APP = "leftfold.actors.exchange:app"
 CONVERGE_S = 60.0

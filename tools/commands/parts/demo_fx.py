@@ -10,10 +10,10 @@ import threading
 from pathlib import Path
 from random import Random
 
-from ...runtime.replica.host_address import address_text
-from ..orders.fx_flow import BANKS, FUNDS, VENUE, Market, trade
-from ..replicas.local_cluster import Layout
-from ..replicas.sidecar import Sidecar
+from ....runtime.replica.host_address import address_text
+from ...orders.fx_flow import BANKS, FUNDS, VENUE, Market, trade
+from ...replicas.local_cluster import Layout
+from ...replicas.sidecar import Sidecar
 from .demo_web import serve_page
 
 APP = "leftfold.tools.orders.live_fx:app"

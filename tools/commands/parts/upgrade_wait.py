@@ -11,14 +11,14 @@ from io import StringIO
 from pathlib import Path
 from typing import Any
 
-from ...runtime.builds.build_loader import BuildLoader
-from ...runtime.builds.load_app import load_app
-from ...runtime.errors import OperatorError
-from ...runtime.protocol.build_names import Build
-from ..replicas.find_cluster import Target
-from ..replicas.find_leader import find_leader
-from ..replicas.token_refusals import BadToken
-from ..terminal.progress_bar import waiting
+from ....runtime.builds.build_loader import BuildLoader
+from ....runtime.builds.load_app import load_app
+from ....runtime.errors import OperatorError
+from ....runtime.protocol.build_names import Build
+from ...replicas.find_cluster import Target
+from ...replicas.find_leader import find_leader
+from ...replicas.token_refusals import BadToken
+from ...terminal.progress_bar import waiting
 
 POLL_S = 0.25
 

@@ -23,23 +23,23 @@ from typing import Any
 
 import msgspec
 
-from ...actors import App
-from ...runtime.builds.load_app import load_app
-from ...runtime.builds.source_archive import preload_schedules
-from ...runtime.errors import OperatorError
-from ...runtime.replica.identity import load_identity
-from ...runtime.replica.out_of_memory import ending_of
-from ...runtime.supervisor.forked_process import ForkedProcess
-from ...runtime.supervisor.stalls import STUCK_BUDGETS
-from ..history.builds import Builds, builds_for_replay, newest_stored_build
-from ..history.comparing import worker
-from ..history.comparing.check_worker import try_build
-from ..history.comparing.upgrade_check import check_upgrade
-from ..history.fold import advance_to, begin, environment_of
-from ..history.log_position import parse_command
-from ..history.log_reader import History, open_history
-from ..history.refused_builds import was_applied
-from ..replicas.fork_server import ForkServer, Invocation, next_fork
+from ....actors import App
+from ....runtime.builds.load_app import load_app
+from ....runtime.builds.source_archive import preload_schedules
+from ....runtime.errors import OperatorError
+from ....runtime.replica.identity import load_identity
+from ....runtime.replica.out_of_memory import ending_of
+from ....runtime.supervisor.forked_process import ForkedProcess
+from ....runtime.supervisor.stalls import STUCK_BUDGETS
+from ...history.builds import Builds, builds_for_replay, newest_stored_build
+from ...history.comparing import worker
+from ...history.comparing.check_worker import try_build
+from ...history.comparing.upgrade_check import check_upgrade
+from ...history.fold import advance_to, begin, environment_of
+from ...history.log_position import parse_command
+from ...history.log_reader import History, open_history
+from ...history.refused_builds import was_applied
+from ...replicas.fork_server import ForkServer, Invocation, next_fork
 
 STUCK_S = float(STUCK_BUDGETS)
 """A replica counts as stuck after this long, with the default budget of a second."""
@@ -66,7 +66,7 @@ def unfinished(directory: Path, positions: Sequence[str]) -> list[str]:
 def check_server(directory: Path) -> ForkServer:
     """The server of the checks. It raises OperatorError while the directory holds no replica."""
     return ForkServer(
-        worker.command_for("dev_check", "commands"),
+        worker.command_for("dev_check", "commands.parts"),
         lambda: environment_of(load_identity(directory)),
     )
 

@@ -11,13 +11,13 @@ from typing import Any
 
 import attrs
 
-from ...actors.limits import Limits
-from ...runtime.errors import OperatorError
-from ...runtime.gateway.listeners import require_addresses
-from ...runtime.replica.config import ReplicaConfig
-from ...runtime.replica.durable_files import sync_directory, write_new
-from ...runtime.replica.host_address import host_and_port
-from ...runtime.replica.identity import (
+from ....actors.limits import Limits
+from ....runtime.errors import OperatorError
+from ....runtime.gateway.listeners import require_addresses
+from ....runtime.replica.config import ReplicaConfig
+from ....runtime.replica.durable_files import sync_directory, write_new
+from ....runtime.replica.host_address import host_and_port
+from ....runtime.replica.identity import (
     BEGUN_NAME,
     FRESH_NAME,
     IDENTITY_NAME,
@@ -28,7 +28,7 @@ from ...runtime.replica.identity import (
     replace_identity,
     require_usable,
 )
-from ...runtime.replica.start_options import chosen_election_ms
+from ....runtime.replica.start_options import chosen_election_ms
 
 REMOVAL_TIMEOUT_S = 60.0
 
@@ -109,7 +109,7 @@ def _require_initial_member(peer_address: str, initial_members: dict[int, str]) 
 
 def _is_empty(directory: Path) -> bool:
     """Whether a replica has no entry and no vote, so its initial members may still change."""
-    from ..history.log_reader import open_history
+    from ...history.log_reader import open_history
 
     if (directory / FRESH_NAME).exists():
         return True
@@ -138,11 +138,11 @@ def join_cluster(
     or 0 if it derives its own. With `rejoin`, a member at this replica's address is replaced.
     """
     # Imported here, because other starts need no client.
-    from ...runtime.client.transport.credentials import Credentials
-    from ...runtime.replica.host_address import parse_address
-    from ..replicas.find_leader import change_members, find_leader
-    from ..replicas.member_address import advertised
-    from .members import wait_settled
+    from ....runtime.client.transport.credentials import Credentials
+    from ....runtime.replica.host_address import parse_address
+    from ...replicas.find_leader import change_members, find_leader
+    from ...replicas.member_address import advertised
+    from ..members import wait_settled
 
     directory, peer_address = config.directory, config.peer_address
     if not peer_address:

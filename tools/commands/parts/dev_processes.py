@@ -21,15 +21,15 @@ from typing import Any
 
 from attrs import Factory, define, field
 
-from ...runtime.client.transport.credentials import TOKEN_VARIABLE
-from ...runtime.errors import OperatorError
-from ...runtime.replica.environment import clean_environment
-from ...runtime.replica.host_address import address_text
-from ...runtime.replica.identity import load_identity
-from ..replicas.fix_sidecar import fix_sidecar
-from ..replicas.fork_server import ForkServer
-from ..replicas.sidecar import Sidecar
-from ..replicas.web_sidecar import web_sidecar
+from ....runtime.client.transport.credentials import TOKEN_VARIABLE
+from ....runtime.errors import OperatorError
+from ....runtime.replica.environment import clean_environment
+from ....runtime.replica.host_address import address_text
+from ....runtime.replica.identity import load_identity
+from ...replicas.fix_sidecar import fix_sidecar
+from ...replicas.fork_server import ForkServer
+from ...replicas.sidecar import Sidecar
+from ...replicas.web_sidecar import web_sidecar
 from .run_display import Display
 
 ROUTINE_EVENTS = frozenset({"starting", "role", "draining", "snapshot", "stopped"})

@@ -7,7 +7,7 @@ the settings under `[run]`, which do not apply to a replica with --end-with.
 
 from pathlib import Path
 
-from .run import run
+from ..run import run
 
 
 def dev_replica(

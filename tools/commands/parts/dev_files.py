@@ -14,10 +14,10 @@ from collections.abc import Iterable, Iterator
 from fnmatch import fnmatch
 from pathlib import Path
 
-from ...runtime.replica.durable_files import contents_of
-from ...runtime.replica.identity import IDENTITY_NAME, lock_directory
-from ...runtime.replica.settings_file import FILE_NAME
-from .types import BIGINT_LINE, SIGNATURE
+from ....runtime.replica.durable_files import contents_of
+from ....runtime.replica.identity import IDENTITY_NAME, lock_directory
+from ....runtime.replica.settings_file import FILE_NAME
+from ..types import BIGINT_LINE, SIGNATURE
 
 IGNORED = ("venv", "node_modules", "__pycache__", "build", "dist")
 TESTS = ("test_*.py", "*_test.py", "tests.py", "conftest.py", "tests", "test")

@@ -11,10 +11,10 @@ from pathlib import Path
 
 from attrs import frozen
 
-from ...runtime.errors import OperatorError
-from ...runtime.replica.host_address import address_text
-from ...runtime.replica.server_socket import server_socket
-from ..replicas.admin_client import is_running
+from ....runtime.errors import OperatorError
+from ....runtime.replica.host_address import address_text
+from ....runtime.replica.server_socket import server_socket
+from ...replicas.admin_client import is_running
 
 
 @frozen

@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import Factory, define, field, frozen
 
-from ...runtime.errors import OperatorError
-from ...runtime.replica.config import MIB
-from ...runtime.replica.host_address import address_text
-from ...runtime.supervisor.supervisor import read_status
-from ..replicas.event_text import messages_of
-from ..terminal.log_lines import ERROR, INFO, LogLines, time_text
-from ..terminal.progress_bar import Bar
+from ....runtime.errors import OperatorError
+from ....runtime.replica.config import MIB
+from ....runtime.replica.host_address import address_text
+from ....runtime.supervisor.supervisor import read_status
+from ...replicas.event_text import messages_of
+from ...terminal.log_lines import ERROR, INFO, LogLines, time_text
+from ...terminal.progress_bar import Bar
 
 if TYPE_CHECKING:
-    from ..terminal.console import PlainConsole
+    from ...terminal.console import PlainConsole
 
 PLAIN_PROGRESS_S = 1.0
 
@@ -59,7 +59,7 @@ def _terminal() -> "PlainConsole | None":
     """A console if stderr is a terminal. A service starts sooner without importing rich."""
     if not sys.stderr.isatty():
         return None
-    from ..terminal.console import PlainConsole
+    from ...terminal.console import PlainConsole
 
     return PlainConsole(stderr=True, soft_wrap=True)
 

@@ -1,0 +1,17 @@
+"""The helpers and pages of the larger commands. Each name begins with that of its command.
+
+run_membership.py      bootstraps or joins a cluster
+run_display.py         shows a replica's events
+dev_files.py           the files that `leftfold dev` watches
+dev_processes.py       the processes that it runs
+dev_ports.py           finds its port clashes
+dev_check.py           tries the saved code on a copy of the state
+dev_replica.py         serves the saved code
+upgrade_report.py      prints the result of `leftfold upgrade --check`
+upgrade_wait.py        `leftfold upgrade --wait`
+demo_cluster.py        the demo with three replicas
+demo_web.py, .html     the exchange in a browser
+demo_fx.py, .html      the FX venue in a browser
+demo.css, demo.js      what those two pages share
+profile.html           the page that `leftfold profile` fills in
+"""
