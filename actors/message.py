@@ -104,6 +104,7 @@ def event(cls: C, /) -> C: ...
 def event(
     *,
     web: bool = False,
+    needs_key: bool | None = None,
     was: str | Iterable[str] = (),
     id: int | None = None,
     version: int = 0,
@@ -115,6 +116,7 @@ def event(
     /,
     *,
     web: bool = False,
+    needs_key: bool | None = None,
     was: str | Iterable[str] = (),
     id: int | None = None,
     version: int = 0,
@@ -126,16 +128,26 @@ def event(
         class Sold:
             cents: int
 
-    `web`: browsers may subscribe to it. If the class that emits it has `allow=` or an @audience
-    method, it still reaches only those callers. The other options are those of `@message`.
+    - `web`: browsers may subscribe to it. If the class that emits it has `allow=` or an @audience
+      method, it still reaches only those callers.
+    - `needs_key`: whether a browser must name an actor to subscribe. Otherwise it may follow all
+      actors of the class, and so learns their keys. Set it to `True` if the keys are secret.
+
+    The other options are those of `@message`.
     """
 
     def decorate(cls: Any) -> Any:
         defined: Any = message(id=id, version=version, oldest=oldest, was=was)(cls)
         defined.__event__, defined.__web__ = True, web
+        defined.__needs_key__ = needs_key
         return defined
 
     return decorate if cls is None else decorate(cls)
+
+
+def needs_key(cls: type) -> bool | None:
+    """The option `needs_key` of an event; None if its author has not set it."""
+    return getattr(cls, "__needs_key__", None)
 
 
 def check_id(id: object, where: str) -> None:

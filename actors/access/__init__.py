@@ -18,6 +18,7 @@ web_options.py     what an app tells its web server
 
 from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
+from enum import Enum
 from typing import Any, Literal, cast
 from uuid import UUID
 
@@ -31,6 +32,24 @@ Allow = Literal["owner", "users", "anyone"] | Callable[[Any], object] | Callable
 OWNER, USERS, ANYONE = "owner", "users", "anyone"
 NAMES = (str, int, UUID)
 """The types that name a caller, who is their `str`."""
+
+
+class Admits(Enum):
+    """Whom a rule admits, as far as that can be said without the state."""
+
+    UNDECLARED = "undeclared"
+    ANYONE = "anyone"
+    USERS = "users"
+    OWNER = "owner"
+    LISTED = "listed"
+    """The callers that a function returns."""
+    CURRENT = "current"
+    """The same, for events that do not store those callers."""
+
+    @property
+    def names_callers(self) -> bool:
+        """Whether it admits only particular users."""
+        return self in (Admits.OWNER, Admits.LISTED, Admits.CURRENT)
 
 
 @frozen
@@ -56,6 +75,13 @@ class Guard:
     def lists(self, actor: object, caller: str) -> bool:
         """Whether the function names the caller."""
         return is_among(caller, self.names(actor))
+
+
+def admitted_by(guard: Guard | None) -> Admits:
+    """The kind of an `allow=`."""
+    if guard is None:
+        return Admits.UNDECLARED
+    return Admits.LISTED if guard.is_function else Admits(guard.allow)
 
 
 def _as_collection(names: Any) -> Iterable[object]:

@@ -6,14 +6,17 @@
     def members(self) -> list[str]:     # the default for every event of this actor type
         return self.names
 
-Without either, the class's `allow=` (access.py) names the audience.
+Without either, the class's `allow=` names the audience.
 
-The audience is fixed when the event is emitted and is stored with it. So one rule covers live and
-retained events, subscriptions by key and to all keys, every replica and every snapshot. The gateway
-(event_subscribers.c) and the retained events (retained_events.c) enforce it.
+The audience is stored with the event, and no other caller ever receives it. The gateway
+(event_subscribers.c) and the retained events (retained_events.c) enforce that. An audience that came
+from the class does not grant lasting access: whoever fetches the event later must also be in the
+actor's audience at that time. A class with `audience="current"` stores no callers, and relies on that
+second check alone.
 
 An encoded audience is the callers in UTF-8, sorted, with SEPARATOR before, between and after them.
-That byte never occurs in UTF-8, so membership is a substring search.
+That byte never occurs in UTF-8, so membership is a substring search. A mark may precede the first
+separator, where older releases ignore it.
 """
 
 import inspect
@@ -24,7 +27,7 @@ from ..class_scope import signature_of
 from ..errors import ContextMisuse, DefinitionError
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
-from . import NAMES, OWNER, Guard, class_guard
+from . import NAMES, OWNER, Admits, Guard, admitted_by, class_guard
 
 F = TypeVar("F", bound=Callable[..., Iterable[str | None]])
 DefaultAudience = Callable[[Mapping[bytes, Any], bytes, Any], Iterable[str | None]]
@@ -32,6 +35,11 @@ DefaultAudience = Callable[[Mapping[bytes, Any], bytes, Any], Iterable[str | Non
 
 SEPARATOR = b"\xff"
 AUDIENCE_BYTES_MAX = 0xFFFF
+NOBODY = SEPARATOR
+FROM_CLASS = b"c"
+"""Marks an audience that the actor's class has named, rather than `to=`."""
+CURRENT_AUDIENCE = b"n" + NOBODY
+"""Whoever is in the actor's audience now. A reader that cannot check that sees an audience of nobody."""
 
 
 def audience(method: F, /) -> F:
@@ -63,6 +71,22 @@ def _audience_methods(cls: type) -> set[str]:
 def has_audience_method(cls: type) -> bool:
     """Whether a method names the audience, rather than the class's `allow=`."""
     return bool(_audience_methods(cls))
+
+
+def is_from_class(encoded: bytes) -> bool:
+    """Whether an audience has a mark, so that its class's current rule applies too."""
+    return encoded.startswith((FROM_CLASS, CURRENT_AUDIENCE))
+
+
+def has_current_audience(cls: type) -> bool:
+    """Whether the class, or one of its bases, has `audience="current"`."""
+    return getattr(cls, "__has_current_audience__", False)
+
+
+def readers_of(cls: type) -> Admits:
+    """Who receives the events that a class emits without `to=`."""
+    rule = Admits.LISTED if has_audience_method(cls) else admitted_by(class_guard(cls))
+    return Admits.CURRENT if rule is Admits.LISTED and has_current_audience(cls) else rule
 
 
 def default_audience(cls: type) -> DefaultAudience | None:

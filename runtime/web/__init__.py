@@ -13,10 +13,14 @@ page_arguments.py      the arguments of its requests, as a Python caller would b
 page_events.py         its subscriptions to events
 page_spans.py          OpenTelemetry spans for its commands and queries
 http_api.py            commands, queries and events as JSON; json_requests.py validates them
+server_sent_events.py  the streams of that API
 extreme_numbers.py     NaN and other numbers that a stranger may not send
 openapi.py             the description of that API; openapi_constraints.py adds the constraints
 static_files.py        the application's own pages
-logins.py              who is calling, and until when
+logins.py              checks who is calling, and until when
+principal.py           who a connection or a request acts for
+policy.py              what a principal may call and receive under one build
+reader_checks.py       asks the cluster who is in an audience now
 quotas.py              what each caller has used
 actor_quota.py         charges callers for new actors
 idempotency_keys.py    refuses the keys of a caller who has none left

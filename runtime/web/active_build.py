@@ -1,7 +1,7 @@
 """Follows the cluster to its active build of the app, from the sources that the log keeps.
 
 A web server that was started with another `module:attribute` than the replicas keeps its own: that
-App may list other messages for browsers.
+App may list other messages for browsers. The rules of access still come from the cluster (policy.py).
 """
 
 from pathlib import Path
@@ -33,6 +33,8 @@ class ActiveBuild:
     calls: ClusterCalls
     own_names: str = ""
     directory: Path | None = None
+    other_app: str = field(default="", init=False)
+    """The `module:attribute` of the replicas, if it is not that of the web server."""
     _loader: BuildLoader = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -57,9 +59,11 @@ class ActiveBuild:
 
     async def _import(self) -> App:
         record = await self._read()
+        self.other_app = ""
         if record is None or not record.sources:
             return self.own
-        if SourceArchive.unpack(record.sources).app != self.name:
+        if (name := SourceArchive.unpack(record.sources).app) != self.name:
+            self.other_app = name
             return self.own
         try:
             return self._loader.load(record)

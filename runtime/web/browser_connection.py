@@ -1,7 +1,7 @@
 """One browser's WebSocket.
 
-Guarantees: a request reaches the cluster only if the app exposes it, it belongs to this session, and
-it is a valid frame. A request that exceeds a limit fails without affecting others; a message that
+Guarantees: a request reaches the cluster only if the policy lets it pass, in a session of the
+principal, as a valid frame. A request that exceeds a limit fails without affecting others; a message that
 /leftfold.js would never send closes the connection, with the reason. A browser that sends too fast is
 throttled. One that reads too slowly gets no more events until it has caught up, and is not read
 meanwhile; events are not queued for it (event_stream.py), and the cluster's window bounds its replies.
@@ -10,7 +10,6 @@ meanwhile; events are not queued for it (event_stream.py), and the cluster's win
 import asyncio
 import contextlib
 from functools import partial
-from hashlib import blake2b
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, cast
 
@@ -20,6 +19,7 @@ from ...actors.message import message_version
 from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType, Status
 from ...actors.schema.routes import encode_body
+from ...actors.system_messages.access_requests import FindSession
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...actors.system_messages.web_requests import FindActor, Outcome, SetWill
 from ..client import tracing
@@ -61,15 +61,16 @@ from .browser_protocol import (
     text_of,
 )
 from .cluster_calls import NO_ROOM
-from .exposure import LOGIN_NEEDED
 from .live_answers import LiveAnswers
 from .live_queries import Request
-from .logins import READ_ONLY, LoginFailed, LoginRequest, LoginWatch
+from .logins import LoginFailed, LoginRequest, LoginWatch
 from .page_arguments import TOO_LARGE, checked_frame
 from .page_events import PageEvents
 from .page_requests import PageRequests
 from .page_spans import PageSpans
+from .policy import Verdict
 from .presence import owner_of, page_owners
+from .principal import Principal
 from .quotas import BYTES_PER_REQUEST, HOUR_S
 from .websocket import WebSocket
 
@@ -77,17 +78,23 @@ if TYPE_CHECKING:
     from .process import WebServer
 
 SESSION = slice(8, 24)
+SESSIONLESS = SlotType.PING, LIVE, PATCHED
+"""The frames that do not reach the cluster in the page's session."""
 FRAMES_PER_STEP = 256
 SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
 FAILURES_MAX = 4_096
 TOO_MANY_PAGES = "This user has opened too many pages within an hour."
+FOREIGN_SESSION = "This session belongs to another user."
 SESSION_CHANGES_PER_HOUR_MAX = 10
 """For one connection, since a stranger may have no other quota. A page needs two or three."""
 
 
 class BrowserConnection:
     """Serves one WebSocket."""
+
+    _principal: Principal
+    """Set by the greeting, before anything else is read."""
 
     def __init__(self, server: "WebServer", socket: WebSocket, request: LoginRequest) -> None:
         self.server, self.socket, self._request = server, socket, request
@@ -99,17 +106,18 @@ class BrowserConnection:
         self.address = b""
         """The session in the cluster. It differs for each caller, so that a user who logs in
         on somebody else's page does not continue that user's session."""
+        self.may_use_address = False
+        """Whether the session was no other user's at the last check."""
         self._session_changes = Bucket(
             SESSION_CHANGES_PER_HOUR_MAX, SESSION_CHANGES_PER_HOUR_MAX / HOUR_S
         )
         self.caller = b""
         self.follows_builds = False
-        self.events = PageEvents(socket, self.send_text, self._flush_soon)
+        self.events = PageEvents(socket, self.send_text, self._flush_soon, server.reader_checks)
         self.requests = PageRequests(server.overload.pages, server.link.send)
         self.live: set[int] = set()
         self._quota = server.quotas.of("")
         self._account = ""
-        self._may_write = True
         self._page: tuple[bytes, bytes] | None = None
         """See `page_owners`."""
         self._login: LoginWatch | None = None
@@ -148,6 +156,12 @@ class BrowserConnection:
             if self._reading is not None:
                 self._reading.reschedule(0)
 
+    def revoke(self, reason: str) -> None:
+        """The login or the policy has ended. The requests that are held back were admitted under it,
+        so the page has to send them again on a new connection."""
+        self.requests.withdraw()
+        self.refuse(reason, again=True)
+
     # The greeting
 
     async def _greet(self, cleanup: contextlib.ExitStack) -> bool:
@@ -162,15 +176,15 @@ class BrowserConnection:
             return False
         hello, session = hello_of(first)
         try:
-            login = await server.logins.check(hello.token, self._request)
+            principal = await server.logins.check(hello.token, self._request)
         except LoginFailed as failed:
             self.refuse(str(failed), again=True)
             return False
-        if login is None:
+        if principal is None:
             reason = "The token is not accepted." if hello.token else "A token is needed."
             self.refuse(reason, login=True)
             return False
-        self._account, self._may_write = login.account(session.hex()), login.may_write
+        self._principal, self._account = principal, principal.account(session.hex())
         quota = server.quotas.connect(self._account)
         if quota is None:
             self.refuse("This user has too many connections.", again=True)
@@ -179,15 +193,15 @@ class BrowserConnection:
         if not quota.take_session(session, loop.time()):
             self.refuse(TOO_MANY_PAGES, again=True)
             return False
-        self._quota, self.caller = quota, login.caller.encode()
-        self.visitor = self.session = session
-        self.address = self._address_of(session)
+        self._quota, self.caller = quota, principal.caller.encode()
+        self.visitor = session
+        self._enter(session)
         self._login = LoginWatch(
             server.logins,
             hello.token,
             self._request,
-            login,
-            lambda reason: self.refuse(reason, again=True),
+            principal,
+            self.revoke,
             lambda: self.send_text(Renew()),
         )
         self._login.start()
@@ -197,8 +211,22 @@ class BrowserConnection:
         server.greeted(self)
         return True
 
-    def _address_of(self, session: bytes) -> bytes:
-        return blake2b(session + self.caller, digest_size=16).digest() if self.caller else session
+    def _enter(self, session: bytes) -> None:
+        """Raises Violation."""
+        address = self._principal.address_of(session)
+        holder = self.server.browsers.get(address)
+        if holder is not None and holder.caller and not self.caller:
+            raise Violation(FOREIGN_SESSION)
+        self.session, self.address = session, address
+        self.may_use_address = self._principal.owns(address)
+
+    async def _check_session(self) -> None:
+        """Raise Violation if a guest's session is a user's. This is asked for each batch, since that
+        user could open it at any time. A replica before 0.8.0 cannot tell."""
+        _, owner = await self.server.calls.system_query(FindSession(self.address))
+        if owner is not None and owner.has_caller:
+            raise Violation(FOREIGN_SESSION)
+        self.may_use_address = True
 
     @property
     def owner(self) -> bytes:
@@ -279,7 +307,8 @@ class BrowserConnection:
         if not self._quota.take_session(session, now_s):
             self.refuse(TOO_MANY_PAGES, again=True)
             return
-        former, self.session, self.address = self.address, session, self._address_of(session)
+        former = self.address
+        self._enter(session)
         self._failures.clear()
         self.server.moved(self, former)
         self.send_text(UseSession(session.hex()))
@@ -312,6 +341,9 @@ class BrowserConnection:
             }
             if (unknown := server.actor_quota.unknown(sent)) and server.link.connected:
                 denied = await server.actor_quota.charge(self._quota, self.caller.decode(), unknown)
+        is_doubtful = not self._principal.owns(self.address)
+        if is_doubtful and any(frame.kind not in SESSIONLESS for frame in requests):
+            await self._check_session()
         if self._closing is None:
             forwarded = [self._pass_on(frame, denied) for frame in requests]
             await self.requests.forward(forwarded, self._account or self)
@@ -333,13 +365,12 @@ class BrowserConnection:
         return b""
 
     def _query(self, frame: Frame) -> bytes:
-        exposure, id = self.server.exposure, frame.message_id
-        route = exposure.queries.get(id)
-        if route is None:
-            self._fail_query(frame, Status.UNKNOWN_MESSAGE, self._unlisted("query", id))
-        elif not self.caller and exposure.needs_login(route):
-            self._fail_query(frame, Status.FORBIDDEN, exposure.login_reason(id))
-        elif isinstance(checked := checked_frame(route, frame, self._frame_bytes_max), Outcome):
+        policy, id = self.server.policy, frame.message_id
+        if refusal := policy.check_call(self._principal, id, is_command=False):
+            self._fail_query(frame, *refusal)
+            return b""
+        route = policy.exposure.queries[id]
+        if isinstance(checked := checked_frame(route, frame, self._frame_bytes_max), Outcome):
             self._fail_query(frame, *self._failure(checked))
         elif frame.kind != SlotType.QUERY:
             self._watch(checked)
@@ -359,15 +390,10 @@ class BrowserConnection:
 
     def _command(self, frame: Frame, denied: set[Sent]) -> bytes:
         kind, id, number, unanswered, version, key, body = frame
-        route = self.server.exposure.commands.get(id)
-        if route is None:
-            return self._fail_command(frame, Status.UNKNOWN_MESSAGE, self._unlisted("command", id))
-        if not self._may_write:
-            return self._fail_command(frame, Status.FORBIDDEN, READ_ONLY)
-        if not self.caller and self.server.exposure.needs_login(route):
-            return self._fail_command(
-                frame, Status.FORBIDDEN, self.server.exposure.login_reason(id)
-            )
+        policy = self.server.policy
+        if refusal := policy.check_call(self._principal, id, is_command=True):
+            return self._fail_command(frame, *refusal)
+        route = policy.exposure.commands[id]
         if kind != CANCEL_WILL:
             if isinstance(checked := checked_frame(route, frame, self._frame_bytes_max), Outcome):
                 return self._fail_command(frame, *self._failure(checked))
@@ -413,10 +439,6 @@ class BrowserConnection:
         answer = reply_frame(kind, frame.number, (0, 0), status, 0, 0, reason.encode())
         self.send_frame(answer + details)
 
-    def _unlisted(self, what: str, id: int) -> str:
-        name = self.server.exposure.name_of(id)
-        return f"The app does not expose the {what} {name}: give it web=True, or list it in App(web=[...])."
-
     # Subscriptions
 
     def _limit_reason(self, number: int) -> str:
@@ -453,29 +475,29 @@ class BrowserConnection:
 
     def _watch_access(self, message: Access) -> None:
         """A verdict that depends on the state is a live query; any other is sent once."""
-        exposure, key = self.server.exposure, key_of(message.key)
+        policy, key = self.server.policy, key_of(message.key)
         if len(key) > frames.KEY_BYTES_MAX:
             raise Violation("The key is too long.")
-        verdict = exposure.access(message.actor, message.message, self.caller.decode())
-        if message.message and not self._may_write:
-            verdict = False
+        if not message.message:
+            verdict = policy.may_receive(self._principal, message.actor)
+        elif message.message in policy.commands:
+            verdict = policy.may_call(self._principal, message.message)
+        else:
+            verdict = Verdict.REFUSED
         find = FindActor(message.actor, key, message.message)
-        if verdict is None:
+        if verdict is Verdict.UP_TO_REPLICA:
             self._watch(Frame(LIVE, SYSTEM, message.number, 0, 0, NO_KEY, encode_body(find)))
         else:
-            status = Status.OK if verdict else Status.FORBIDDEN
+            status = Status.OK if verdict is Verdict.ALLOWED else Status.FORBIDDEN
             self.send_frame(reply_frame(LIVE, message.number, (0, 0), status, 0, 0, b""))
 
     def _subscribe(self, message: Subscribe) -> int:
         """Returns how many retained events the subscription has to scan."""
-        stream = self.server.feed.streams.get(message.actor)
         key = None if message.key is None else key_of(message.key)
-        if stream is None or message.message not in stream.listed:
-            reason = self._unlisted("event", message.message)
-            self.send_text(Failed(message.number, "UnknownMessage", reason))
-            return 0
-        if not self.caller and self.server.exposure.events_need_login(message.actor):
-            self.send_text(Failed(message.number, "Forbidden", LOGIN_NEEDED))
+        topic = message.actor, message.message, key
+        if refusal := self.server.policy.check_subscription(self._principal, *topic):
+            name = "Forbidden" if refusal.status == Status.FORBIDDEN else "UnknownMessage"
+            self.send_text(Failed(message.number, name, refusal.reason))
             return 0
         if len(key or b"") > frames.KEY_BYTES_MAX:
             self.send_text(Failed(message.number, "BadRequest", "the key is too long"))
@@ -483,6 +505,7 @@ class BrowserConnection:
         if reason := self._limit_reason(message.number):
             self.send_text(Failed(message.number, "TooManyRequests", reason))
             return 0
+        stream = self.server.feed.streams[message.actor]
         return self.events.subscribe(message, stream, key, self.caller)
 
     def _stop(self, number: int) -> None:

@@ -1,7 +1,8 @@
 """The web server's subscriptions to the cluster: one for each actor type whose events pages may see.
 
 The feed starts paused. It pauses again at an event that its build cannot read, since a page must not
-pass that event before the web server has had the chance to load the build that wrote it.
+pass that event before the web server has had the chance to load the build that wrote it. It also
+pauses on each new connection, since a release during the outage may have tightened the policy.
 """
 
 import asyncio
@@ -14,14 +15,15 @@ from ..protocol import client_frames as frames
 from .cluster_calls import RETRY_S
 from .config import WebConfig
 from .event_stream import EventStream
-from .exposure import Exposure, Unreadable
+from .exposure import Unreadable
+from .policy import Policy
 
 
 @define(eq=False)
 class EventFeed:
     """Fills the streams of one build."""
 
-    exposure: Exposure
+    policy: Policy
     config: WebConfig
     send: Callable[[bytes], None]
     may_skip: Callable[[int, Unreadable], bool]
@@ -39,14 +41,14 @@ class EventFeed:
     _last_number: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.use(self.exposure)
+        self.start_over()
 
-    def use(self, exposure: Exposure) -> None:
-        """Start again with empty streams, for another build."""
+    def start_over(self) -> None:
+        """Start again with empty streams, for another policy or cluster."""
         self.pause()
-        self.exposure, limits = exposure, self.config.limits
+        limits = self.config.limits
         listed: dict[int, frozenset[int]] = {}
-        for actor_type, id in exposure.events.values():
+        for actor_type, id in self.policy.needs_key:
             listed[actor_type] = listed.get(actor_type, frozenset()) | {id}
         self.streams = {
             actor_type: EventStream(
@@ -71,9 +73,8 @@ class EventFeed:
 
     def reconnected(self) -> None:
         """There is a new connection to the cluster."""
-        self._retained, self._retained_left = None, 0
-        if not self.is_paused:
-            self.resume()
+        self._retained_left = 0
+        self.pause()
 
     def _unsubscribe(self, stream: EventStream) -> None:
         if stream.number:
@@ -132,11 +133,11 @@ class EventFeed:
         frame = b""
         try:
             if event.message_id in stream.listed:
-                if (audience := self.exposure.audience_of(event)) is None:
+                if (audience := self.policy.audience_of(event)) is None:
                     stream.lost(event.position)
                     return
                 event.audience = audience
-                frame = self.exposure.event_frame(event)
+                frame = self.policy.exposure.event_frame(event)
         except Unreadable as error:
             if not self.may_skip(event.position[0], error):
                 self.pause()

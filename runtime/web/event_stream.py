@@ -4,19 +4,23 @@ The web server subscribes once, however many browsers there are. It retains what
 retains, so a browser that reconnects gets what it has missed from here. Every browser reads at its own
 position and pace, and nothing is queued for it. A private event goes only to the callers that it names.
 
+If the actor's class has named them, a replica also checks the reader now (reader_checks.py), unless the
+event has arrived live while the reader was subscribed. It always checks if the event stores no callers.
+
 An event is identified by its position in the log, and here by its serial number, which has no gaps.
 """
 
 from bisect import bisect_right
-from collections.abc import Callable
-from functools import lru_cache
+from collections.abc import Callable, Container
+from functools import lru_cache, partial
 from typing import Any
 
 from attrs import define, field
 
-from ...actors.access.private_events import SEPARATOR, may_receive
+from ...actors.access.private_events import CURRENT_AUDIENCE, SEPARATOR, is_from_class, may_receive
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
+from .reader_checks import Question, ReaderChecks
 
 Topic = tuple[int, bytes | None]
 """A message id, and the key of one actor, or None for all."""
@@ -40,32 +44,50 @@ def _callers_of(audience: bytes) -> frozenset[bytes]:
 class Scan:
     """Consecutive events of one topic, for all readers at one position."""
 
-    events: list[tuple[bytes, bytes]]
-    """The frame and the audience of each."""
+    events: list[tuple[int, bytes, bytes, bytes]]
+    """The serial number, the key, the frame and the audience of each."""
     end: int
     """The serial number at which to continue."""
+    has_current_audience: bool = field(init=False)
     _all: tuple[bytes, int, int] = field(init=False)
     _callers: dict[bytes, frozenset[bytes]] = field(init=False)
     """By audience."""
 
     def __attrs_post_init__(self) -> None:
-        self._all = b"".join([frame for frame, _ in self.events]), len(self.events), self.end
-        self._callers = {audience: _callers_of(audience) for _, audience in self.events if audience}
+        self._all = b"".join([frame for _, _, frame, _ in self.events]), len(self.events), self.end
+        audiences = {audience for _, _, _, audience in self.events if audience}
+        self._callers = {audience: _callers_of(audience) for audience in audiences}
+        self.has_current_audience = CURRENT_AUDIENCE in audiences
+
+    def to_check(self, caller: bytes, history_end: int) -> dict[int, bytes]:
+        """By serial number, the keys of the events that a caller gets only after a check."""
+        return {
+            serial: key
+            for serial, key, _, audience in self.events
+            if audience == CURRENT_AUDIENCE
+            or (serial < history_end and is_from_class(audience) and self._names(audience, caller))
+        }
 
     def read(self, caller: bytes) -> tuple[bytes, int, int]:
-        """Return the frames that a caller may receive, their count, and `end`."""
+        """Return the frames whose stored audience has the caller, their count, and `end`."""
         for callers in self._callers.values():
             if caller not in callers:
-                return self._read_some(caller)
+                return self.read_checked(caller, {}, ())
         return self._all
 
-    def _read_some(self, caller: bytes) -> tuple[bytes, int, int]:
+    def read_checked(
+        self, caller: bytes, checked: dict[int, bytes], admitting: Container[bytes]
+    ) -> tuple[bytes, int, int]:
+        """Like `read`, but a checked event passes only if its key is among the admitting ones."""
         visible = [
             frame
-            for frame, audience in self.events
-            if not audience or caller in self._callers[audience]
+            for serial, key, frame, audience in self.events
+            if (key in admitting if serial in checked else self._names(audience, caller))
         ]
         return b"".join(visible), len(visible), self.end
+
+    def _names(self, audience: bytes, caller: bytes) -> bool:
+        return not audience or caller in self._callers[audience]
 
 
 @define(eq=False)
@@ -85,6 +107,8 @@ class EventStream:
     """The serial number of the oldest retained event."""
     end: int = field(default=0, init=False)
     """The serial number of the next event."""
+    history_end: int = field(default=0, init=False)
+    """The events from this serial number on have all arrived live."""
     number: int = 0
     """The number of the subscription in the cluster."""
     live: bool = False
@@ -102,7 +126,7 @@ class EventStream:
     _unannounced_bytes: int = field(default=0, init=False)
     """The events since all readers were last woken."""
     _scans: dict[tuple[Topic, int, int], Scan] = field(factory=dict, init=False)
-    """By the arguments of `read`, until the events change."""
+    """By the arguments of `scan`, until the events change."""
 
     # From the cluster
 
@@ -115,6 +139,8 @@ class EventStream:
             return
         self._scans.clear()
         self.end += 1
+        if not self.live:
+            self.history_end = self.end
         self._events.append((event.position, event.message_id, event.key, frame, event.audience))
         self._bytes += len(frame) + len(event.audience)
         self._touched.add((event.message_id, event.key))
@@ -192,19 +218,17 @@ class EventStream:
             return max(self.position, self.floor)
         return self._events[at - 1][0] if at > 0 else self.floor
 
-    def read(
-        self, topic: Topic, serial: int, bytes_max: int, caller: bytes = b""
-    ) -> tuple[bytes, int, int]:
-        """The frames of a topic from a serial number on, their count, and where to continue."""
+    def scan(self, topic: Topic, serial: int, bytes_max: int) -> Scan:
+        """The next events of a topic, from a serial number on."""
         scan = self._scans.get((topic, serial, bytes_max))
         if scan is None:
             if len(self._scans) >= SCANS_KEPT_MAX:
                 self._scans.clear()
             scan = self._scans[topic, serial, bytes_max] = self._scan(topic, serial, bytes_max)
-        return scan.read(caller)
+        return scan
 
     def _scan(self, topic: Topic, serial: int, bytes_max: int) -> Scan:
-        matching: list[tuple[bytes, bytes]] = []
+        matching: list[tuple[int, bytes, bytes, bytes]] = []
         audiences: set[bytes] = set()
         size = 0
         at = max(0, serial - self.first)
@@ -212,7 +236,7 @@ class EventStream:
         while at < limit and size < bytes_max:
             _, message_id, key, frame, audience = self._events[at]
             if message_id == topic[0] and topic[1] in (None, key):
-                matching.append((frame, audience))
+                matching.append((self.first + at, key, frame, audience))
                 size += len(frame)
                 if audience not in audiences:  # Each has to be decoded, so it counts too.
                     audiences.add(audience)
@@ -222,7 +246,9 @@ class EventStream:
 
     def _matches(self, at: int, topic: Topic, caller: bytes) -> bool:
         _, message_id, key, _, audience = self._events[at]
-        return message_id == topic[0] and topic[1] in (None, key) and may_receive(audience, caller)
+        if message_id != topic[0] or topic[1] not in (None, key):
+            return False
+        return bool(caller) if audience == CURRENT_AUDIENCE else may_receive(audience, caller)
 
 
 @define(eq=False)
@@ -236,27 +262,44 @@ class Cursor:
     """The position that the reader asked for, until the stream has reached it: another web server,
     or the answer to a query, may have been ahead of this stream."""
     caller: bytes = b""
+    checks: ReaderChecks | None = None
+    """Without them, the reader gets no event that needs a check."""
+    _history_end: int = field(init=False)
+    """The end of the stream when the reader subscribed."""
+    _is_checking: bool = field(default=False, init=False)
+    _checked: tuple[bytes, int, int] | None = field(default=None, init=False)
+    """The result of a check, until it is read."""
     _reported: Position = field(default=BEFORE_ALL, init=False)
     _wake: Callable[[], Any] | None = field(default=None, init=False)
     _is_idle: bool = field(default=False, init=False)
     """Whether it has read to the end, and has not been woken since. Then the events that were
     announced meanwhile belong to other topics, and need no scan."""
 
+    def __attrs_post_init__(self) -> None:
+        self._history_end = self.stream.end
+
     @classmethod
     def after(
-        cls, stream: EventStream, topic: Topic, after: Position, caller: bytes = b""
+        cls,
+        stream: EventStream,
+        topic: Topic,
+        after: Position,
+        caller: bytes = b"",
+        checks: ReaderChecks | None = None,
     ) -> "Cursor":
         """A cursor for the events after a position."""
-        return cls(stream, topic, stream.serial_after(after), after, caller)
+        return cls(stream, topic, stream.serial_after(after), after, caller, checks)
 
     @property
     def has_more(self) -> bool:
-        """Whether there are events that it has not scanned."""
-        return self.serial < self.stream.end
+        """Whether there are events that it can scan now."""
+        return self.serial < self.stream.end and not self._is_checking
 
     def skip_gap(self) -> bool:
         """Skip the events that are no longer retained; whether there were any. Call it before `read`."""
         stream, after = self.stream, self._after
+        if self._is_checking or self._checked:
+            return False  # Those events come before any gap.
         if after is None:
             gap = self.serial < stream.first
             if gap:
@@ -268,14 +311,36 @@ class Cursor:
         return after < stream.floor
 
     def read(self, bytes_max: int) -> tuple[bytes, int]:
-        """The next frames, and their count."""
+        """The next frames, and their count. If they need a check, the reader is woken for them."""
+        if self._is_checking:
+            return b"", 0
         if self._is_idle:
             self._skip_other_topics()
-        events, count, self.serial = self.stream.read(
-            self.topic, self.serial, bytes_max, self.caller
-        )
+        events, count, self.serial = self._checked or self._scan(bytes_max)
+        self._checked = None
         self._note_if_idle()
         return events, count
+
+    def _scan(self, bytes_max: int) -> tuple[bytes, int, int]:
+        stream, serial = self.stream, self.serial
+        scan = stream.scan(self.topic, serial, bytes_max)
+        is_history = serial < self._history_end or serial < stream.history_end
+        if not self.caller or not (is_history or scan.has_current_audience):
+            return scan.read(self.caller)
+        to_check = scan.to_check(self.caller, max(self._history_end, stream.history_end))
+        if not to_check or self.checks is None:
+            return scan.read_checked(self.caller, to_check, ())
+        answer = partial(self._end_check, scan, to_check)
+        question = Question(self.caller.decode(), stream.actor_type, {*to_check.values()}, answer)
+        self._is_checking = True
+        self.checks.ask(self, question)
+        return b"", 0, serial
+
+    def _end_check(self, scan: Scan, checked: dict[int, bytes], admitting: set[bytes]) -> None:
+        self._is_checking = False
+        self._checked = scan.read_checked(self.caller, checked, admitting)
+        if self._wake is not None:
+            self._wake()
 
     def new_position(self) -> Position | None:
         """The position up to which all events have been read; None unless it has advanced since the
@@ -306,7 +371,8 @@ class Cursor:
         self._wake()
 
     def _note_if_idle(self) -> None:
-        self._is_idle = self._wake is not None and self._after is None and not self.has_more
+        is_at_end = self._after is None and self.serial >= self.stream.end
+        self._is_idle = is_at_end and self._wake is not None
 
     def _skip_other_topics(self) -> None:
         self.serial = max(self.serial, self.stream.announced)
@@ -314,6 +380,8 @@ class Cursor:
     def close(self) -> None:
         """Stop watching."""
         self._wake, self._is_idle = None, False
+        if self.checks is not None:
+            self.checks.withdraw(self)
         waiting = self.stream.wake[self.topic]
         del waiting[self]
         if not waiting:

@@ -1,4 +1,4 @@
-"""The messages of one build that browsers may send and receive.
+"""The messages that one build offers to browsers. policy.py says who may use them.
 
 Guarantees: a reply or an event reaches a page as this build declares it, whatever else the handler's
 value held. It has neither the text of an internal exception nor the audience of a private event.
@@ -11,14 +11,12 @@ from typing import Any
 import msgspec
 from attrs import define, field
 
-from ...actors.access import ANYONE, OWNER, USERS, class_guard
-from ...actors.access.private_events import encode_audience
 from ...actors.app import App
 from ...actors.codec.client_json import encode_for_clients
 from ...actors.codec.integers import encode_only_fields, encode_sorted
 from ...actors.codec.message_codec import codec_for
 from ...actors.codec.records import may_hold_open_records
-from ...actors.message import is_boxed
+from ...actors.message import is_boxed, needs_key
 from ...actors.protocol.rejection import details_in, without_details
 from ...actors.protocol.slot_layout import EVENT, SlotType, Status
 from ...actors.rejections import boxes_of, read_fields
@@ -29,7 +27,6 @@ from ...actors.system_messages.web_requests import Outcome
 from ..protocol.client_frames import EventFrame
 from .web_schema import web_schema
 
-LOGIN_NEEDED = "These events are for users who are logged in."
 INTERNAL_ERROR = b"the application failed; the server's log has the details"
 EXCEPTION = re.compile(rb"(\w+): ")
 QUARANTINE = re.compile(rb" is quarantined: A1\d\d ")
@@ -53,8 +50,6 @@ class Exposure:
     """Raises OperatorError if the app exposes nothing."""
 
     app: App
-    default_allow: str = ANYONE
-    """Who may use what has no `allow=`."""
     schema: bytes = field(init=False)
     commands: dict[int, Route] = field(factory=dict[int, Route], init=False)
     queries: dict[int, Route] = field(factory=dict[int, Route], init=False)
@@ -90,55 +85,16 @@ class Exposure:
         """The commands and queries for which the app has not said who may call them."""
         return [".".join(names) for names, route in self.routes.items() if route.allow is None]
 
-    def guarded(self) -> list[str]:
-        """The commands and queries that need a caller."""
+    def key_revealing_events(self) -> list[str]:
+        """The events from which any user learns the keys of all actors, without the author's consent."""
+        actors = self.app.actor_types
         return [
-            ".".join(names)
-            for names, route in self.routes.items()
-            if route.guard is not None or self.needs_login(route)
+            f"{actor}.{name}"
+            for (actor, name), (actor_type, id) in self.events.items()
+            if actors[actor_type].audience is None
+            and not actors[actor_type].is_keyless
+            and needs_key(self.app.messages[id]) is None
         ]
-
-    def needs_login(self, route: Route) -> bool:
-        """Whether the web server has to refuse guests, since the replicas would not."""
-        return route.allow is None and self.default_allow == USERS
-
-    def login_reason(self, id: int) -> str:
-        """Why a guest may not send this message."""
-        return f'{self.name_of(id)} needs a caller who is logged in, unless it has allow="anyone"'
-
-    def events_need_login(self, actor_type: int) -> bool:
-        """Whether its events are for all users. No audience can say that, so the replicas do not."""
-        actor = self.app.actor_types[actor_type]
-        guard = class_guard(actor.cls)
-        return actor.audience is None and (guard.allow if guard else self.default_allow) == USERS
-
-    def access(self, actor_type: int, command: int, caller: str) -> bool | None:
-        """Whether the caller may send the command, or with 0 receive the actor's events; None if that
-        depends on the state or on the key."""
-        if command:
-            route = self.commands.get(command)
-            if route is None or (route.guard is None and not self.needs_login(route)):
-                return route is not None
-            is_for_users = route.guard is None or route.guard.allow == USERS
-        elif all(actor_type != listed for listed, _ in self.events.values()):
-            return False
-        elif self.app.actor_types[actor_type].audience is None:
-            return bool(caller) or not self.events_need_login(actor_type)
-        else:
-            is_for_users = False
-        return bool(caller) if is_for_users or not caller else None
-
-    def audience_of(self, event: EventFrame) -> bytes | None:
-        """Who may receive it; None if nobody can tell. The cluster retains the public events that
-        a class emitted before an upgrade gave it `allow=`, and these must not stay public."""
-        actor = self.app.actor_types[event.actor_type]
-        if self.app.deny_by_default and not has_rule_for_events(actor):
-            return event.audience or encode_audience(())
-        if event.audience or actor.audience is None or (guard := class_guard(actor.cls)) is None:
-            return event.audience
-        if guard.allow == OWNER:
-            return encode_audience([str(self.app.decode_key(event.actor_type, event.key))])
-        return None if guard.is_function else b""
 
     def name_of(self, id: int) -> str:
         """The name of a message, for an error."""

@@ -10,30 +10,23 @@ and the reply (actors/machine_state/receipts.py), so any web server may get the 
 """
 
 import asyncio
-import contextlib
-import re
 from collections.abc import Hashable
-from hashlib import blake2b
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import unquote
 
 import msgspec
 from aiohttp import web
-from attrs import define, field
+from attrs import field, frozen
 
 from ...actors.codec.json_values import encode_json
 from ...actors.errors import Rejected
 from ...actors.limit_warnings import REQUEST_REMEDY
 from ...actors.post import EncodedCommand
-from ...actors.protocol.failure import describe_error
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import Route
-from ...actors.system_messages.web_requests import KEY_REUSED, Outcome, RunOnce
+from ...actors.system_messages.web_requests import KEY_REUSED, FindKeys, Outcome, RunOnce
 from ..client import tracing
-from ..protocol import client_frames as frames
-from ..protocol.client_frames import BEFORE_ALL, Position
-from ..protocol.restore_point import last_shared_index
 from .cluster_calls import (
     ANSWER_S_MAX,
     NO_ROOM,
@@ -43,8 +36,7 @@ from .cluster_calls import (
     TurnedAway,
     system_reply,
 )
-from .event_stream import Cursor
-from .exposure import LOGIN_NEEDED, Unreadable
+from .exposure import Unreadable
 from .extreme_numbers import extreme_number
 from .idempotency_keys import IdempotencyKeys
 from .json_requests import (
@@ -54,25 +46,27 @@ from .json_requests import (
     key_of,
     message_of_body,
     message_of_parameters,
+    refused,
     too_many,
 )
-from .logins import READ_ONLY, Login, LoginFailed, LoginRequest, LoginWatch
+from .logins import LoginFailed, LoginRequest
 from .openapi import openapi
 from .page_arguments import rejected
-from .page_events import RUN_BYTES_MAX
+from .principal import Principal, digest
+from .server_sent_events import ServerSentEvents
 
 if TYPE_CHECKING:
     from .process import WebServer
 
 WAITING_MAX = 10_000
 """The most requests that may wait for the cluster."""
-QUIET_S = 15.0
-"""After this long without an event, a comment is sent so that proxies keep the connection open."""
 OVERLOADED = (
     "The cluster is overloaded, and has not accepted this attempt. An earlier attempt may have been "
     "executed: try again later, with the same Idempotency-Key if there was one."
 )
-GAP = b"event: gap\ndata: null\n\n"
+NO_LONGER_EXPOSED = (
+    b"A command has run with this Idempotency-Key, but the app does not expose this path now."
+)
 
 STATUSES: dict[int, HTTPStatus] = {
     Status.REJECTED: HTTPStatus.CONFLICT,
@@ -87,26 +81,15 @@ STATUSES: dict[int, HTTPStatus] = {
 """All others are the application's or the cluster's failure."""
 
 
-class Client(NamedTuple):
+@frozen
+class Client:
     """The sender of a request."""
 
-    token: str
-    login: Login
+    token: str = field(repr=False)
+    request: LoginRequest
+    principal: Principal
     account: str
     """Whose limits it uses; empty if there are none."""
-
-
-@define(eq=False)
-class Wakeup:
-    """What a stream of server-sent events waits for."""
-
-    arrived: asyncio.Event = field(factory=asyncio.Event)
-    is_progress_due: bool = False
-
-    def report_progress(self) -> None:
-        """Have the stream send its position as an id without data, if it has advanced."""
-        self.is_progress_due = True
-        self.arrived.set()
 
 
 def login_request(request: web.Request) -> LoginRequest:
@@ -123,7 +106,7 @@ class HttpApi:
 
     async def check_user(self, request: web.Request) -> None:
         """Refuse guests, and clients that are not admitted."""
-        if (await self._client(request)).login.guest is not None:
+        if (await self._client(request)).principal.guest is not None:
             raise _unauthorized()
 
     def describe(self) -> web.Response:
@@ -138,17 +121,18 @@ class HttpApi:
         header = request.headers.get("Authorization", "")
         scheme, _, rest = header.partition(" ")
         token = rest.strip() if scheme.lower() == "bearer" else header
+        login = login_request(request)
         try:
-            login = await self._server.logins.check(token, login_request(request))
+            principal = await self._server.logins.check(token, login)
         except LoginFailed as failed:
             raise _busy(str(failed)) from None
-        if login is None:
+        if principal is None:
             raise _unauthorized()
-        now_s, account = asyncio.get_running_loop().time(), login.account(request.remote or "")
+        now_s, account = asyncio.get_running_loop().time(), principal.account(request.remote or "")
         if account and not self._server.quotas.of(account).requests.take(now_s):
             rate = self._server.limits.requests_per_s_max
             raise too_many(f"A caller may send {rate} requests a second.", 1)
-        return Client(token, login, account)
+        return Client(token, login, principal, account)
 
     async def _wait_for_cluster(self) -> None:
         if self._server.caught_up.is_set():
@@ -177,8 +161,6 @@ class HttpApi:
             client = await self._client(request)
         finally:
             server.overload.http.arrive(self.sender(request.remote, _credentials(request)))
-        if verb == "ask" and not client.login.may_write:
-            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", READ_ONLY)
         user = client.account or request.remote
         if server.overload.turns_away(user):
             return overloaded()
@@ -187,14 +169,21 @@ class HttpApi:
         waiting = len(server.calls) + server.overload.http.waiting
         if waiting >= WAITING_MAX or not server.writable.is_set():
             raise _busy("Too many requests are waiting.")
-        exposure = server.exposure
-        route, key = self._target(client, verb, names)
+        idempotency_key = request.headers.get("Idempotency-Key", "") if verb == "ask" else ""
+        if not idempotency_key:
+            self._target(client, verb, names)  # A refusal need not wait for its turn.
         try:
             async with asyncio.timeout(ANSWER_S_MAX):
                 async with server.overload.turn_of(user):
-                    if server.exposure is not exposure:  # A release came while it waited.
+                    try:
                         route, key = self._target(client, verb, names)
-                    index, outcome = await self._execute(client, route, key, request, body)
+                    except Problem:
+                        stored = await self._recall(client, names, body, idempotency_key)
+                        if stored is None:
+                            raise
+                        index, outcome = stored
+                    else:
+                        index, outcome = await self._execute(client, route, key, request, body)
                 return await self._respond(index, outcome)
         except Rejected as error:
             return await self._respond(0, rejected(error))
@@ -216,11 +205,41 @@ class HttpApi:
 
     def _target(self, client: Client, verb: str, names: list[str]) -> tuple[Route, bytes]:
         """The route and the key that a path names in the current build."""
-        route, exposure = self._route(verb, names), self._server.exposure
-        if not client.login.caller and exposure.needs_login(route):
-            reason = exposure.login_reason(route.message_id)
-            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", reason)
-        return route, b"" if route.actor.is_keyless else key_of(route.actor.key, names[1])
+        route, policy = self._route(verb, names), self._server.policy
+        if refusal := policy.check_call(
+            client.principal, route.message_id, is_command=verb == "ask"
+        ):
+            raise refused(refusal)
+        return route, _key_in(names, route)
+
+    async def _recall(
+        self, client: Client, names: list[str], body: bytes, idempotency_key: str
+    ) -> tuple[int, Outcome] | None:
+        """The outcome of a command that is refused now, if an earlier attempt has run."""
+        if not idempotency_key:
+            return None
+        try:
+            route = self._route("ask", names)
+        except Problem:
+            _, found = await self._server.calls.system_query(
+                FindKeys(_stored_key(client.principal, idempotency_key))
+            )
+            if found is None or not found.used[0]:
+                return None
+            return 0, Outcome(Status.ANSWER_FORGOTTEN, 0, 0, NO_LONGER_EXPOSED)
+        return await self._stored_outcome(
+            client, route, _key_in(names, route), body, idempotency_key
+        )
+
+    async def _stored_outcome(
+        self, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
+    ) -> tuple[int, Outcome] | None:
+        empty = EncodedCommand(cast(Any, route.actor.key.__name__), key, 0, 0, b"")
+        once = self._once(client, route, empty, fields_of_body(body), idempotency_key)
+        reply = await self._keys.recall(once, client.principal.caller.encode())
+        if reply and (outcome := system_reply(RunOnce, reply)):
+            return reply.index, outcome
+        return None
 
     async def _execute(
         self, client: Client, route: Route, key: bytes, request: web.Request, body: bytes
@@ -268,7 +287,7 @@ class HttpApi:
         self, client: Client, route: Route, key: bytes, request: web.Request
     ) -> tuple[int, Outcome]:
         message = message_of_parameters(route.message, request.query.items())
-        command, caller = self._encoded(route, key, message), client.login.caller.encode()
+        command, caller = self._encoded(route, key, message), client.principal.caller.encode()
         arguments = command.message_id, command.version, key, command.body
         answer = await self._server.calls.query(*arguments, caller)
         if client.account:
@@ -279,18 +298,16 @@ class HttpApi:
     async def _ask(
         self, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
     ) -> tuple[int, Outcome]:
-        server, caller = self._server, client.login.caller.encode()
+        server, caller = self._server, client.principal.caller.encode()
         try:
             message, fields = message_of_body(route.message, body)
             command = self._encoded(route, key, message)
         except (Problem, Rejected):
             # An earlier attempt may have been valid, at another time or under another build.
-            if idempotency_key:
-                empty = EncodedCommand(cast(Any, route.actor.key.__name__), key, 0, 0, b"")
-                once = self._once(client, route, empty, fields_of_body(body), idempotency_key)
-                reply = await self._keys.recall(once, caller)
-                if reply and (outcome := system_reply(RunOnce, reply)):
-                    return reply.index, outcome
+            if not idempotency_key:
+                raise
+            if stored := await self._stored_outcome(client, route, key, body, idempotency_key):
+                return stored
             raise
         once = (
             self._once(client, route, command, fields, idempotency_key) if idempotency_key else None
@@ -324,27 +341,25 @@ class HttpApi:
         idempotency_key: str,
     ) -> RunOnce:
         """The fingerprint is of the fields as they were sent, since a default may be random."""
-        server, name, guest = self._server, client.login.caller, client.login.guest
-        account = b"" if guest is None else _digest(client.account.encode(errors="surrogatepass"))
-        # A guest's address may change between two attempts, so only a group has its own key space.
-        space = account if guest is not None and guest.group else name.encode()
-        digest = _digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + space)
+        server, name, guest = self._server, client.principal.caller, client.principal.guest
+        account = b"" if guest is None else digest(client.account.encode(errors="surrogatepass"))
         # Those who share a key space differ in the fingerprint, so that none gets another's reply.
         sender = client.token if server.config.has_tokens and not name else ""
-        if account and not space:
-            sender = _digest(account + client.token.encode(errors="surrogatepass")).hex()
+        if account and not client.principal.key_space:
+            sender = digest(account + client.token.encode(errors="surrogatepass")).hex()
         request = route.actor.id, command.key, route.message_id, fields, sender
-        fingerprint = _digest(msgspec.json.encode(request, order="sorted"))
+        fingerprint = digest(msgspec.json.encode(request, order="sorted"))
         limits = server.limits
         keys_max = limits.caller_keys_max if client.account else limits.anonymous_keys_max
-        return RunOnce(digest, fingerprint, keys_max, command, with_details=True, guest=account)
+        key = _stored_key(client.principal, idempotency_key)
+        return RunOnce(key, fingerprint, keys_max, command, with_details=True, guest=account)
 
     async def _has_too_many_actors(self, client: Client, route: Route, key: bytes) -> bool:
         actors, quota = self._server.actor_quota, self._server.quotas.of(client.account)
         if actors.is_overdrawn(quota, route):
             return True
         unknown = actors.unknown([(route, key)])
-        return bool(unknown and await actors.charge(quota, client.login.caller, unknown))
+        return bool(unknown and await actors.charge(quota, client.principal.caller, unknown))
 
     async def _respond(self, index: int, outcome: Outcome) -> web.Response:
         server, status = self._server, outcome.status
@@ -376,109 +391,9 @@ class HttpApi:
 
     async def events(self, request: web.Request, names: list[str]) -> web.StreamResponse:
         """Server-sent events, from now on or after the last one that the client has."""
-        server = self._server
-        token, login, account = await self._client(request)
+        client = await self._client(request)
         await self._wait_for_cluster()
-        cursor, after, has_gap = self._cursor(request, names, login.caller.encode())
-        headers = {"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
-        response = web.StreamResponse(headers=headers)
-        if request.method == "HEAD":
-            return response
-        quota = server.quotas.connect(account)
-        if quota is None:
-            raise too_many("This caller has too many connections.", 5)
-        with contextlib.suppress(TimeoutError, ConnectionError), contextlib.ExitStack() as cleanup:
-            cleanup.callback(server.quotas.disconnect, account, quota)
-            async with asyncio.timeout(None) as streaming:
-
-                def end(_why: str = "") -> None:
-                    if not streaming.expired():
-                        streaming.reschedule(0)
-
-                watch = LoginWatch(server.logins, token, login_request(request), login, end)
-                watch.start()
-                cleanup.callback(watch.stop)
-                wakeup = Wakeup()
-                server.streams[end] = wakeup.report_progress
-                cleanup.callback(server.streams.pop, end)
-                await response.prepare(request)
-                await self._stream(response, cursor, wakeup, after, has_gap)
-        if request.transport is not None and request.transport.get_write_buffer_size():
-            request.transport.abort()  # The client does not read.
-        return response
-
-    def _cursor(
-        self, request: web.Request, names: list[str], caller: bytes
-    ) -> tuple[Cursor, Position, bool]:
-        server = self._server
-        actor, event = unquote(names[0]), unquote(names[-1])
-        if len(names) not in (2, 3) or (actor, event) not in server.exposure.events:
-            detail = f"{actor} has no event {event}: see /openapi.json."
-            raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
-        actor_type, id = server.exposure.events[actor, event]
-        if not caller and server.exposure.events_need_login(actor_type):
-            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", LOGIN_NEEDED)
-        kind = server.exposure.app.actor_types[actor_type].key
-        key = key_of(kind, names[1]) if len(names) == 3 else None
-        stream = server.feed.streams[actor_type]
-        after, has_gap = _resumption(request.headers.get("Last-Event-ID", ""), server.cluster)
-        after = after or stream.position
-        return Cursor.after(stream, (id, key), after, caller), after, has_gap
-
-    async def _stream(
-        self,
-        response: web.StreamResponse,
-        cursor: Cursor,
-        wakeup: Wakeup,
-        after: Position,
-        has_gap: bool,
-    ) -> None:
-        arrived = wakeup.arrived
-        cursor.watch(arrived.set)
-        try:
-            # The browser remembers an id without data, so it resumes here even before any event.
-            text = b": connected\n" + self._id(after) + (GAP if has_gap else b"\n")
-            while True:
-                arrived.clear()
-                if cursor.skip_gap():
-                    text += self._id(cursor.stream.floor) + GAP
-                text += self._texts(cursor.read(RUN_BYTES_MAX)[0])
-                if wakeup.is_progress_due and (position := cursor.new_position()):
-                    text += self._id(position) + b"\n"
-                wakeup.is_progress_due = False
-                if text:
-                    await asyncio.wait_for(response.write(text), self._server.limits.slow_s_max)
-                    text = b""
-                elif cursor.has_more:
-                    await asyncio.sleep(0)
-                else:
-                    try:
-                        await asyncio.wait_for(arrived.wait(), QUIET_S)
-                    except TimeoutError:
-                        text = b":\n\n"
-        finally:
-            cursor.close()
-
-    def _id(self, position: Position) -> bytes:
-        return b"id: %s:%d.%d.%d\n" % (self._server.cluster[:8].encode(), *position)
-
-    def _texts(self, run: bytes) -> bytes:
-        exposure, chunks = self._server.exposure, list[bytes]()
-        for event in frames.Decoder().receive(run):
-            assert isinstance(event, frames.EventFrame)
-            key = exposure.app.decode_key(event.actor_type, event.key)
-            try:
-                message = exposure.json_of(event.message_id, event.version, event.body)
-            except Unreadable as error:
-                self._server.warn(
-                    f"An event {error} of entry {event.position[0]} does not fit its class, so "
-                    f"server-sent events have a gap there: {describe_error(error.__cause__ or error)}"
-                )
-                chunks.append(self._id(event.position) + GAP)
-                continue
-            data = b'{"key":%s,"event":%s}' % (encode_json(key), message)
-            chunks.append(self._id(event.position) + b"data: %s\n\n" % data)
-        return b"".join(chunks)
+        return await ServerSentEvents(self._server).serve(request, names, client)
 
 
 def _outcome(response: Response) -> tuple[int, Outcome]:
@@ -487,8 +402,12 @@ def _outcome(response: Response) -> tuple[int, Outcome]:
     return response.index, outcome
 
 
-def _digest(data: bytes) -> bytes:
-    return blake2b(data, digest_size=16).digest()
+def _key_in(names: list[str], route: Route) -> bytes:
+    return b"" if route.actor.is_keyless else key_of(route.actor.key, names[1])
+
+
+def _stored_key(principal: Principal, idempotency_key: str) -> bytes:
+    return digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + principal.key_space)
 
 
 def _unauthorized() -> Problem:
@@ -514,19 +433,3 @@ def overloaded() -> web.Response:
 
 def _too_large(detail: str) -> Problem:
     return Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "TooLarge", detail)
-
-
-def _resumption(last_id: str, cluster: str) -> tuple[Position | None, bool]:
-    """After which position to continue, where None means from now on, and whether that is a gap.
-    Another cluster's id counts only as far as the two logs are the same."""
-    prefix, _, numbers = last_id.partition(":")
-    try:
-        index, ordinal, number = map(int, numbers.split("."))
-    except ValueError:
-        return None, bool(last_id)
-    shared = index if prefix == cluster[:8] else 0
-    if prefix != cluster[:8] and re.fullmatch("[0-9a-f]{8}", prefix):
-        shared = last_shared_index(bytes.fromhex(cluster), bytes.fromhex(prefix))
-    if index > shared:
-        return (shared, frames.END_OF_INDEX, frames.END_OF_INDEX) if shared else BEFORE_ALL, True
-    return (index, ordinal, number), False

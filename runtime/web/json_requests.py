@@ -25,8 +25,10 @@ from ...actors.codec.json_input import (
 from ...actors.codec.unknown_fields import unknown_field
 from ...actors.errors import Rejected
 from ...actors.fields.arguments import built_from_json, built_from_plain
+from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import encode_key
 from ..protocol.client_frames import KEY_BYTES_MAX
+from .policy import Refusal
 
 NESTED = (
     inspect.DictType,
@@ -67,6 +69,13 @@ class Problem(Exception):
 def bad_request(detail: str) -> Problem:
     """A Problem with status 400."""
     return Problem(HTTPStatus.BAD_REQUEST, "BadRequest", detail)
+
+
+def refused(refusal: Refusal) -> Problem:
+    """The problem for a request that the policy does not let pass."""
+    if refusal.status == Status.FORBIDDEN:
+        return Problem(HTTPStatus.FORBIDDEN, "Forbidden", refusal.reason)
+    return Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", refusal.reason)
 
 
 def too_many(detail: str, retry_s: int) -> Problem:

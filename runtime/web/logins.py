@@ -6,13 +6,18 @@
 The function returns a name, a number, a UUID or a Guest, optionally with the time at which the login
 expires, or None to refuse. It never runs on the event loop unless it is async, so a slow one delays only its own page.
 An open connection is checked again at an interval, which is how a revocation reaches it.
+
+Guarantees: any refusal ends a login, whatever the client has sent meanwhile. Nothing that is printed
+or raised here holds a token, a header or the text of the function's exceptions.
 """
 
 import asyncio
+import errno
 import hmac
 import inspect
 import math
 import time
+import traceback
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
@@ -29,14 +34,17 @@ from ..errors import OperatorError
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from ..replica.durable_files import file_stamp
 from ..replica.token_file import PREVIOUS_TOKENS_STAY, Token, read_token_file, unnamed
+from ..serving.token_bucket import Bucket
 from .config import WebConfig
+from .principal import Principal
 
 THREADS_MAX = 256
 CLOSE_WAIT_S = 1.0
 TOKEN_POLL_S = 0.5
 RENEW_BEFORE_S = 10.0
 """How long before its expiry a page is asked for a new token; at most half of what is left."""
-READ_ONLY = "this token has the role read, so it may send no commands"
+REFUSALS_PRINTED_MAX, REFUSALS_PRINTED_PER_S = 5, 0.1
+"""Strangers choose how many there are, so they get only a small part of the output."""
 EXPIRED = "The login has expired."
 
 
@@ -50,37 +58,21 @@ class LoginRequest:
     ```
     """
 
-    cookies: Mapping[str, str]
-    headers: Mapping[str, str]
+    cookies: Mapping[str, str] = field(repr=False)
+    headers: Mapping[str, str] = field(repr=False)
     address: str = ""
     """The IP address of the peer, which may be a proxy."""
-
-
-@frozen
-class Login:
-    """An accepted token."""
-
-    caller: str
-    """Empty if callers are not told apart."""
-    expires_s: float = math.inf
-    """In seconds since 1970."""
-    guest: Guest | None = None
-    may_write: bool = True
-
-    def account(self, own: str) -> str:
-        """Whose limits it uses; empty if it has no lasting ones. `own` identifies a guest."""
-        return self.caller if self.guest is None else f"\0{self.guest.group or own}"
-
-    def continues(self, earlier: "Login") -> bool:
-        """Whether it differs in its expiry at most."""
-        return evolve(self, expires_s=earlier.expires_s) == earlier
 
 
 class LoginFailed(Exception):
     """The caller function gave no verdict; another attempt may succeed."""
 
 
-@define(eq=False)
+class InvalidResult(Exception):
+    """The caller function has returned something that is no login."""
+
+
+@define(eq=False, repr=False)
 class Logins:
     """Checks tokens."""
 
@@ -93,6 +85,10 @@ class Logins:
     _calls: set[Future[object]] = field(factory=set[Future[object]], init=False)
     """Those that the threads have not finished, even if their pages have stopped waiting."""
     _file_tokens: tuple[Token, ...] = field(init=False)
+    _refusal_lines: Bucket = field(
+        factory=lambda: Bucket(REFUSALS_PRINTED_MAX, REFUSALS_PRINTED_PER_S), init=False
+    )
+    _unprinted_refusals: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
         self._file_tokens = self.config.file_tokens
@@ -101,16 +97,29 @@ class Logins:
                 _, *others = inspect.signature(self.config.caller_of).parameters.values()
                 self._request_parameter = next(filter(_takes_request, others), None)
 
-    async def check(self, token: str, request: LoginRequest) -> Login | None:
-        """The login for this token; None if it is not accepted. Raises LoginFailed."""
+    async def check(self, token: str, request: LoginRequest) -> Principal | None:
+        """Who sends this token; None if it is not accepted. Raises LoginFailed."""
         function, offered = self.config.caller_of, token.encode(errors="replace")
         tokens = *unnamed(self.config.tokens), *self._file_tokens
         roles = [each.role for each in tokens if hmac.compare_digest(offered, each.secret.encode())]
         if tokens and not roles:
+            self._note_refusal(request, "it has none of the shared tokens")
             return None
         may_write = "read" not in roles
         if function is None:
-            return Login("", may_write=may_write)
+            return Principal("", may_write=may_write)
+        principal = await self._ask(function, token, request)
+        if principal is None:
+            self._note_refusal(request, "the caller function has named no user")
+            return None
+        if not principal.expires_s > time.time():
+            self._note_refusal(request, "it has expired")
+            return None
+        return principal if may_write else evolve(principal, may_write=False)
+
+    async def _ask(
+        self, function: Callable[..., Any], token: str, request: LoginRequest
+    ) -> Principal | None:
         call, parameter = partial(function, token), self._request_parameter
         if parameter is not None and parameter.kind is parameter.POSITIONAL_ONLY:
             call = partial(call, request)
@@ -125,13 +134,25 @@ class Logins:
                     self._calls.add(future)
                     future.add_done_callback(self._calls.discard)
                     result = await asyncio.wrap_future(future)
-                login = _login_of(await result if inspect.isawaitable(result) else result)
-        except Exception as error:
-            self.warn(f"--caller failed on a token: {error!r}")
-            raise LoginFailed("The login could not be checked: try again.") from error
-        if login is None or not login.expires_s > time.time():
-            return None
-        return evolve(login, may_write=may_write)
+                return _principal_of(await result if inspect.isawaitable(result) else result)
+        except (Exception, SystemExit, asyncio.CancelledError) as error:  # noqa: BLE001
+            # The function may also have awaited something that somebody else has cancelled.
+            task = asyncio.current_task()
+            if task is not None and task.cancelling():
+                raise asyncio.CancelledError from None
+            self.warn(f"--caller failed on a token: {_describe(error)}")
+        # This is outside the handler, so that no error tracker finds the function's exception.
+        raise LoginFailed("The login could not be checked: try again.")
+
+    def _note_refusal(self, request: LoginRequest, reason: str) -> None:
+        if not self._refusal_lines.take(asyncio.get_running_loop().time()):
+            self._unprinted_refusals += 1
+            return
+        line = f"Refused a login from {request.address or 'an unknown address'}: {reason}."
+        if self._unprinted_refusals:
+            line += f" Refusals since the last such line: {self._unprinted_refusals}."
+        self._unprinted_refusals = 0
+        self.warn(line)
 
     async def follow_token_file(self) -> None:
         """Reload the file of shared tokens whenever it has changed, until cancelled."""
@@ -171,7 +192,29 @@ def _takes_request(parameter: inspect.Parameter) -> bool:
     return is_named_so or parameter.default is parameter.empty
 
 
-def _login_of(result: object) -> Login | None:
+def _describe(error: BaseException) -> str:
+    """Say what was raised, and where. An exception's text may quote a credential in any encoding,
+    so no filter could make it safe."""
+    if isinstance(error, InvalidResult):
+        return str(error)
+    text = type(error).__name__
+    response = getattr(error, "response", error)
+    status = getattr(response, "status", None) or getattr(response, "status_code", None)
+    if isinstance(status, int):
+        text += f" (status {status})"
+    elif isinstance(error, OSError) and isinstance(error.errno, int):
+        text += f" ({errno.errorcode.get(error.errno, error.errno)})"
+    places = [
+        f"{Path(frame.f_code.co_filename).name}:{line}"
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if not frame.f_globals.get("__name__", "").startswith((__name__, "asyncio.", "concurrent."))
+    ]
+    if places:
+        text += f" at {' > '.join(places)}"
+    return f"{text}. Its text is not shown, since it may hold a credential."
+
+
+def _principal_of(result: object) -> Principal | None:
     name, expires = cast(tuple[Any, Any], result) if isinstance(result, tuple) else (result, None)
     if name is None or name is False or name == "":
         return None
@@ -179,24 +222,24 @@ def _login_of(result: object) -> Login | None:
         expires = expires.timestamp()
     expires_s = math.inf if expires is None else float(expires)
     if isinstance(name, Guest):
-        return Login("", expires_s, name)
+        return Principal("", expires_s, name)
     if isinstance(name, bool) or not isinstance(name, str | int | UUID):
-        raise TypeError(
+        raise InvalidResult(
             f"it returned {type(name).__name__}; return a name, (name, expiry), Guest() or None"
         )
     if len(str(name).encode()) > CALLER_BYTES_MAX:
-        raise ValueError(f"it returned a name of more than {CALLER_BYTES_MAX} bytes")
-    return Login(str(name), expires_s)
+        raise InvalidResult(f"it returned a name of more than {CALLER_BYTES_MAX} bytes")
+    return Principal(str(name), expires_s)
 
 
-@define(eq=False)
+@define(eq=False, repr=False)
 class LoginWatch:
     """Keeps the login of an open connection valid, from `start` to `stop`, or calls `end`."""
 
     logins: Logins
     token: str
     request: LoginRequest
-    login: Login
+    principal: Principal
     end: Callable[[str], None]
     """Called with the reason."""
     expiring: Callable[[], None] = lambda: None
@@ -211,10 +254,10 @@ class LoginWatch:
             return
         later = asyncio.get_running_loop().call_later
         self._timers.append(later(self.logins.config.recheck_s, lambda: self.renew(self.token)))
-        left_s = self.login.expires_s - time.time()
+        left_s = self.principal.expires_s - time.time()
         if left_s < math.inf:
-            if self._renewal[0] != self.login.expires_s:  # A recheck must not postpone it.
-                self._renewal = self.login.expires_s, min(RENEW_BEFORE_S, left_s / 2)
+            if self._renewal[0] != self.principal.expires_s:  # A recheck must not postpone it.
+                self._renewal = self.principal.expires_s, min(RENEW_BEFORE_S, left_s / 2)
             self._timers.append(later(left_s - self._renewal[1], self.expiring))
             self._timers.append(later(left_s, self.end, EXPIRED))
 
@@ -225,20 +268,20 @@ class LoginWatch:
         self.token = token
 
     async def _check(self) -> None:
-        checked, login = None, None
+        checked = self.token
         try:
-            while checked != self.token:  # A new token may arrive during a check.
-                checked = self.token
-                login = await self.logins.check(checked, self.request)
+            principal = await self.logins.check(checked, self.request)
         except LoginFailed as failed:
             self.end(str(failed))
             return
-        if login is None or not login.continues(self.login):
+        if principal is None or not principal.continues(self.principal):
             self.end(EXPIRED)
             return
-        self.login, self._checking = login, None
+        self.principal, self._checking = principal, None
         self.stop()
         self.start()
+        if self.token != checked:  # A new token has arrived during the check.
+            self.renew(self.token)
 
     def stop(self) -> None:
         """Cancel all checks, since the connection has closed."""

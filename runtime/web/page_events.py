@@ -14,6 +14,7 @@ from attrs import define, field
 
 from .browser_protocol import EVENTS, EVENTS_HEAD, Subscribe, Subscribed
 from .event_stream import Cursor, EventStream
+from .reader_checks import ReaderChecks
 from .websocket import WebSocket, encoded
 
 RUN_BYTES_MAX = 64 * 1024
@@ -36,6 +37,7 @@ class PageEvents:
     send_text: Callable[[Any], None]
     flush_soon: Callable[[], None]
     """Has `send` called."""
+    checks: ReaderChecks
     cursors: dict[int, Cursor] = field(factory=dict[int, Cursor], init=False)
     """By the page's number."""
     _is_progress_due: bool = field(default=False, init=False)
@@ -52,9 +54,9 @@ class PageEvents:
         topic, after = (message.message, key), message.after
         if after is None:
             serial = stream.serial_of_last(max(0, message.last), topic, caller)
-            cursor = Cursor(stream, topic, serial, caller=caller)
+            cursor = Cursor(stream, topic, serial, caller=caller, checks=self.checks)
         else:
-            cursor = Cursor.after(stream, topic, after, caller)
+            cursor = Cursor.after(stream, topic, after, caller, self.checks)
         gap = cursor.skip_gap()
         self.cursors[message.number] = cursor
         cursor.watch(self.flush_soon)

@@ -19,6 +19,7 @@ from ...actors.app import App
 from ...actors.protocol.failure import describe_error
 from ...actors.protocol.rejection import without_details
 from ...actors.protocol.slot_layout import REPLY, SlotType, Status
+from ...actors.system_messages.access_requests import ReadAccessRules
 from ...actors.system_messages.web_requests import Outcome, ReadChanges, WebLoad
 from ..client.reconnecting.reconnect import Addresses, parse
 from ..client.transport.credentials import accepts_older_members
@@ -40,9 +41,11 @@ from .live_answers import RecentPatches
 from .live_queries import INTERVAL_S, LiveQueries
 from .logins import Logins
 from .overload import Overload
+from .policy import Policy
 from .ports import listening
 from .presence import Presence
 from .quotas import Quotas
+from .reader_checks import ReaderChecks
 from .routes import Routes
 from .short_pauses import collect_in_steps
 from .websocket import SilenceWatch
@@ -69,11 +72,12 @@ class WebServer:
     def __init__(self, config: WebConfig, app: App) -> None:
         """Raises OperatorError."""
         self.config, self.limits = config, config.limits
-        self.exposure = Exposure(app, config.default_allow)
+        self.policy = Policy.of(Exposure(app), config.default_allow)
         addresses = Addresses([*parse(config.connect)], trust=Trust(accepts_older_members()))
         self.link = ClusterLink(addresses, config.credentials, self)
         self.calls = ClusterCalls(self.link.send)
-        self.feed = EventFeed(self.exposure, config, self.link.send, self.may_skip, self._caught_up)
+        self.feed = EventFeed(self.policy, config, self.link.send, self.may_skip, self._caught_up)
+        self.reader_checks = ReaderChecks(self.calls, self.warn)
         self.live = LiveQueries(
             secrets.token_bytes(16),
             self.link.send,
@@ -134,6 +138,11 @@ class WebServer:
         if self._warnings.take(asyncio.get_running_loop().time()):
             with contextlib.suppress(OSError):
                 print(message, file=sys.stderr, flush=True)
+
+    @property
+    def exposure(self) -> Exposure:
+        """The messages of the build that is served."""
+        return self.policy.exposure
 
     @property
     def cluster(self) -> str:
@@ -267,7 +276,8 @@ class WebServer:
         if self.welcome is not None and self.welcome.cluster_id != welcome.cluster_id:
             self._checked_index = self.live.results.index = 0
             self.actor_quota.reset()
-            self._start_over(self.exposure, "The web server is now connected to another cluster.")
+            self._build = None  # Even the same build may have other ids there.
+            self._start_over("The web server is now connected to another cluster.")
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
         self.live.frame_bytes_max = welcome.frame_bytes_max
         self._newest_index = 0
@@ -351,6 +361,8 @@ class WebServer:
                 has_live_answers = True
             elif (connection := self.browsers.get(session)) is None:
                 self.calls.take(kind, frame)
+            elif not connection.may_use_address:
+                pass  # It answers an earlier connection, which may have been a user's.
             elif kind == SlotType.REFUSED:
                 connection.take_refusal(frame)
                 connection.requests.answered()
@@ -407,8 +419,9 @@ class WebServer:
             if changes is not None:
                 self.presence.cluster_has_wills(changes.has_wills)
                 if changes.build != self._build:
+                    is_release = self._build is not None
                     self._build = changes.build
-                    await self._load_build()
+                    await self._load_build(is_release)
                     for connection in [*self.browsers.values()]:
                         self.send_build(connection)
             self._checked(index)
@@ -436,28 +449,34 @@ class WebServer:
             self._welcome_all()  # Pages resend their unanswered requests.
             self.live.offer_again()
 
-    async def _load_build(self) -> None:
+    async def _load_build(self, is_release: bool) -> None:
+        former, exposure = self.policy, self.exposure
         try:
-            app = await self._builds.load()
-            exposure = (
-                self.exposure
-                if app is self.exposure.app
-                else Exposure(app, self.config.default_allow)
-            )
+            if (app := await self._builds.load()) is not exposure.app:
+                exposure = Exposure(app)
         except OperatorError as error:
             self.warn(f"The web server cannot follow the app's upgrade, so restart it. {error}")
-            return
+        if (other_app := self._builds.other_app) and is_release:
+            self.warn(
+                f"The cluster has activated another build of {other_app}. Its guards apply here, "
+                f"but what {self.config.app} exposes changes only when the web server restarts."
+            )
+        _, rules = await self.calls.system_query(ReadAccessRules())
+        default_allow = self.config.default_allow
+        self.policy = Policy.of(exposure, default_allow, rules, has_own_list=bool(other_app))
+        self.feed.policy = self.policy
         self.live.restart()
-        if exposure.schema != self.exposure.schema:
-            self._start_over(exposure, "The app was upgraded.")
-        self.exposure = self.feed.exposure = exposure
+        if self.policy != former or exposure.schema != former.exposure.schema:
+            self._start_over("The app was upgraded.")
 
-    def _start_over(self, exposure: Exposure, reason: str) -> None:
+    def _start_over(self, reason: str) -> None:
         """Fetch the events again, and have all clients reconnect: they keep their positions."""
+        for connection in [*self.browsers.values()]:
+            connection.revoke(reason)
         self._disconnect_all(reason)
         self.caught_up.clear()
         self._unreadable.clear()
-        self.feed.use(exposure)
+        self.feed.start_over()
 
     def _disconnect_all(self, reason: str) -> None:
         for connection in [*self.browsers.values()]:
@@ -473,7 +492,7 @@ class WebServer:
         config = self.config
         work = [self.link.run, self._follow_changes, self.silence.run, collect_in_steps]
         work += [self.presence.report_connected, self.presence.report_new]
-        work += [self.logins.follow_token_file, self._pass_on_progress]
+        work += [self.logins.follow_token_file, self._pass_on_progress, self.reader_checks.run]
         tls = None
         if config.tls_certificate:
             certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))

@@ -12,7 +12,7 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.streams.records import EventRecords
 from leftfold.runtime.web.exposure import Exposure
-from leftfold.runtime.web.http_api import GAP, HttpApi
+from leftfold.runtime.web.server_sent_events import GAP, ServerSentEvents
 
 
 @event(id=1, web=True)
@@ -53,8 +53,9 @@ def test_a_subscriber_is_told_how(run):
 
 def test_server_sent_events_have_a_gap(run):
     warnings = []
-    api = object.__new__(HttpApi)
-    api._server = SimpleNamespace(exposure=Exposure(app), cluster="0" * 32, warn=warnings.append)
+    api = ServerSentEvents(
+        SimpleNamespace(exposure=Exposure(app), cluster="0" * 32, warn=warnings.append)
+    )
 
     gap, later = api._texts(as_frames(run)).split(GAP)
 

@@ -11,6 +11,7 @@ from simulated_cluster.web import web_server
 
 from leftfold.runtime.logic import query_guard
 from leftfold.runtime.web.exposure import Exposure
+from leftfold.runtime.web.policy import Policy
 
 pytestmark = pytest.mark.campaign
 SOURCE = """
@@ -248,7 +249,7 @@ def test_a_page_whose_live_queries_are_late_is_behind(web):
 def test_requests_that_wait_during_a_release_use_the_new_build(web):
     visits = crowd(web, 1000, 200)
     web.cluster.run_until(lambda: web.server.overload.http.waiting > 10)
-    web.server.exposure = Exposure(build_of(SOURCE + "IS_FIXED = True").app)
+    web.server.policy = Policy.of(Exposure(build_of(SOURCE + "IS_FIXED = True").app))
     assert len(served(web.cluster.complete(visits))) == 200
 
 

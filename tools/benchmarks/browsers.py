@@ -33,6 +33,7 @@ from ...runtime.client.codec import call
 from ...runtime.protocol import client_frames as frames
 from ...runtime.web.browser_protocol import EVENTS, PATH, VERSION
 from ...runtime.web.config import WebLimits
+from ...runtime.web.principal import PAGE_MARK
 from ..metrics.sample import cpu_of
 from ..replicas.child_process import Child
 from ..replicas.web_sidecar import web_sidecar
@@ -60,7 +61,7 @@ class Page(WSListener):
 
     def __init__(self, book: str) -> None:
         self.book = book
-        self.session = secrets.token_bytes(16)
+        self.session = PAGE_MARK + secrets.token_bytes(12)
         self.requests = 0
         self.came = asyncio.Event()
         self.welcome: asyncio.Future[None] = asyncio.get_running_loop().create_future()

@@ -19,7 +19,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.reporting import reporting
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
-from ...runtime.web.exposure import Exposure
+from ...runtime.web.policy import Policy
 from ...shm import die_with_parent
 from ..replicas.find_cluster import find_cluster
 from ..replicas.replica_tokens import find_tokens
@@ -210,7 +210,7 @@ def web(
         url = f"{'https' if tls_certificate else 'http'}://{address_text((host, port))}"
         plain = f", with plain HTTP on port {http_port}" if http_port else ""
         message = f"Ready on {url}, for {connect}{plain}."
-        for notice, fields in _notices(server.exposure, options):
+        for notice, fields in _notices(server.policy, options):
             report("notice", notice, sentence=notice, **fields)
         where = {"url": url, "address": [host, port], "http_port": http_port or None}
         report("ready", message, **where, has_pages=options.static is not None)
@@ -224,10 +224,17 @@ def web(
     return 0
 
 
-def _notices(exposure: Exposure, config: WebConfig) -> Iterator[tuple[str, dict[str, list[str]]]]:
+def _notices(policy: Policy, config: WebConfig) -> Iterator[tuple[str, dict[str, list[str]]]]:
     """What is more open, or more closed, than the operator may think; each with its JSON fields."""
+    exposure = policy.exposure
+    if revealing := exposure.key_revealing_events():
+        notice = (
+            f"A page may follow {', '.join(revealing)} without a key, and so learns the keys of "
+            "all those actors. Declare @event(needs_key=True) if they are secret, or else False."
+        )
+        yield notice, {"events_without_key": revealing}
     if config.caller_of is None:
-        if guarded := exposure.guarded():
+        if guarded := policy.closed_to_guests():
             notice = (
                 f"Without --caller nobody is logged in, so no page may call {', '.join(guarded)}."
             )

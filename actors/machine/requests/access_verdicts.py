@@ -1,25 +1,78 @@
-"""Tells a web server whether a caller may send a command to an actor, or receive its events.
+"""Says whether a caller may now send a command to an actor, or receive its events.
 
 Guarantees: the verdict is the same for a missing actor as for one that refuses the caller. It is the
 answer to a query, so it is not replicated state.
 """
 # pyright: reportPrivateUsage=false
 
+from collections.abc import Container
 from contextlib import suppress
 from typing import Any
 
 import msgspec
+from attrs import define
 
-from ...access import OWNER, Guard, class_guard, is_among
-from ...access.private_events import has_audience_method
+from ...access import Guard, class_guard, is_among
+from ...access.private_events import has_audience_method, only_the_owner
 from ...app import App
+from ...machine_state.state import State
 from ...protocol.slot_layout import Status
 from ...schema.routes import ActorType
+from ...schema.web_rules import access_rules
+from ...system_messages import access_requests as requests
 from ...system_messages.web_requests import FindActor
 from ..answers import Answer
 from ..execution import Executor
+from ..recording.read_log import noting_reads
 
 _decode = msgspec.msgpack.Decoder(FindActor).decode
+
+
+@define(eq=False)
+class AccessRequests:
+    """Answers system_messages/access_requests.py. An instance lives for one request."""
+
+    app: App
+    state: State
+    executor: Executor
+
+    def read_rules(self, _: requests.ReadAccessRules) -> requests.AccessRules:
+        """The rules of the active build."""
+        return access_rules(self.app)
+
+    def check_readers(self, request: requests.CheckReaders) -> requests.AdmittedReaders:
+        """The callers who are in the audience of each actor."""
+        return requests.AdmittedReaders([self.readers(*actor) for actor in request.actors])
+
+    def find_session(self, request: requests.FindSession) -> requests.SessionOwner:
+        """Whether a session belongs to a user."""
+        session = self.state.sessions.find(request.session)
+        return requests.SessionOwner(session is not None and bool(session.caller))
+
+    def readers(self, actor_type: int, key: bytes, callers: list[str]) -> list[str]:
+        """Return those of the callers who are in an actor's audience now."""
+        try:
+            actor = self.app.actor_types[actor_type]
+            actor.decode_key(key)
+        except (ValueError, KeyError):  # A release has removed its class, or changed its keys.
+            return []
+        if len(callers) > 1 and (named := self._named_at_once(actor, key, callers)) is not None:
+            return [caller for caller in callers if caller in named]
+        return [caller for caller in callers if _may_read(self.executor, actor, key, caller)]
+
+    def _named_at_once(self, actor: ActorType, key: bytes, callers: list[str]) -> set[str] | None:
+        """Run the function of a large audience only once. None: each caller needs a run."""
+        guard, context = _audience_guard(self.executor, actor, key), self.executor.context
+        if guard is None or key not in self.state.actors[actor.id]:
+            return None
+        original = type(context)
+        context.__class__, has_read = noting_reads(original)
+        has_read.caller = False
+        try:
+            named = _named_by(self.executor, guard, actor, key, callers)
+        finally:
+            context.__class__ = original
+        return None if has_read.caller else named
 
 
 def verdict(
@@ -29,19 +82,14 @@ def verdict(
     try:
         request = _decode(body)
         actor, id, key = app.actor_types[request.actor_type], request.message_id, request.key
-        owner = str(actor.decode_key(key))
+        actor.decode_key(key)
     except (ValueError, KeyError):
         return Status.BAD_REQUEST, 0, b"this is not the key of an actor"
     reads.add((actor.id, key))
-    guard = class_guard(actor.cls)
     if id:
         is_allowed = id not in executor.guarded or not executor.check_query_access(id, key, caller)
-    elif has_audience_method(actor.cls):
-        is_allowed = _lists(executor, _audience_guard(executor, actor, key), actor, key, caller)
-    elif guard is not None and guard.is_function:
-        is_allowed = _lists(executor, guard, actor, key, caller)
     else:
-        is_allowed = guard is None or guard.allow != OWNER or caller == owner
+        is_allowed = _may_read(executor, actor, key, caller)
     return Status.OK if is_allowed else Status.FORBIDDEN, 0, b""
 
 
@@ -50,23 +98,42 @@ def named_callers(executor: Executor, id: int, key: bytes, callers: list[str]) -
     names. The set is empty if that cannot be done, so the others are not necessarily refused."""
     target = executor.guarded[id]
     guard = target.route.guard
-    named: set[str] = set()
     has_actor = not key if target.actor.is_keyless else key in target.instances
     if guard is None or not guard.is_function or not has_actor:
-        return named
+        return set()
+    return _named_by(executor, guard, target.actor, key, callers)
+
+
+def _named_by(
+    executor: Executor, guard: Guard, actor: ActorType, key: bytes, callers: list[str]
+) -> set[str]:
+    named: set[str] = set()
 
     def collect(instance: object = None) -> None:
         with suppress(Exception):  # The check of each caller reports it.
             names = guard.names(instance)
-            if isinstance(names, list | tuple):
+            if isinstance(names, list | tuple) or not isinstance(names, Container):
                 names = set(names)
             named.update([caller for caller in callers if caller and is_among(caller, names)])
 
-    _lists(executor, Guard(collect, guard.takes_actor), target.actor, key, callers[0])
+    _lists(executor, Guard(collect, guard.takes_actor), actor, key, callers[0])
     return named
 
 
-def _audience_guard(executor: Executor, actor: ActorType, key: bytes) -> Guard:
+def _may_read(executor: Executor, actor: ActorType, key: bytes, caller: str) -> bool:
+    if actor.audience is only_the_owner:
+        return caller == str(actor.decode_key(key))
+    guard = _audience_guard(executor, actor, key)
+    return guard is None or _lists(executor, guard, actor, key, caller)
+
+
+def _audience_guard(executor: Executor, actor: ActorType, key: bytes) -> Guard | None:
+    """The function that names an actor's audience, if it has one."""
+    if actor.audience in (None, only_the_owner):
+        return None
+    if not has_audience_method(actor.cls):
+        return class_guard(actor.cls)
+
     def callers(instance: Any) -> object:
         assert actor.audience is not None
         return actor.audience({key: instance}, key, executor.context)

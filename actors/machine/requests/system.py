@@ -24,11 +24,18 @@ from ...protocol.assigned_ids import ACTOR, Claim, assign
 from ...protocol.failure import shortened
 from ...protocol.slot_layout import Status, events_of
 from ...schema.routes import encode_body
-from ...system_messages import effect_requests, job_requests, operator_requests, web_requests
+from ...system_messages import (
+    access_requests,
+    effect_requests,
+    job_requests,
+    operator_requests,
+    web_requests,
+)
 from ...system_messages import system_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
 from ..answers import OK, Answer
 from ..execution import Executor
+from .access_verdicts import AccessRequests
 from .effects import Effects
 from .given_up_effects import GivenUpEffects
 from .imports import Imports, check_name
@@ -294,6 +301,9 @@ QUERIES: Methods = {
     web_requests.FindActor: (WebRequests, WebRequests.find_actor),
     web_requests.FindKeys: (WebRequests, WebRequests.find_keys),
     web_requests.ReadCreations: (WebRequests, WebRequests.read_creations),
+    access_requests.ReadAccessRules: (AccessRequests, AccessRequests.read_rules),
+    access_requests.CheckReaders: (AccessRequests, AccessRequests.check_readers),
+    access_requests.FindSession: (AccessRequests, AccessRequests.find_session),
     operator_requests.QueryAs: (OperatorCommands, OperatorCommands.query_as),
     operator_requests.PrepareCall: (TerminalQueries, TerminalQueries.prepare_call),
     operator_requests.ShowReply: (TerminalQueries, TerminalQueries.show_reply),

@@ -21,11 +21,14 @@ export const TRANSITIONS = {
 };
 
 export const randomId = () => hex(crypto.getRandomValues(new Uint8Array(16)));
+/** PAGE_MARK of principal.py. It spares the web server from asking the cluster whether a guest's session is a user's. */
+const PAGE_MARK = "70616765";
+const sessionId = () => PAGE_MARK + randomId().slice(PAGE_MARK.length);
 /** `last` is the number of the newest command, and `at` the log position of the newest reply. The `visitor` is the id
  *  of the user's first session, by which web servers know a guest. Once the session is being opened, `used_ms` is a
  *  time since which the cluster has used it. `since` is a log index from before its first command, by which the
  *  cluster tells whether it may have evicted this id; it is null if the session must not be evicted. */
-const emptySession = (id = randomId()) => ({ id, visitor: id, state: "UNOPENED", last: 0, at: [0, 0] });
+const emptySession = (id = sessionId()) => ({ id, visitor: id, state: "UNOPENED", last: 0, at: [0, 0] });
 const unknown = reason => new LeftfoldError("Unknown", `${reason}: this command may or may not have run`);
 const callerChanged = () => new LeftfoldError("CallerChanged", "the login changed before this command was sent");
 

@@ -13,6 +13,7 @@ from leftfold import actors
 from leftfold.actors.fields.field_rules import check_types
 from leftfold.actors.message import is_message
 from leftfold.actors.system_messages import (
+    access_requests,
     job_requests,
     operator_requests,
     system_requests,
@@ -167,7 +168,9 @@ except ImportError as error:
     assert "_native' has no attribute 'encode_decimal'" in python(source).stdout
 
 
-@pytest.mark.parametrize("module", [job_requests, operator_requests, system_requests, web_requests])
+@pytest.mark.parametrize(
+    "module", [access_requests, job_requests, operator_requests, system_requests, web_requests]
+)
 def test_system_messages_pass_the_check_that_a_start_skips(module):
     classes = [cls for cls in vars(module).values() if isinstance(cls, type) and is_message(cls)]
     assert classes

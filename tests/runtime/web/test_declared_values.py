@@ -20,6 +20,7 @@ from leftfold.runtime.web.exposure import Exposure, is_internal
 from leftfold.runtime.web.json_requests import Problem, message_of_body, message_of_parameters
 from leftfold.runtime.web.openapi import openapi
 from leftfold.runtime.web.page_arguments import checked_frame, rejected
+from leftfold.runtime.web.policy import Policy
 from leftfold.testing import AppWarning
 
 # ruff: noqa: F811 (tests take that fixture)
@@ -241,7 +242,7 @@ def test_the_event_of_a_function_then_reaches_only_whom_it_names(release):
     for entry in fold.log[-3:]:
         slot = slots_of(entry.egress)[0]
         event = frames.decode(slot[: slot_layout.HEADER.unpack_from(slot)[0]])
-        audience = Exposure(fold.app).audience_of(event)
+        audience = Policy.of(Exposure(fold.app)).audience_of(event)
         receivers.append([name for name in (b"ann", b"bob") if may_receive(audience, name)])
     assert receivers == [[b"ann", b"bob"], [b"ann"], []]
 

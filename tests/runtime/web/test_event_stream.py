@@ -32,16 +32,18 @@ def test_a_reader_gets_each_event_of_its_topic_once_and_in_order() -> None:
     events = stream(event(1), event(2, CHANGED), event(3, key=b"ETH"), event(4))
     take(events, event(4), event(2))  # Duplicates, as after a reconnect.
 
-    assert events.read((TRADED, b"BTC"), 0, 1000) == (event(1) + event(4), 2, 4)
-    assert events.read((TRADED, None), 1, 1000) == (event(3, key=b"ETH") + event(4), 2, 4)
-    assert events.read((TRADED, b"BTC"), events.serial_after((1, 0, 1)), 1000)[0] == event(4)
+    assert events.scan((TRADED, b"BTC"), 0, 1000).read(b"") == (event(1) + event(4), 2, 4)
+    assert events.scan((TRADED, None), 1, 1000).read(b"") == (event(3, key=b"ETH") + event(4), 2, 4)
+    assert events.scan((TRADED, b"BTC"), events.serial_after((1, 0, 1)), 1000).read(b"")[
+        0
+    ] == event(4)
 
 
 def test_events_that_browsers_may_not_see_are_not_kept() -> None:
     events = stream(event(1, HIDDEN), event(2))
 
     assert events.end == 1
-    assert events.read((HIDDEN, None), 0, 1000) == (b"", 0, 1)
+    assert events.scan((HIDDEN, None), 0, 1000).read(b"") == (b"", 0, 1)
 
 
 def test_a_reader_can_start_at_the_last_events_of_a_topic() -> None:
@@ -73,7 +75,7 @@ def test_events_that_the_cluster_no_longer_retains_are_a_gap() -> None:
     take(events, event(7), event(8))
 
     assert events.floor == (7, 0, 1)
-    assert events.read((TRADED, None), events.first, 1000)[0] == event(8)
+    assert events.scan((TRADED, None), events.first, 1000).read(b"")[0] == event(8)
 
 
 def test_a_reader_ahead_of_the_stream_gets_no_duplicates() -> None:
@@ -149,7 +151,7 @@ def test_readers_share_the_frames_that_they_may_all_receive():
         events.take(decoded, event(index))
 
     def read(caller):
-        return events.read((TRADED, None), 0, 1000, caller)[0]
+        return events.scan((TRADED, None), 0, 1000).read(caller)[0]
 
     assert read(b"ann") is read(b"bob") == event(1) + event(2) + event(3)
     assert read(b"cy") == event(1) + event(2)

@@ -13,7 +13,9 @@ from leftfold.runtime.web.event_feed import EventFeed
 from leftfold.runtime.web.event_stream import Cursor
 from leftfold.runtime.web.exposure import Exposure
 from leftfold.runtime.web.extreme_numbers import extreme_number
-from leftfold.runtime.web.logins import EXPIRED, Login, LoginRequest, Logins, LoginWatch
+from leftfold.runtime.web.logins import EXPIRED, LoginRequest, Logins, LoginWatch
+from leftfold.runtime.web.policy import Policy
+from leftfold.runtime.web.principal import Principal
 
 
 class Days(Flag):
@@ -56,8 +58,8 @@ def test_a_flag_holds_no_extreme_number(days):
 @pytest.mark.parametrize(
     ("token", "user", "expected"),
     [
-        ("staging", "ann", Login("ann")),
-        ("board", "ann", Login("ann", may_write=False)),
+        ("staging", "ann", Principal("ann")),
+        ("board", "ann", Principal("ann", may_write=False)),
         ("staging", "", None),
         ("wrong", "ann", None),
         ("", "ann", None),
@@ -72,7 +74,9 @@ def test_a_shared_token_and_a_caller_function_both_apply(token, user, expected):
     )
     request = LoginRequest({"user": user}, {})
 
-    assert asyncio.run(Logins(config, pytest.fail).check(token, request)) == expected
+    lines = []
+    assert asyncio.run(Logins(config, lines.append).check(token, request)) == expected
+    assert len(lines) == (expected is None)
 
 
 def test_a_changed_token_file_reaches_new_requests_and_open_connections(tmp_path, monkeypatch):
@@ -84,13 +88,13 @@ def test_a_changed_token_file_reaches_new_requests_and_open_connections(tmp_path
     async def run():
         following = asyncio.create_task(logins.follow_token_file())
         ended = asyncio.get_running_loop().create_future()
-        LoginWatch(logins, "old", request, Login(""), ended.set_result).start()
+        LoginWatch(logins, "old", request, Principal(""), ended.set_result).start()
 
         assert "The previous tokens stay valid" in await write("# nothing")
-        assert await logins.check("old", request) == Login("") and not ended.done()
+        assert await logins.check("old", request) == Principal("") and not ended.done()
         assert "Reloaded the tokens" in await write("name=board role=read token=new")
         found = [await logins.check(token, request) for token in ("old", "new", "fixed")]
-        assert found == [None, Login("", may_write=False), Login("")]
+        assert found == [None, Principal("", may_write=False), Principal("")]
         assert await ended == EXPIRED
         following.cancel()
 
@@ -108,7 +112,9 @@ def test_a_changed_token_file_reaches_new_requests_and_open_connections(tmp_path
 )
 def test_a_guard_covers_the_public_events_of_an_earlier_build(actor, readers, is_gap):
     exposure = Exposure(app)
-    feed = EventFeed(exposure, WebConfig(app=""), lambda frame: None, pytest.fail, lambda: None)
+    feed = EventFeed(
+        Policy.of(exposure), WebConfig(app=""), lambda frame: None, pytest.fail, lambda: None
+    )
     actor_type, id = exposure.events[actor, "Wrote"]
     stream = feed.streams[actor_type]
     feed.resume()

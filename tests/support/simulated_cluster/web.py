@@ -17,6 +17,7 @@ from leftfold.runtime.web.browser_protocol import LIVE, VERSION
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http_api import HttpApi, Problem, overloaded
 from leftfold.runtime.web.logins import LoginRequest
+from leftfold.runtime.web.principal import PAGE_MARK
 from leftfold.runtime.web.process import WebServer
 
 
@@ -67,7 +68,7 @@ class Page:
 
     def __init__(self, web):
         self._server = web.server
-        self._session = web.cluster.rng.randbytes(16)
+        self._session = PAGE_MARK + web.cluster.rng.randbytes(12)
         self._messages = asyncio.Queue()
         self._last_number = 0
         self.unanswered = {0: frames.open_session(self._session)}

@@ -27,6 +27,7 @@ from ....actors.protocol.slot_layout import Status
 from ....actors.schema.routes import encode_key
 from ....runtime.protocol import client_frames as frames
 from ....runtime.web.browser_protocol import PATH, VERSION
+from ....runtime.web.principal import PAGE_MARK
 from .arrivals import Buyer, Call, Outcome
 
 HOST = "127.0.0.1"
@@ -148,7 +149,7 @@ class Page(WSListener):
 
     def __init__(self) -> None:
         self.opened = asyncio.Event()
-        self._session = secrets.token_bytes(16)
+        self._session = PAGE_MARK + secrets.token_bytes(12)
         self._transport: WSTransport | None = None
         self._hold_id = 0
         self._last_number = 0

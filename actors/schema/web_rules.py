@@ -1,0 +1,20 @@
+"""Summarizes an app's rules of access for web servers (runtime/web/policy.py)."""
+
+from ..access import admitted_by
+from ..access.private_events import readers_of
+from ..app import App
+from ..message import needs_key
+from ..system_messages.access_requests import AccessRules
+
+
+def access_rules(app: App) -> AccessRules:
+    """Whom each command, query and class of events admits."""
+    routes = app.commands | app.queries
+    exposed = set(app.web)
+    return AccessRules(
+        calls={id: admitted_by(route.allow) for id, route in routes.items()},
+        events={id: readers_of(actor.cls) for id, actor in app.actor_types.items()},
+        exposed=[id for id, cls in app.messages.items() if cls in exposed],
+        need_key=[id for id, cls in app.messages.items() if needs_key(cls)],
+        deny_by_default=app.deny_by_default,
+    )

@@ -1,0 +1,60 @@
+"""The queries with which a web server learns who has access now, instead of trusting what it remembers.
+
+They change nothing, so they need no cluster version, but replicas before 0.8.0 do not know them.
+machine/requests/access_verdicts.py answers them.
+"""
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from ..access import Admits
+from ..message import Command
+from ..post import Uint16
+from .system_requests import system_message
+
+
+@system_message()
+class AccessRules:
+    """The rules of one build, as far as they do not depend on the state."""
+
+    calls: dict[int, Admits]
+    """By the message id of each command and query."""
+    events: dict[int, Admits]
+    """By actor type."""
+    exposed: list[int]
+    """The ids of the messages that pages may use."""
+    need_key: list[int]
+    """The ids of the events that a page may follow only with an actor's key."""
+    deny_by_default: bool
+
+
+@system_message(170, since=6)
+class ReadAccessRules(Command[AccessRules]):
+    """A query: the rules of the active build."""
+
+
+@system_message()
+class AdmittedReaders:
+    callers: list[list[str]]
+    """For each actor of the request."""
+
+
+@system_message(171, since=6, role="gateway")
+class CheckReaders(Command[AdmittedReaders]):
+    """A query: which of these callers are in the audience of each actor now."""
+
+    actors: list[tuple[Uint16, bytes, list[str]]]
+    """An actor type, a key and the callers."""
+
+
+@system_message()
+class SessionOwner:
+    has_caller: bool
+
+
+@system_message(172, since=6)
+class FindSession(Command[SessionOwner]):
+    """A query: whether this session is open for a named caller."""
+
+    session: Annotated[bytes, Meta(min_length=16, max_length=16)]

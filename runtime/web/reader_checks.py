@@ -1,0 +1,110 @@
+"""Asks the cluster whether the readers of events are in their actors' audiences now.
+
+Guarantees: each answer comes from a query that was sent after its question, and is used only once.
+One query is in flight at a time, for many readers, and each reader has at most one question waiting.
+"""
+
+import asyncio
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from attrs import define, field
+
+from ...actors.system_messages.access_requests import CheckReaders
+from .cluster_calls import ClusterCalls
+
+ACTORS_MAX = 128
+"""In one query, since the replica runs a function of the app for each."""
+WRAPPER_BYTES = 128
+ITEM_BYTES = 16
+"""The most that a query's encoding adds to all of its actors, and to each key or caller."""
+
+Actor = tuple[int, bytes]
+Readers = dict[Actor, set[str]]
+
+
+class Question(NamedTuple):
+    """Which of these actors have the caller in their audience?"""
+
+    caller: str
+    actor_type: int
+    keys: set[bytes]
+    answer: Callable[[set[bytes]], None]
+    """Called with their keys."""
+
+
+@define(eq=False)
+class ReaderChecks:
+    """The questions of all readers."""
+
+    calls: ClusterCalls
+    warn: Callable[[str], None]
+    _waiting: OrderedDict[object, Question] = field(
+        factory=OrderedDict[object, Question], init=False
+    )
+    _has_questions: asyncio.Event = field(factory=asyncio.Event, init=False)
+
+    def ask(self, reader: object, question: Question) -> None:
+        """Queue a reader's question."""
+        self._waiting[reader] = question
+        self._has_questions.set()
+
+    def withdraw(self, reader: object) -> None:
+        """Drop the question of a reader that has gone, if it is still waiting."""
+        self._waiting.pop(reader, None)
+
+    async def run(self) -> None:
+        """Answer the questions in their order, until cancelled."""
+        while True:
+            await self._has_questions.wait()
+            self._has_questions.clear()
+            while self._waiting:
+                await self._answer_oldest()
+
+    async def _answer_oldest(self) -> None:
+        questions: list[Question] = []
+        readers: Readers = defaultdict(set)
+        while self._waiting and len(readers) < ACTORS_MAX:
+            _, question = self._waiting.popitem(last=False)
+            questions.append(question)
+            for key in question.keys:
+                readers[question.actor_type, key].add(question.caller)
+        admitted = await self._admitted(readers)
+        for caller, actor_type, keys, answer in questions:
+            answer({key for key in keys if caller in admitted[actor_type, key]})
+
+    async def _admitted(self, readers: Readers) -> Readers:
+        admitted: Readers = defaultdict(set)
+        for part in _parts(readers, self.calls.frame_bytes_max - WRAPPER_BYTES):
+            request = CheckReaders([(*actor, [*callers]) for actor, callers in part.items()])
+            _, answer = await self.calls.system_query(request)
+            if answer is None:
+                self.warn(
+                    "The leader could not check who may read some events, so they are withheld. "
+                    "Its leftfold is older than 0.8.0, or a guard has exceeded --query-budget-ms."
+                )
+                continue
+            for actor, callers in zip(part, answer.callers, strict=True):
+                admitted[actor].update(callers)
+        return admitted
+
+
+def _parts(readers: Readers, bytes_max: int) -> Iterator[Readers]:
+    """Split the readers so that each part fits into one query."""
+    part: Readers = {}
+    size = 0
+    for actor, callers in readers.items():
+        key_bytes = len(actor[1]) + ITEM_BYTES
+        for caller in callers:
+            caller_bytes = len(caller.encode()) + ITEM_BYTES
+            has_all_actors = len(part) == ACTORS_MAX and actor not in part
+            if has_all_actors or size + key_bytes + caller_bytes > bytes_max:
+                yield part
+                part, size = {}, 0
+            if actor not in part:
+                part[actor] = set()
+                size += key_bytes
+            part[actor].add(caller)
+            size += caller_bytes
+    yield part
