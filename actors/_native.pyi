@@ -469,6 +469,7 @@ class SessionCore:
     _answered_index: int
     _answered_ordinal: int
     _in_flight: int
+    _in_flight_bytes: int
     _early: set[int]
     _returned: set[int]
     _backlog: list[Request]
@@ -480,6 +481,7 @@ class SessionCore:
     _last_query: int
     def submit(self, request: Request, /) -> None: ...
     def submit_timed(self, request: Request, loop: Any, deadline_s: float, /) -> None: ...
+    def _note_reply(self, length: int, /) -> None: ...
     def _swap_state(
         self, expected: object, state: object, opened: bool, is_unconfirmed: bool, /
     ) -> bool: ...

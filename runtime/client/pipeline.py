@@ -5,7 +5,7 @@ It is the client's half of exactly-once (I9):
 - Requests are numbered 1, 2, 3 … without gaps.
 - Unanswered requests are sent again on the next connection, to whichever replica, in order and with
   their numbers.
-- No more requests are in flight than the cluster keeps replies for.
+- No more requests are in flight than the cluster keeps replies for, by number or by expected size.
 
 If the cluster answers WINDOW_EXCEEDED or OUT_OF_ORDER, or refuses a request, it must be sent again.
 Once every request in flight has an answer, all of these go out again in order: at once, or, if the
@@ -33,7 +33,7 @@ from typing import Any
 
 from ...actors._native import SessionCore
 from ...actors.limit_warnings import KEY_REMEDY, REQUEST_REMEDY
-from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
+from ...actors.protocol.slot_layout import COMMAND, REPLY, SlotType, Status
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import KEY_BYTES_MAX, Position
 from .errors import (
@@ -287,7 +287,7 @@ class Pipeline(SessionCore):
         count = len(unsent) if len(numbered) <= self.limit else self._within_limit(numbered, unsent)
         held_back = len(unsent) - count
         self._out.append(self._frame(is_query, self._keys.accepted, count))
-        if len(unsent) > held_back:
+        if len(unsent) > held_back and numbered[unsent[0]].key_type:
             self._check_key(numbered[unsent[0]])
 
     def _within_limit(self, numbered: dict[int, Request], unsent: list[int]) -> int:
@@ -380,6 +380,7 @@ class Pipeline(SessionCore):
                 self._queue_for_resend(request, "")
             return
         self._end_flight(request)
+        self._note_reply(REPLY.size + len(reply.body))
         # In this order, so that an interrupt between two steps leaves a request that is sent again.
         self._answered(reply)
         _settle(request, reply)
@@ -455,6 +456,7 @@ class Pipeline(SessionCore):
         if request.in_flight:
             request.in_flight = False
             self._in_flight -= 1
+            self._in_flight_bytes -= len(request.key) + len(request.body)
         self._returned.discard(request.number)
 
     def _queue_for_resend(self, request: Request, reason: str) -> None:

@@ -21,6 +21,8 @@ struct core {
     PyObject *early, *returned; /* sets of numbers */
     PyObject *woken;
     long long window, limit, frame_bytes_max, key_bytes_max, answered, replies, in_flight;
+    long long in_flight_bytes; /* of their keys and bodies; stale while no command is in flight */
+    long long reply_bytes;     /* how long the next reply is expected to be */
     unsigned long long answered_index;
     unsigned int answered_ordinal;
     char opened, is_unconfirmed; /* what `state` allows */
@@ -174,6 +176,34 @@ static PyObject *core_admit(struct core *self, PyObject *Py_UNUSED(unused))
 
 /* Framing */
 
+/* The cluster keeps only KEPT_REPLIES_BYTES of a session's unconfirmed replies (`Limits`). It refuses further commands
+ * after they have entered the log, so each attempt takes space there. A session therefore sends only as many as it expects
+ * to fit. IN_FLIGHT_BYTES_MAX bounds what a wrong guess costs, and still fills a leader's largest window. */
+enum { KEPT_REPLIES_BYTES = 1 << 20, IN_FLIGHT_BYTES_MAX = 4 << 20, ESTIMATE_DECAY = 32 };
+
+/* Whether another command may follow those in flight, and `count` more with these bytes. */
+static int has_flight_room(const struct core *self, long long count, long long bytes)
+{
+    return self->in_flight_bytes + bytes < IN_FLIGHT_BYTES_MAX && (self->in_flight + count) * self->reply_bytes < KEPT_REPLIES_BYTES;
+}
+
+/* The estimate rises at once, and falls slowly. */
+static void note_reply(struct core *self, long long length)
+{
+    long long padded = (length + 7) & ~7LL;
+    long long decayed = self->reply_bytes - self->reply_bytes / ESTIMATE_DECAY;
+    self->reply_bytes = padded > decayed ? padded : decayed;
+}
+
+static PyObject *core_note_reply(struct core *self, PyObject *argument)
+{
+    long long length = PyLong_AsLongLong(argument);
+    if (length == -1 && PyErr_Occurred())
+        return NULL;
+    note_reply(self, length);
+    Py_RETURN_NONE;
+}
+
 static int has_unchecked_key(const struct request *request)
 {
     return request->key_type && request->key_type != empty_string;
@@ -224,6 +254,7 @@ static uint8_t *put_frame(struct core *self, struct request *request, uint8_t *a
         head.unanswered = unanswered > 1 ? (uint32_t)unanswered : 1;
         request->in_flight = 1;
         self->in_flight++;
+        self->in_flight_bytes += Py_SIZE((PyObject *)request);
         replace(&request->full, empty_string);
     }
     at = put(put(at, &head, sizeof head), request->content, Py_SIZE((PyObject *)request));
@@ -249,16 +280,26 @@ static void clear_accepted_keys(const struct lane *lane, Py_ssize_t at, PyObject
 }
 
 /* The unsent requests up to one with an unchecked key, borrowed, with NULL for each that was answered meanwhile. Python
- * must not run before the array is freed. */
-static struct request **new_sendable(const struct lane *lane, Py_ssize_t count_max, Py_ssize_t *count)
+ * must not run before the array is freed. It lowers `count_max` if fewer commands may be in flight. */
+static struct request **new_sendable(const struct core *self, const struct lane *lane, Py_ssize_t *count_max, Py_ssize_t *count)
 {
+    int is_limited = lane == &self->commands && self->opened; /* a resumption sends all of its requests at once */
+    long long taken = 0, bytes = 0;
     struct request **requests = PyMem_New(struct request *, (size_t)Py_SIZE(lane->unsent));
     if (!requests)
         PyErr_NoMemory();
-    for (*count = 0; requests && *count < count_max && *count < Py_SIZE(lane->unsent); ++*count) {
+    for (*count = 0; requests && *count < *count_max && *count < Py_SIZE(lane->unsent); ++*count) {
         struct request *request = requests[*count] = pending_request(lane, PyList_GetItem(lane->unsent, *count));
         if (request ? has_unchecked_key(request) : PyErr_Occurred() != NULL)
             break;
+        if (!request || !is_limited)
+            continue;
+        if (!has_flight_room(self, taken, bytes)) {
+            *count_max = *count;
+            break;
+        }
+        taken++;
+        bytes += Py_SIZE((PyObject *)request);
     }
     return requests;
 }
@@ -281,12 +322,14 @@ static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ss
     if (count_max == -1 && PyErr_Occurred())
         return NULL;
     struct lane *lane = lane_of(self, arguments[0] == Py_True);
+    if (!self->in_flight)
+        self->in_flight_bytes = 0;
     Py_ssize_t count;
-    struct request **requests = new_sendable(lane, count_max, &count);
+    struct request **requests = new_sendable(self, lane, &count_max, &count);
     if (!PyErr_Occurred() && count < count_max) {
         PyMem_Free(requests);
         clear_accepted_keys(lane, count, arguments[1]);
-        requests = PyErr_Occurred() ? NULL : new_sendable(lane, count_max, &count);
+        requests = PyErr_Occurred() ? NULL : new_sendable(self, lane, &count_max, &count);
     }
     PyObject *frames = !PyErr_Occurred() && has_identity(self) ? new_frames(self, requests, count) : NULL;
     PyMem_Free(requests);
@@ -310,6 +353,8 @@ static void count_answered(struct core *self, struct request *request, const str
 {
     self->answered++;
     self->in_flight -= request->in_flight;
+    self->in_flight_bytes -= request->in_flight ? Py_SIZE((PyObject *)request) : 0;
+    note_reply(self, head->length);
     request->in_flight = 0;
     if (head->index > self->answered_index ||
         (head->index == self->answered_index && head->ordinal > self->answered_ordinal)) {
@@ -404,6 +449,7 @@ static PyMemberDef members[] = {
     MEMBER("_answered_index", answered_index, T_ULONGLONG, 0),
     MEMBER("_answered_ordinal", answered_ordinal, T_UINT, 0),
     MEMBER("_in_flight", in_flight, T_LONGLONG, 0),
+    MEMBER("_in_flight_bytes", in_flight_bytes, T_LONGLONG, 0),
     MEMBER("_early", early, T_OBJECT_EX, READONLY),
     MEMBER("_returned", returned, T_OBJECT_EX, READONLY),
     MEMBER("_backlog", commands.backlog, T_OBJECT_EX, READONLY),
@@ -425,7 +471,9 @@ static PyMethodDef methods[] = {
     {"_admit", (PyCFunction)core_admit, METH_NOARGS,
      "Number the backlog as far as there is room. Stops at a request that can never be sent, and returns it."},
     {"_frame", FASTCALL(core_frame),
-     "(is_query, accepted key types, count): the frames of that many unsent requests, up to one that needs a key check."},
+     "(is_query, accepted key types, count): the frames of that many unsent requests, up to one that needs a key check "
+     "or finds too much in flight."},
+    {"_note_reply", (PyCFunction)core_note_reply, METH_O, "(length): a reply of this length was taken without `_take`."},
     {"_take", FASTCALL(core_take),
      "(data, offset, events, EventFrame, class of the positions): take replies, and append events to the list. Returns "
      "the offset of the first frame that is incomplete or left to Python."},
