@@ -20,6 +20,7 @@ from ..client import Client, ClientError, MemoryFull, Overloaded, RequestFailed
 from ..replica.host_address import address_text
 from ..serving.token_bucket import Bucket
 from .conversation import Admission, Conversation, Refused
+from .members import Credentials
 from .message_log import Transcript
 
 if TYPE_CHECKING:
@@ -55,6 +56,8 @@ class Connection(asyncio.BufferedProtocol):
     _transcript: Transcript | None = field(default=None, init=False)
     _previous: "Connection | None" = field(default=None, init=False)
     """The same member's connection that is still ending."""
+    _credentials: Credentials | None = field(default=None, init=False)
+    _rate: int = field(default=0, init=False)
     _has_work: asyncio.Event = field(factory=asyncio.Event, init=False)
     _output: list[bytes] = field(factory=list[bytes], init=False)
     _opened_s: float = field(factory=time.monotonic, init=False)
@@ -68,19 +71,35 @@ class Connection(asyncio.BufferedProtocol):
         self.conversation = Conversation(
             self.acceptor.translator, self.id, self._admit, self._report
         )
-        self._limit_to(self.acceptor.limits.messages_per_s_max)
+        self._limit_to(None)
 
-    def _limit_to(self, rate: int) -> None:
-        self._bucket, self._turns = Bucket(rate, rate), Bucket(rate, rate)
+    def _limit_to(self, own_rate: int | None) -> None:
+        rate = own_rate or self.acceptor.limits.messages_per_s_max
+        if rate != self._rate:
+            self._rate = rate
+            self._bucket, self._turns = Bucket(rate, rate), Bucket(rate, rate)
 
     def _admit(self, comp_id: str, sub_id: str, password: str) -> Admission:
-        admission = self.acceptor.members.admit(comp_id, sub_id, password, self._certified_names())
+        self._credentials = Credentials(comp_id, sub_id, password, self._certified_names())
+        admission = self._credentials.present_to(self.acceptor.members)
         self._previous = self.acceptor.by_member.get(admission.key)
         if self._previous is not None and not self._previous.conversation.is_closing:
             raise Refused(f"{admission.key} is already logged on")
         self.acceptor.admitted(self, admission.key)
-        self._limit_to(admission.rate or self.acceptor.limits.messages_per_s_max)
+        self._limit_to(admission.rate)
         return admission
+
+    def check_admission(self) -> None:
+        """The members have changed. Log out, unless the same Logon would still open this session."""
+        assert self._credentials is not None
+        key, members = self.conversation.member, self.acceptor.members
+        with contextlib.suppress(Refused):
+            admission = self._credentials.present_to(members)
+            if admission.key == key:
+                self._limit_to(admission.rate)
+                return
+        reason = "The credentials have changed" if key in members else "No longer a member"
+        self.close(reason, log_out=True, at_once=True)
 
     def _certified_names(self) -> list[str] | None:
         if not self.acceptor.config.tls_client_authority:

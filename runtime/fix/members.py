@@ -84,6 +84,20 @@ class Members:
         return Admission(key, member.resets_on_logon, is_trusted, member.microseconds, member.rate)
 
 
+@frozen
+class Credentials:
+    """What a connection presented at its Logon. It is checked again after each reload."""
+
+    comp_id: str
+    sub_id: str
+    password: str = field(repr=False)
+    certified: Collection[str] | None
+
+    def present_to(self, members: Members) -> Admission:
+        """Raises Refused."""
+        return members.admit(self.comp_id, self.sub_id, self.password, self.certified)
+
+
 def _read(path: Path) -> dict[str, Member]:
     try:
         tables = tomllib.loads(path.read_text(encoding="utf-8-sig"))

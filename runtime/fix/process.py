@@ -275,9 +275,8 @@ class Acceptor:
                 self._report("warning", f"The old list of members stays in use: {error}")
                 continue
             self._report("notice", f"Reloaded the members in {self.members.path}.")
-            for comp_id, connection in self.by_member.items():
-                if comp_id not in self.members:
-                    connection.close("No longer a member", log_out=True, at_once=True)
+            for connection in self.by_member.values():
+                connection.check_admission()
 
     async def run(self, ready: Callable[[str, int], None]) -> None:
         """Serve until cancelled, and then log the members out. Raises OperatorError."""

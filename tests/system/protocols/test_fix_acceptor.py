@@ -100,6 +100,32 @@ def test_passwords_are_checked_over_tls_and_reloaded(desk, tmp_path):
     assert "hunter" not in server.log.read_text()
 
 
+def test_a_member_stays_only_while_its_logon_would_be_admitted(desk, tmp_path):
+    changes = {
+        "EVE": 'password = "hunter3"',
+        "FAY": 'certificate = "fay.example"',
+        "GUS": 'password = "hunter2"\n["GUS/DESK"]\npassword = "hunter2"',
+        "HAL": 'password = "hunter2"\nrate = 100',
+    }
+    members, changed = tmp_path / "members.toml", tmp_path / "next.toml"
+    members.write_text("".join(f'[{name}]\npassword = "hunter2"\n' for name in changes))
+    changed.write_text("".join(f"[{name}]\n{table}\n" for name, table in changes.items()))
+    with acceptor(tmp_path, desk, "--members", members) as server, contextlib.ExitStack() as stack:
+        peers = [stack.enter_context(SocketPeer(server.port, name=name)) for name in changes]
+        for peer in peers:
+            peer.send("A", "50=DESK|98=0|108=30|554=hunter2|")
+            assert peer.next(35, 34) == ("A", "1")
+
+        changed.replace(members)
+
+        *logged_out, staying = peers
+        for peer in logged_out:
+            assert peer.next(35, 58) == ("5", "The credentials have changed")
+        staying.send("D", "11=a|")
+        assert staying.next(35, 11) == ("8", "a")
+    assert "hunter" not in server.log.read_text()
+
+
 def test_a_member_needs_its_own_certificate_and_all_messages_are_logged(desk, tmp_path):
     def tls(name=None):
         context = ssl.create_default_context(cafile=authority.certificate)
