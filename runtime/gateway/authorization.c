@@ -42,6 +42,8 @@ void gateway_set_tokens(struct gateway *gateway, const struct gateway_limits *li
         connection->token = (uint8_t)token_find(limits, presented->bytes, presented->length);
         if (!connection->token)
             connection_fail(gateway, connection, WIRE_BAD_TOKEN);
+        else if (limits->tokens[connection->token - 1].lacks & ~presented->lacks)
+            connection_hang_up(gateway, connection); /* Its subscriptions and queued commands passed the old role. */
     }
     gateway->limits.tokens_count = limits->tokens_count;
     memcpy(gateway->limits.tokens, limits->tokens, sizeof limits->tokens);

@@ -257,7 +257,7 @@ class ReplicaConfig:
     tls_certificate: str = ""
     tls_key: str = ""
     tls_authority: str = ""
-    tokens: tuple[str, ...] = ()
+    tokens: tuple[str, ...] = field(default=(), repr=False)
     """Each client must send one of these, which have every permission, or one of `file_tokens`. If
     both are empty, every client is accepted.
     """

@@ -27,7 +27,7 @@ EVERYBODY, WRITERS = set(ROLES), set(ROLES) - {"read"}
 GATEWAYS, WORKERS, OPERATORS = {"gateway", "operator"}, {"worker", "operator"}, {"operator"}
 WORK = {1, 2, 3, 4, 8, 9, 11, 15, 42, 43, 66}
 """The numbers of the system requests that workers, exporters and importers send."""
-WEB = {32, 33, 34, 35, 37, 39, 45, 100, 101, 109}
+WEB = {32, 33, 34, 35, 37, 39, 45, 100, 101, 109, 171}
 """The numbers of those that web servers send, and clients that name a caller."""
 PRIVATE = {86, 107, 120}
 """The numbers of the queries that show an actor's fields, or list actors' keys."""
@@ -218,3 +218,47 @@ def test_a_changed_token_file_takes_effect_without_a_restart_and_operators_are_a
             "token",
         )
         assert "new!" not in running.output()
+
+
+def narrow(running, directory, token, role):
+    """Give one token another role, and remove all others but the operator's."""
+    (directory / "tokens").write_text(f"operator!\nname=x role={role} token={token}\n")
+    wait_until(lambda: "Reloaded" in running.output(), "the reload")
+
+
+@pytest.mark.campaign
+def test_a_private_subscription_ends_with_its_role(tmp_path):
+    with with_tokens(tmp_path) as running:
+        narrowed, kept = Connection(running.port, "gateway!"), Connection(running.port, "operator!")
+        with narrowed.socket, kept.socket:
+            assert not narrowed.is_forbidden(subscription(3))
+            narrow(running, tmp_path, "gateway!", "worker")
+
+            assert narrowed.socket.recv(1) == b""
+            assert not kept.is_forbidden(subscription(3))
+
+
+@pytest.mark.campaign
+def test_a_redis_client_loses_its_access_and_its_queued_writes_and_no_token_is_stored(tmp_path):
+    with with_tokens(tmp_path, "leftfold.actors.cache:app", resp_port=0) as running:
+        address = "127.0.0.1", running.wait_for("ready")["resp_port"]
+        with (
+            socket.create_connection(address, DEADLINE_S) as narrowed,
+            socket.create_connection(address, DEADLINE_S) as removed,
+            redis.Redis(*address, password="operator!") as operator,
+        ):
+            for client, token in (narrowed, b"client!"), (removed, b"worker!"):
+                for line in b"AUTH " + token, b"MULTI", b"SET a 1":
+                    client.sendall(line + b"\r\n")
+                    assert client.recv(99).startswith(b"+")
+            narrow(running, tmp_path, "client!", "read")
+
+            assert narrowed.recv(99) == b""
+            assert b"valid token" in removed.recv(99) and removed.recv(99) == b""
+            with pytest.raises(redis.RedisError):
+                operator.pipeline().execute_command("AUTH", "operator!").set("a", 2).execute()
+            assert operator.get("a") is None
+            shown = f"{operator.client_list()} {operator.info()} {running.output()}".encode()
+        assert running.stop() == 0
+    stored = [file.read_bytes() for file in (tmp_path / "data").rglob("*") if file.is_file()]
+    assert not any(f"{role}!".encode() in text for role in ROLES for text in (shown, *stored))
