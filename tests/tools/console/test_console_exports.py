@@ -5,6 +5,8 @@ from decimal import Decimal
 
 import pytest
 from imported_modules import imports_undone
+from invitations import Host
+from paths import APPS
 from processes.console_server import console, save_log
 from processes.replica import replica
 from samples.upgraded_shop import FIRST, NAME, SECOND, write_log, write_sources
@@ -196,3 +198,16 @@ def test_a_forbidden_command_is_given_the_actor_that_its_guard_read(tmp_path, mo
 
     assert 'scenario.given("a", Club(host="bob"))' in forbidden
     assert failure(forbidden) == ""
+
+
+def test_a_step_gets_its_secret_uuids_and_not_their_key(tmp_path):
+    with replica(tmp_path / "data", "invitations:app") as running:
+        with BlockingClient(port=running.port) as client:
+            code = client.ask("acme", Host.invite())
+        assert running.stop() == 0
+
+    with console(tmp_path / "data", APPS) as running:
+        (source,) = exports(running)
+
+    (given,) = (line for line in source.splitlines() if "given_uuids" in line)
+    assert str(code) in given and not source.startswith("#")
