@@ -34,7 +34,14 @@ from ..codec.json_input import (
 from ..codec.records import field_names, is_record
 from ..codec.unions import decode_member
 from ..errors import Rejected
-from .constructors import class_of, constructor_of, field_hints, needs_constructors
+from .constructors import (
+    class_of,
+    constructor_of,
+    field_hints,
+    is_pydantic,
+    is_pydantic_field,
+    needs_constructors,
+)
 
 T = TypeVar("T")
 ROOT = "$"
@@ -130,8 +137,13 @@ class _Builder:
                 continue
             if name in data:
                 values[name] = self.value(data[name], field.type, hints[name], f"{path}.{name}")
+            elif is_pydantic_field(field.default) and not is_pydantic(constructor.cls):
+                # Any other class would store the `Field()` itself.
+                if field.default.is_required():
+                    raise _missing(name, path)
+                values[name] = field.default.get_default(call_default_factory=True)
             elif field.required and constructor.parameters[name] not in constructor.optional:
-                raise _invalid(f"Object missing required field `{name}`", path)
+                raise _missing(name, path)
         return _located(path, constructor, values)
 
     def _convert(self, data: object, hint: Any) -> Any:
@@ -158,6 +170,10 @@ def _located(path: str, function: Callable[..., T], *arguments: object) -> T:
             first = cast(Any, error).errors()[0]  # Its own text has several lines, and a link.
             raise _invalid(first["msg"], ".".join(map(str, (path, *first["loc"])))) from None
         raise _invalid(str(error), path) from None
+
+
+def _missing(name: str, path: str) -> msgspec.ValidationError:
+    return _invalid(f"Object missing required field `{name}`", path)
 
 
 def _invalid(problem: str, path: str) -> msgspec.ValidationError:

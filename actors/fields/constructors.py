@@ -59,6 +59,11 @@ def is_pydantic(cls: object) -> bool:
     return hasattr(cls, "__pydantic_validator__")
 
 
+def is_pydantic_field(value: object) -> bool:
+    """Whether this is the result of pydantic's `Field()`."""
+    return type(value).__name__ == "FieldInfo"
+
+
 @lru_cache(CLASSES_MAX)
 def field_hints(hint: Any) -> dict[str, Any]:
     """The annotations of a class, with the type arguments of a generic one filled in."""
@@ -133,6 +138,9 @@ def _has_own_code(cls: Any) -> bool:
     if is_pydantic(cls) or any(hasattr(cls, name) for name in (*HOOKS, "__attrs_pre_init__")):
         return True
     if any(map(_is_handwritten, (cls.__init__, cls.__new__, cls.__setattr__, type(cls).__call__))):
+        return True
+    fields = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cls)
+    if any(is_pydantic_field(field.default) for field in fields):
         return True
     if attrs.has(cls):
         return any(

@@ -1,6 +1,7 @@
 """The OpenAPI document of the HTTP API (http_api.py), for tools that generate clients.
 
-It shows no default values, since one may come from a setting.
+It shows no default values, since one may come from a setting. A class that only requests have allows
+no further properties; all others do, since a later build may add a field to a reply.
 """
 
 from collections import Counter
@@ -15,8 +16,8 @@ from msgspec import inspect
 
 from ...actors.codec.containers import Collection
 from ...actors.codec.json_input import alternatives, may_be_pairs
-from ...actors.codec.unions import TAG, TaggedUnion
-from ...actors.fields.constraints import members
+from ...actors.codec.unions import TAG, TaggedUnion, tag_of
+from ...actors.fields.constraints import all_members, members
 from ...actors.fields.constructors import class_of, constructor_of
 from ...actors.message import is_boxed
 from ...actors.rejections import boxes_of
@@ -32,6 +33,7 @@ NON_FINITE = (
     "In a response, null stands for NaN or an infinity. A request needs a finite number; a field "
     'that is declared Unbounded also takes "nan", "inf" and "-inf".'
 )
+DECIMAL_PATTERN = r"^[+-]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?|Infinity|s?NaN[0-9]*)$"
 PROBLEM: dict[str, Any] = {
     "type": "object",
     "properties": {
@@ -66,10 +68,13 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
     classes |= dict.fromkeys(app.messages[id] for _, id in exposure.events.values())
     boxes = {name: boxes_of(cls) for name, cls in app.web_rejections.items()}
     classes |= dict.fromkeys(box for fields in boxes.values() for box in fields.values())
+    requests = {route.message for route in exposure.routes.values()}
+    replies = {cls for route in exposure.routes.values() for cls in route.replies}
+    closed = _classes_in(requests) - _classes_in(classes.keys() - requests | replies)
     with plain_defaults(list(classes)):
-        references, components = _schema_components(list(classes))
+        references, components = _schema_components(list(classes), closed)
     schemas = dict(zip(classes, references, strict=True))
-    _describe_non_finite(components)
+    _describe_numbers(components)
     for cls in filter(is_boxed, classes):
         schemas[cls] = components.pop(schemas[cls]["$ref"].rpartition("/")[2])["properties"][
             "value"
@@ -128,16 +133,23 @@ def _problem(boxes: dict[str, dict[str, type]], schemas: dict[type, Any]) -> dic
     return PROBLEM | {"properties": PROBLEM["properties"] | extra}
 
 
-def _describe_non_finite(schema: Any) -> None:
-    """Amend every float in a schema, or in a list or dict of them."""
+def _classes_in(messages: set[type]) -> set[type | None]:
+    inside = all_members(inspect.TupleType(inspect.multi_type_info(messages)))
+    return {class_of(member.info) for member in inside}
+
+
+def _describe_numbers(schema: Any) -> None:
+    """Amend every float and Decimal in a schema, or in a list or dict of them."""
     cls: type = schema.__class__
     if cls is dict and schema.get("type") == "number":
         schema |= {"type": ["number", "null"], "description": NON_FINITE}
+    elif cls is dict and schema.get("format") == "decimal":
+        schema["pattern"] = DECIMAL_PATTERN
     elif cls is dict:
-        _describe_non_finite([*schema.values()])
+        _describe_numbers([*schema.values()])
     elif cls is list:
         for part in schema:
-            _describe_non_finite(part)
+            _describe_numbers(part)
 
 
 def _operation(route: Route, id: str, schemas: dict[type, Any]) -> dict[str, Any]:
@@ -203,7 +215,9 @@ def _json(schema: Any) -> dict[str, Any]:
     return {"application/json": {"schema": schema}}
 
 
-def _schema_components(classes: list[Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+def _schema_components(
+    classes: list[Any], closed: set[type | None]
+) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """msgspec's schemas of these classes, and of the members of the unions in them."""
     listed = list(classes)
     references: tuple[Any, ...] = ()
@@ -237,7 +251,7 @@ def _schema_components(classes: list[Any]) -> tuple[tuple[Any, ...], dict[str, A
         references, components = msgspec.json.schema_components(
             tuple(listed), schema_hook=union_schema, ref_template="#/components/schemas/{name}"
         )
-        amendments = _Amendments(components, schema_of)
+        amendments = _Amendments(components, schema_of, closed)
         for cls, reference in zip(listed[: len(references)], references, strict=True):
             amendments.add(inspect.type_info(cls), reference)
         if references == before and len(references) == len(listed):
@@ -252,6 +266,8 @@ class _Amendments:
 
     components: dict[str, Any]
     schema_of: Callable[[Any], dict[str, Any]]
+    closed: set[type | None]
+    """The classes that allow no further properties."""
     _seen: set[int] = Factory(set[int])
 
     def add(self, info: inspect.Type, schema: dict[str, Any]) -> None:
@@ -291,6 +307,10 @@ class _Amendments:
                 add_constraints(described, members(field.type, field_constraints(cls, field.name)))
                 if constructor and field.name not in constructor.parameters:
                     described["readOnly"] = True
+            if cls and cls in self.closed:
+                schema["additionalProperties"] = False
+                if tag := tag_of(cls):
+                    schema["properties"][TAG] = {"const": tag}
             return
         values = schema.get("additionalProperties", {})
         self.add(info.value_type, values)

@@ -19,6 +19,7 @@ from ...actors.fields.constraints import (
     constraints_in,
     note_for,
 )
+from ...actors.fields.constructors import class_of, is_pydantic_field
 
 BOUNDS = {
     "gt": "exclusiveMinimum",
@@ -41,22 +42,29 @@ STRICTER = {"gt": max, "ge": max, "min_length": max, "lt": min, "le": min, "max_
 
 @contextmanager
 def plain_defaults(classes: list[type]) -> Generator[None]:
-    """Hide each `Field()` that is the default of a dataclass in these, since msgspec would fail to
-    write it into a schema."""
+    """Hide each `Field()` that is a default in these classes, since msgspec would fail to write it
+    into a schema."""
     inside = all_members(inspect.TupleType(inspect.multi_type_info(classes)))
-    hidden = {
-        field: field.default
+    hidden = [
+        (field, field.default)
         for info, _ in inside
-        for field in getattr(getattr(info, "cls", None), "__dataclass_fields__", {}).values()
-        if field.default.__class__.__name__ == "FieldInfo"
-    }
-    for field in hidden:
-        field.default = None
+        for field in _fields_of(class_of(info))
+        if is_pydantic_field(field.default)
+    ]
+    for field, _ in hidden:
+        object.__setattr__(field, "default", None)  # The fields of attrs are frozen.
     try:
         yield
     finally:
-        for field, default in hidden.items():
-            field.default = default
+        for field, default in hidden:
+            object.__setattr__(field, "default", default)
+
+
+def _fields_of(cls: object) -> list[Any]:
+    return [
+        *getattr(cls, "__dataclass_fields__", {}).values(),
+        *getattr(cls, "__attrs_attrs__", ()),
+    ]
 
 
 def field_constraints(cls: object, name: str) -> tuple[Constraints, ...]:

@@ -7,6 +7,7 @@ lost_writes.py           writes by nested queries, and to deleted actors
 ignored_fields.py        fields that a client sends, and the app lacks
 missed_runs.py           schedules that make up many runs at once
 shared_counts.py         timers, actors and sessions beyond half of their limit
+pydantic_features.py     serializers and other features of pydantic that have no effect
 unanswered_effects.py    for tests: effects that are given up because time has passed
 strict_mode.py           for tests: state that no snapshot would keep
 """

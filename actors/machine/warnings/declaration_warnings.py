@@ -19,11 +19,18 @@ from ...codec.records import HOOKS, is_record
 from ...effect import GaveUp
 from ...fields.aliases import without_alias
 from ...fields.constraints import all_members, checker
-from ...fields.constructors import class_of, constructor_of, is_pydantic, needs_constructors
+from ...fields.constructors import (
+    class_of,
+    constructor_of,
+    is_pydantic,
+    is_pydantic_field,
+    needs_constructors,
+)
 from ...fields.field_rules import MERGED_KEYS_REMEDY, merged_keys
 from ...machine_state.state import State
 from ...protocol.rules import Rules
 from ...schema.routes import ActorType, decode_key
+from .pydantic_features import ignored_features
 
 VIOLATIONS_LISTED_MAX = 5
 VIOLATION_REMEDY = "Correct the stored data, or widen the constraint"
@@ -123,6 +130,7 @@ def _findings(cls: type, is_request: bool) -> list[tuple[str, str, str, object]]
             is_request,
         )
     ]
+    in_fields += (("W302", *ignored) for ignored in ignored_features(info, is_request=is_request))
     return [*((*finding, None) for finding in in_fields), *_misnamed_hooks(info)]
 
 
@@ -142,7 +150,7 @@ def _misnamed_hooks(info: inspect.Type) -> Iterator[tuple[str, str, str, object]
 
 def _in_defaults(info: inspect.Type) -> Iterator[tuple[str, str, str]]:
     for field in info.fields if isinstance(info, inspect.DataclassType) else ():
-        if type(field.default).__name__ == "FieldInfo":
+        if is_pydantic_field(field.default):
             where = f"{cast(Any, info).cls.__qualname__}.{field.name}"
             remedy = "Move it into the type, as in Annotated[int, Field(gt=0)]"
             yield "W302", f"{where}: leftfold does not apply a Field() that is a default", remedy

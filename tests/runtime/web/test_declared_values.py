@@ -3,9 +3,10 @@
 import json
 
 import pytest
+from jsonschema import Draft202012Validator
 from samples.releases import release  # noqa: F401 (a fixture)
 
-from leftfold import BadRequest, DefinitionError, Folded
+from leftfold import App, BadRequest, DefinitionError, Folded
 from leftfold.actors.access.private_events import may_receive
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.protocol import slot_layout
@@ -203,6 +204,50 @@ def test_openapi_has_constraints_and_no_defaults(release):
     assert fields["price"]["x-constraints"] == ["must be greater than 0"]
     assert fields["code"]["pattern"] == "^S" and fields["paid"]["readOnly"]
     assert schemas["Days"]["type"] == "integer" and "enum" not in schemas["Days"]
+
+
+PRICED = """
+@dataclass
+class Cash:
+    amount: Decimal
+
+@dataclass
+class Voucher: ...
+
+@dataclass
+class Receipt: ...
+
+@query(web=True)
+def copy_of(receipt: Receipt) -> Receipt: ...
+"""
+
+
+def test_openapi_closes_only_requests_and_describes_decimals(release):
+    module = taking(release, PRICED, "Cash | Voucher")
+    app = App(actors=[module.Account], functions=[module.copy_of])
+    document = openapi(Exposure(app), WebConfig(app="a:app"))
+    content = document["paths"]["/ask/Account/{key}/take"]["post"]["requestBody"]["content"]
+    accepts = Draft202012Validator(document | content["application/json"]["schema"]).is_valid
+    cash = {"$type": "Cash", "amount": "1"}
+
+    for amount in "1.10", "-1E+30", ".5", "NaN", "-Infinity":
+        assert accepts({"value": cash | {"amount": amount}})
+    assert not accepts({"value": cash | {"amount": "ten"}})
+    assert not accepts({"value": cash | {"tip": 1}}) and not accepts({"value": cash, "tip": 1})
+    assert "additionalProperties" not in document["components"]["schemas"]["Receipt"]
+
+
+def test_an_omitted_argument_gets_the_default_inside_its_pydantic_field(release):
+    classes = "@dataclass\nclass Value:\n    tags: list[str] = pydantic.Field(default_factory=list)"
+    module = taking(release, classes, "Value = pydantic.Field(), count: int = pydantic.Field(3)")
+    (route,) = module.app.commands.values()
+    expected = module.Account.take(module.Value([]), 3)
+
+    assert openapi(Exposure(module.app), WebConfig(app="a:app"))["paths"]
+    assert module.app.decode(route.message_id, from_page(module, {}).body) == expected
+    assert message_of_body(route.message, b'{"value": {}}')[0] == expected
+    with pytest.raises(Problem, match="missing required field `value`"):
+        message_of_body(route.message, b"{}")
 
 
 OPEN = """
