@@ -32,6 +32,7 @@ from uuid import UUID
 import attrs
 
 from .access import Allow, Guard, guard_of, set_class_guard
+from .access.private_events import AudienceOption, set_audience_option
 from .class_scope import referent, signature_of
 from .codec.message_codec import row_codec
 from .determinism.handler_code import check_factories, check_method
@@ -293,6 +294,7 @@ def actor(
     version: int = 0,
     oldest: int = 0,
     allow: Allow | None = None,
+    audience: AudienceOption | None = None,
 ) -> Callable[[C], C]:
     """Declare an actor type whose handlers take message classes. See `Actor` for the plain style.
 
@@ -303,7 +305,7 @@ def actor(
       an `@upcast` method, to convert stored values. A field that is renamed, widened, or added with
       a default needs no new version.
     - `oldest`: the oldest version that can still be read.
-    - `allow`: who may call it and receive its events, as for an `Actor`.
+    - `allow`, `audience`: who may call it and receive its events, as for an `Actor`.
 
         @message(id=1)
         class Bid(Command[None]):
@@ -331,6 +333,7 @@ def actor(
     def decorate(cls: C) -> C:
         defined: Any = define_actor(cls, key, emits, eq=True, transform=_with_required_defaults)
         set_class_guard(defined, allow, key)
+        set_audience_option(defined, audience)
         versions = versions_of(defined, version, oldest)
         defined.__actor__ = Declaration(id, key, emits, _methods(defined, key), versions)
         return defined

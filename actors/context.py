@@ -23,7 +23,7 @@ from attrs import define, setters
 from msgspec import UNSET, UnsetType
 
 from . import _native
-from .access.private_events import AUDIENCE_BYTES_MAX, encode_audience
+from .access.private_events import AUDIENCE_BYTES_MAX, CURRENT_AUDIENCE, FROM_CLASS, encode_audience
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits, encode_only_fields
@@ -44,6 +44,7 @@ from .fields.text_keys import Key, key_as_sent
 from .limit_warnings import (
     AUDIENCE_REMEDY,
     BYTES_REMEDY,
+    CLASS_AUDIENCE_REMEDY,
     DEPTH_REMEDY,
     KEY_REMEDY,
     OUTPUTS_REMEDY,
@@ -448,13 +449,19 @@ class Context:
     def _emit_to(self, event: object, output: Emit, to: Iterable[str | None] | None) -> None:
         actor = self._actor
         assert actor is not None
+        is_marked = to is None and self._rules.class_audiences_marked
+        if is_marked and actor.has_current_audience:
+            self._put(EmitTo(output, CURRENT_AUDIENCE))
+            return
         if to is None and actor.audience is not None:
             to = actor.audience(self._state.actors[actor.id], self._key, self)
-        audience = encode_audience(to)
+        audience, remedy = encode_audience(to), AUDIENCE_REMEDY
+        if is_marked:
+            audience, remedy = FROM_CLASS + audience, CLASS_AUDIENCE_REMEDY
         if len(audience) > AUDIENCE_BYTES_MAX:
             problem = f"an audience has at most {AUDIENCE_BYTES_MAX} bytes"
-            raise LimitExceeded(self._with_remedy(problem, AUDIENCE_REMEDY))
-        remedy = AUDIENCE_REMEDY if len(audience) > len(output[3]) else BYTES_REMEDY
+            raise LimitExceeded(self._with_remedy(problem, remedy))
+        remedy = remedy if len(audience) > len(output[3]) else BYTES_REMEDY
         self._check_size(event, output[3] + audience, remedy=remedy)
         self._put(EmitTo(output, audience))
 

@@ -21,7 +21,7 @@ separator, where older releases ignore it.
 
 import inspect
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 from ..class_scope import signature_of
 from ..errors import ContextMisuse, DefinitionError
@@ -32,6 +32,8 @@ from . import NAMES, OWNER, Admits, Guard, admitted_by, class_guard
 F = TypeVar("F", bound=Callable[..., Iterable[str | None]])
 DefaultAudience = Callable[[Mapping[bytes, Any], bytes, Any], Iterable[str | None]]
 """Takes the actors of a type, the encoded key of one, and the context."""
+
+AudienceOption = Literal["stored", "current"]
 
 SEPARATOR = b"\xff"
 AUDIENCE_BYTES_MAX = 0xFFFF
@@ -78,15 +80,35 @@ def is_from_class(encoded: bytes) -> bool:
     return encoded.startswith((FROM_CLASS, CURRENT_AUDIENCE))
 
 
+def set_audience_option(cls: Any, option: object) -> None:
+    """Record a class's `audience=`, which its subclasses inherit. Raises DefinitionError."""
+    if option is None:
+        return
+    if option not in ("stored", "current"):
+        raise DefinitionError(
+            f'{cls.__qualname__}: `audience` is "stored" or "current", not {option!r}'
+        )
+    cls.__audience_option__ = option
+    if option == "current" and not has_current_audience(cls):
+        raise DefinitionError(
+            f'{cls.__qualname__}: audience="current" needs a function in `allow=`, or an '
+            "@audience method"
+        )
+
+
 def has_current_audience(cls: type) -> bool:
-    """Whether the class, or one of its bases, has `audience="current"`."""
-    return getattr(cls, "__has_current_audience__", False)
+    """Whether the events of a class store no callers, because it has `audience="current"`."""
+    return _is_declared_current(cls) and readers_of(cls) is Admits.CURRENT
+
+
+def _is_declared_current(cls: type) -> bool:
+    return getattr(cls, "__audience_option__", None) == "current"
 
 
 def readers_of(cls: type) -> Admits:
     """Who receives the events that a class emits without `to=`."""
     rule = Admits.LISTED if has_audience_method(cls) else admitted_by(class_guard(cls))
-    return Admits.CURRENT if rule is Admits.LISTED and has_current_audience(cls) else rule
+    return Admits.CURRENT if rule is Admits.LISTED and _is_declared_current(cls) else rule
 
 
 def default_audience(cls: type) -> DefaultAudience | None:

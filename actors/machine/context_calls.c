@@ -269,7 +269,7 @@ static const struct buffered_output *encode_event(struct transaction *self, PyOb
     return event;
 }
 
-enum { CALLERS_MAX = 16, SEPARATOR = 0xff };
+enum { CALLERS_MAX = 16, SEPARATOR = 0xff, FROM_CLASS = 'c' };
 
 /* An `EmitTo` of context.py. */
 static struct {
@@ -334,17 +334,19 @@ static size_t encode_audience(PyObject *to, uint8_t text[CODEC_TEXT_BYTES])
     return length;
 }
 
-/* The same for the owner of the running actor. */
+/* The same for the owner of the running actor, with the mark of an audience that its class has named. */
 static size_t encode_owner(struct transaction *self, uint8_t text[CODEC_TEXT_BYTES])
 {
     char buffer[OWNER_NAME_BYTES];
     PyObject *key = *context_slot(self, self->key_at);
     struct caller_name owner = owner_of(self->current, (const uint8_t *)PyBytes_AsString(key), (size_t)Py_SIZE(key), buffer);
-    if (!owner.length || owner.length + 2 > CODEC_TEXT_BYTES)
+    if (!owner.length || owner.length + 3 > CODEC_TEXT_BYTES)
         return 0;
-    text[0] = text[owner.length + 1] = SEPARATOR;
-    memcpy(text + 1, owner.text, owner.length);
-    return owner.length + 2;
+    text[0] = FROM_CLASS;
+    text[1] = SEPARATOR;
+    memcpy(text + 2, owner.text, owner.length);
+    text[owner.length + 2] = SEPARATOR;
+    return owner.length + 3;
 }
 
 /* The output for an event, for its actor's audience if `to` is None. NULL: it is left to Python, or an exception is set. */

@@ -53,6 +53,7 @@ from .program import Program
 from .recording.observers import Observers, Watch
 from .recording.witness import Witness
 from .requests import inspection, system
+from .requests.access_verdicts import AccessRequests
 from .requests.web_requests import WebRequests
 from .session_slots import REFUSALS, SessionSlots
 from .transaction_executor import TransactionExecutor
@@ -478,7 +479,14 @@ class Machine:
 
     def subscribe(self, slot: bytes | memoryview) -> bytes:
         """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events."""
-        return self.state.events.answer(bytes(slot), self.state.index, self.app.actor_types)
+        return self.state.events.answer(
+            bytes(slot), self.state.index, self.app.actor_types, self.may_read
+        )
+
+    def may_read(self, caller: str, actor_type: int, key: bytes) -> bool:
+        """Whether the caller is in an actor's audience now."""
+        access = AccessRequests(self.app, self.state, self._executor)
+        return bool(access.readers(actor_type, key, [caller]))
 
     def actor_behind(self, index: int, ordinal: int) -> tuple[Route, bytes] | None:
         """The actor whose effect, imported command or job ran at a recent position, if any."""

@@ -190,7 +190,9 @@ class TransactionExecutor(Executor):
             "encode_json": msgspec.json.encode,
             "has_text_keys": actor.has_text_keys,
             "has_audience": actor.audience is not None,
-            "emits_to_owner": actor.audience is only_the_owner and not actor.has_text_keys,
+            "emits_to_owner": actor.audience is only_the_owner
+            and not actor.has_text_keys
+            and self._rules.class_audiences_marked,
             "posts": actor.id in self.context._posting,
             "indexes": tuple(self.context._indexes[actor.id].values()),
             "key_type": actor.key,

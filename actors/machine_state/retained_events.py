@@ -11,10 +11,12 @@ While an exporter has a hold (streams.py), all events after it are kept, plus 16
 refill a sink that has lost its tail.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache, partial
+from itertools import takewhile
 
 from .. import _native
-from ..access.private_events import SEPARATOR
+from ..access.private_events import SEPARATOR, is_from_class
 from ..protocol.slot_layout import (
     EVENT,
     EVENTS_LOST,
@@ -23,10 +25,13 @@ from ..protocol.slot_layout import (
     SUBSCRIBE_FROM_NOW,
     SUBSCRIBED,
     SlotType,
+    parse_event,
 )
 from .unguarded_events import ActorTypes, UnguardedEvents
 
 Position = tuple[int, int, int]
+MayRead = Callable[[str, int, bytes], bool]
+"""Whether a caller is now in the audience of the actor with this type and key."""
 SUBSCRIBED_TYPE = int(SlotType.SUBSCRIBED)
 EVENTS_LOST_TYPE = int(SlotType.EVENTS_LOST)
 END_OF_TIME_NS = (1 << 63) - 1
@@ -43,14 +48,39 @@ def position_of(slot: bytes) -> Position:
     return index, ordinal, number
 
 
+def _slots_of(run: bytes) -> Iterator[bytes]:
+    """Split a run into its padded slots."""
+    at = 0
+    while at < len(run):
+        end = at + ((EVENT.unpack_from(run, at)[0] + 7) & ~7)
+        yield run[at:end]
+        at = end
+
+
 def _slots_before(run: bytes, position: Position) -> list[bytes]:
     """The padded slots at the start of a run that precede a position."""
-    slots, at = list[bytes](), 0
-    while at < len(run) and position_of(run[at : at + EVENT.size]) < position:
-        end = at + ((EVENT.unpack_from(run, at)[0] + 7) & ~7)
-        slots.append(run[at:end])
-        at = end
-    return slots
+    return [*takewhile(lambda slot: position_of(slot) < position, _slots_of(run))]
+
+
+def _still_readable(
+    read: Callable[[Position], tuple[bytes, int, bool]],
+    after: Position,
+    admits: Callable[[int, bytes], bool],
+) -> tuple[bytes, int, bool]:
+    """Like `read`, but without the events whose actors no longer admit the subscriber. It reads on
+    until an event passes, since the subscriber resumes after the last one that it has received."""
+
+    def passes(slot: bytes) -> bool:
+        event = parse_event(slot)
+        return not is_from_class(event.audience) or admits(event.actor_type, event.key)
+
+    while True:
+        run, _, has_more = read(after)
+        slots = [*_slots_of(run)]
+        readable = [*filter(passes, slots)]
+        if readable or not has_more:
+            return b"".join(readable), len(readable), has_more
+        after = position_of(slots[-1])
 
 
 class RetainedEvents:
@@ -108,9 +138,15 @@ class RetainedEvents:
         """The next events after a position: as many as fit, but at least one if there are any."""
         return self.kept.after(*after, 0, b"", bytes_max, None if private else SEPARATOR * 2)[0]
 
-    def answer(self, slot: bytes, index: int, actors: ActorTypes | None = None) -> bytes:
+    def answer(
+        self,
+        slot: bytes,
+        index: int,
+        actors: ActorTypes | None = None,
+        may_read: MayRead = lambda *_: False,
+    ) -> bytes:
         """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events.
-        The guards of `actors` also cover public events."""
+        The guards of `actors` also cover public events, and `may_read` narrows stored audiences."""
         length, _, _, session, request, after_index, ordinal, number, actor, key_length, flags = (
             SUBSCRIBE.unpack_from(slot)
         )
@@ -119,7 +155,7 @@ class RetainedEvents:
         wanted = None if flags & SUBSCRIBE_ALL_PRIVATE else SEPARATOR + caller + SEPARATOR
         after = (after_index, ordinal, number)
         from_now = bool(flags & SUBSCRIBE_FROM_NOW)
-        run, count, partial = b"", 0, False
+        run, count, has_more = b"", 0, False
         floor, last_withheld, owned = self.floor, self.floor, None
         if not from_now:
             if actors is not None and wanted is not None:
@@ -127,17 +163,23 @@ class RetainedEvents:
                     self._unguarded = UnguardedEvents(actors, self.kept)
                 last_withheld = max(floor, self._unguarded.floor(actor))
                 owned = self._unguarded.owned_keys(caller) or None
-            run, count, partial = self.kept.after(
-                *max(after, floor), actor, key, ANSWER_BYTES_MAX, wanted, owned
-            )
+
+            def read(start: Position) -> tuple[bytes, int, bool]:
+                return self.kept.after(*start, actor, key, ANSWER_BYTES_MAX, wanted, owned)
+
+            if caller and wanted is not None:
+                admits = cache(partial(may_read, caller.decode(errors="replace")))
+                run, count, has_more = _still_readable(read, max(after, floor), admits)
+            else:
+                run, count, has_more = read(max(after, floor))
             if max(after, floor) < last_withheld:
                 # The subscriber will resume after that event, so it first gets the others.
                 if earlier := _slots_before(run, last_withheld):
-                    run, count, partial = b"".join(earlier), len(earlier), True
+                    run, count, has_more = b"".join(earlier), len(earlier), True
                 else:
                     floor = last_withheld
         head = SUBSCRIBED.pack(
-            SUBSCRIBED.size, SUBSCRIBED_TYPE, partial, session, request, index, len(run), count
+            SUBSCRIBED.size, SUBSCRIBED_TYPE, has_more, session, request, index, len(run), count
         )
         if from_now or after >= floor:
             return head + run

@@ -1,14 +1,14 @@
-"""The public events that a class emitted before an upgrade gave it `allow=`.
+"""The public events that a class emitted before an upgrade gave it `allow=` or an @audience.
 
 They are retained without an audience, and must not stay public. With "owner" they go to the owner. A
 function cannot say whom it would have allowed then, so they count as no longer retained. The web
-server, which subscribes to all private events, applies the same rule (runtime/web/exposure.py).
+server, which subscribes to all private events, applies the same rule (runtime/web/policy.py).
 """
 
 from contextlib import suppress
 
 from .. import _native
-from ..access import OWNER, class_guard
+from ..access.private_events import only_the_owner
 from ..schema.routes import ActorType, encode_key
 
 Position = tuple[int, int, int]
@@ -25,10 +25,9 @@ class UnguardedEvents:
         self._floors: dict[int, Position] = {}
         """The last public event of each class with a function."""
         for id, actor in actors.items():
-            guard = class_guard(actor.cls)
-            if guard is not None and guard.allow == OWNER:
+            if actor.audience is only_the_owner:
                 self._owned[id] = actor.key
-            elif guard is not None and guard.is_function:
+            elif actor.audience is not None:
                 self._floors[id] = kept.last_public(id)
 
     def floor(self, actor_type: int) -> Position:

@@ -27,6 +27,7 @@ import attrs
 
 from .. import _native
 from ..access import Allow, class_guard, guard_of, set_class_guard
+from ..access.private_events import AudienceOption, set_audience_option
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..class_scope import signature_of
 from ..context import Context
@@ -63,6 +64,7 @@ class ActorClass(ABCMeta):
         namespace: dict[str, Any],
         *,
         allow: Allow | None = None,
+        audience: AudienceOption | None = None,
         was: str | Iterable[str] = (),
         id: int | None = None,
         emits: Iterable[type] = (),
@@ -100,6 +102,7 @@ class ActorClass(ABCMeta):
         if removed:
             defined.__removed__ = listed_names(removed, f"{where}removed=...)")
         set_class_guard(defined, allow, key)
+        set_audience_option(defined, audience)
         guards = class_guard(defined), *(method.guard for method in methods)
         for guard in filter(None, guards) if text_key else ():
             guard_of(guard.allow, name, tuple)  # Such a key travels as text, but is nobody's name.
@@ -223,6 +226,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     - `allow`: which callers may send its commands and queries, and receive its events: "owner" (the
       caller whose name is the key), "users" (any caller with a name), "anyone", or a function of
       the actor that returns their names. Other clients get `Forbidden`.
+    - `audience`: by default ("stored"), each event stores the names that this function returns. With
+      "current" it stores none, and reaches the pages that the function admits when it is delivered.
     - `indexes`: each compound `Index`.
     - `emits`: the event classes that its code does not name.
     - `was`: its former name, after a rename.

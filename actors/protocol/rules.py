@@ -391,6 +391,12 @@ class Rules:
     """A leader's entry with a build record holds entropy, from which `context.uuid()` draws
     (determinism/secure_random.py), and the advice against other randomness names `secure_rng`.
     Before, UUIDs came from `context.rng`, which follows from the cluster id."""
+    class_audiences_marked = Rule(13)
+    """An event says whether its class has named its audience, and with `audience="current"` it stores no
+    callers (access/private_events.py). Before, every audience looked like one from `to=`."""
+    key_sessions_owned = Rule(13)
+    """A session stands in for an idempotency key only if it has the same caller. Before, a guest who
+    guessed a user's key could supply the reply."""
     session_callers_checked = Rule(13)
     """A command that is marked WITHOUT_CALLER does not find a session that has a caller. Before, any
     token that could send commands could go on using such a session."""

@@ -16,7 +16,7 @@ import attrs
 import msgspec
 
 from ..access import ANYONE, Guard, class_guard
-from ..access.private_events import DefaultAudience, default_audience
+from ..access.private_events import DefaultAudience, default_audience, has_current_audience
 from ..actor import RESULT_KINDS, Method
 from ..class_scope import referent, type_parameters
 from ..codec import integers
@@ -97,6 +97,11 @@ class ActorType:
     """Each `Domain` (indexes/domains.py), by the name of its field."""
     audience: DefaultAudience | None = attrs.field(
         default=attrs.Factory(lambda self: default_audience(self.cls), takes_self=True),
+        init=False,
+        repr=False,
+    )
+    has_current_audience: bool = attrs.field(
+        default=attrs.Factory(lambda self: has_current_audience(self.cls), takes_self=True),
         init=False,
         repr=False,
     )

@@ -408,7 +408,7 @@ class Client(ClusterClient):
         requests all of them, for a service that acts on behalf of every user.
         """
         self._running_loop()
-        wanted = EventFilter.of(actor, key, message)
+        wanted = EventFilter.of(actor, key, message, all_private=all_private)
         return stream_events(self.session, wanted, after, self._flush_soon, all_private=all_private)
 
     # Recovery from interrupts and forks

@@ -407,7 +407,7 @@ class BlockingClient(ClusterClient):
         see Client.subscribe.
         """
         turns, deadline = self._one_thread(), self._deadline(silence_s)
-        wanted = EventFilter.of(actor, key, message)
+        wanted = EventFilter.of(actor, key, message, all_private=all_private)
 
         def subscribe() -> Generator[Event[Any], None, None]:
             subscription = self.session.subscribe(

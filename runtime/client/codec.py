@@ -20,6 +20,7 @@ import msgspec
 from attrs import define, evolve, field, frozen
 
 from ...actors import _native
+from ...actors.access.private_events import has_current_audience
 from ...actors.codec.integers import decoder
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.subclasses import encode_request
@@ -424,6 +425,8 @@ class EventFilter:
         actor: type | None,
         key: Key | None,
         message: type | tuple[type, ...] | None = None,
+        *,
+        all_private: bool = True,
     ) -> "EventFilter":
         """Build the filter from the caller's arguments."""
         messages = () if message is None else message if isinstance(message, tuple) else (message,)
@@ -434,6 +437,11 @@ class EventFilter:
                 raise TypeError(f"{emitted!r} is not a message; decorate it with @message(id=...)")
             if declared and emitted not in declared.emits:
                 raise TypeError(f"{actor!r} does not emit {emitted.__qualname__}: see its `emits=`")
+        if actor is not None and not all_private and has_current_audience(actor):
+            raise TypeError(
+                f'{actor.__qualname__} has audience="current", which only the web server can check '
+                "for each user: pass all_private=True"
+            )
         if declared is None and key is not None:
             raise TypeError("key= needs the actor's class too: pass it as actor=")
         kind = declared.key if declared else bytes

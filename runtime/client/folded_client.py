@@ -147,8 +147,18 @@ class FoldedClient:
         after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
     ) -> AsyncGenerator[Event[Any], None]:
-        wanted = EventFilter.of(actor, key, message)
-        start = self._position() if after is None else after
+        wanted = EventFilter.of(actor, key, message, all_private=all_private)
+        now = self._position()
+        start = now if after is None else after
+
+        def is_visible(event: FoldedEvent, frame: EventFrame) -> bool:
+            if all_private or event.to is None:
+                return True
+            if self.caller not in event.to:
+                return False
+            if event.position > now or not event.is_from_class:
+                return True
+            return self._fold.machine.may_read(self.caller, frame.actor_type, frame.key)
 
         def is_wanted(event: FoldedEvent, frame: EventFrame) -> bool:
             actor_type = wanted.take_ids(self._fold.machine.state.ids)  # An upgrade may add ids.
@@ -157,8 +167,7 @@ class FoldedClient:
             if key is not None and frame.key != wanted.key:
                 return False
             is_new = start == OLDEST_RETAINED or event.position > start
-            is_visible = all_private or event.to is None or self.caller in event.to
-            return is_new and is_visible and wanted.wants(frame)
+            return is_new and is_visible(event, frame) and wanted.wants(frame)
 
         async def events() -> AsyncGenerator[Event[Any], None]:
             async for event in self._all_events():

@@ -17,7 +17,12 @@ from attrs import define, field
 
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND, SlotType
-from ...actors.system_messages import effect_requests, job_requests, operator_requests
+from ...actors.system_messages import (
+    access_requests,  # noqa: F401 (it adds to ROLES)  # pyright: ignore[reportUnusedImport]
+    effect_requests,
+    job_requests,
+    operator_requests,
+)
 from ...actors.system_messages import system_requests as requests
 from ...actors.system_messages.operator_requests import QueryAs
 from ...actors.system_messages.web_requests import TrackQuery

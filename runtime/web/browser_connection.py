@@ -325,6 +325,10 @@ class BrowserConnection:
     async def _take_frames(self, requests: list[Frame]) -> None:
         server = self.server
         denied: set[Sent] = set()
+        if not server.has_policy.is_set() and any(
+            frame.kind != SlotType.PING for frame in requests
+        ):
+            await server.has_policy.wait()
         # Large answers may have arrived since the last request.
         if wait_s := self.charge_answer(0):
             await asyncio.sleep(wait_s)

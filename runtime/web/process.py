@@ -100,6 +100,8 @@ class WebServer:
         self.caught_up = asyncio.Event()
         """Set once the events that the cluster has retained are here. Browsers wait for it: to one
         that subscribes from now on they would look new."""
+        self.has_policy = asyncio.Event()
+        """Set once the policy has been compared with the cluster's build on this connection."""
         self.writable = asyncio.Event()
         """Set while the cluster accepts more requests."""
         self.writable.set()
@@ -281,6 +283,7 @@ class WebServer:
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
         self.live.frame_bytes_max = welcome.frame_bytes_max
         self._newest_index = 0
+        self.has_policy.clear()
         self.writable.set()
         self.live.restart()
         self.overload.reconnected()
@@ -440,6 +443,7 @@ class WebServer:
     def _checked(self, index: int) -> None:
         """The build that was active at this index is loaded, or cannot be."""
         self._checked_index = index
+        self.has_policy.set()
         self._polled.set()
         self._polled = asyncio.Event()
         if self.feed.is_paused:

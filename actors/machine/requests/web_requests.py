@@ -8,6 +8,7 @@ from attrs import define, evolve
 from ...app import App
 from ...limits import OUTSIDE_BYTES_MAX
 from ...machine_state.receipts import GUEST, RETENTION_NS, Receipt
+from ...machine_state.sessions import Session
 from ...machine_state.state import State
 from ...machine_state.wills import Bequest, OnBehalf, bequest_of
 from ...post import EncodedCommand
@@ -60,7 +61,7 @@ class WebRequests:
             return Outcome(receipt.status, receipt.message_id, receipt.version, receipt.body)
         # Older web servers use the key as the id of a session with one request.
         session = state.sessions.find(request.key)
-        if session is not None and session.replies:
+        if session is not None and session.replies and self._is_own(session):
             length, _, id, *_, status, version = REPLY.unpack_from(session.replies[0])
             return Outcome(status, id, version, session.replies[0][REPLY.size : length])
         if not receipts.has_room(caller, request.keys_max):
@@ -75,6 +76,12 @@ class WebRequests:
             expires_ns = clock_ns + RETENTION_NS
             receipts.add(Receipt(request.key, request.fingerprint, caller, expires_ns, *reply))
         return outcome
+
+    def _is_own(self, session: Session) -> bool:
+        context = self.executor.context
+        if not context._rules.key_sessions_owned:  # pyright: ignore[reportPrivateUsage]
+            return True
+        return session.caller.decode() == (context.caller or "")
 
     def set_will(self, request: requests.SetWill) -> Done:
         """Add or cancel a will."""

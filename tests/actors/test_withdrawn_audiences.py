@@ -1,0 +1,121 @@
+"""A stored audience narrows who may fetch an event, but only the actor's current one grants it."""
+
+import asyncio
+from uuid import UUID
+
+import pytest
+from crews import Crew, Fleet, app
+
+from leftfold import Actor, ActorFailed, App, DefinitionError, Folded, command
+from leftfold.actors.access.private_events import may_receive
+from leftfold.actors.machine_state import retained_events
+from leftfold.actors.protocol.slot_layout import events_of
+from leftfold.actors.system_messages.access_requests import CheckReaders
+from leftfold.actors.testing import slots_of
+from leftfold.runtime.client.folded_client import FoldedClient
+from leftfold.runtime.protocol import client_frames as frames
+
+
+def history(fold, caller, **options):
+    request = frames.subscribe(b"s" * 16, 1, (0, 0, 0), caller=caller.encode(), **options)
+    run = b"".join(slots_of(fold.machine.subscribe(request))[1:])
+    return [fold.app.decode(event.message_id, event.body).text for event in events_of(run)]
+
+
+def after_a_removal(**options):
+    fold = Folded(app, **options)
+    crew = fold.at(Crew, "a", caller="ann")
+    crew.add(["ann", "rex"])
+    crew.post("salary")
+    crew.remove("rex")
+    return fold, crew
+
+
+def test_history_needs_both_the_stored_and_the_current_audience():
+    fold, crew = after_a_removal()
+    crew.add(["newcomer"])
+    digest = fold.machine.state_digest()
+
+    assert history(fold, "ann") == ["salary"]
+    assert history(fold, "rex") == ["removed"]
+    assert history(fold, "newcomer") == []
+    assert history(fold, "rex", all_private=True) == ["salary", "removed"]
+    assert fold.machine.state_digest() == digest
+
+    crew.add(["rex"])
+    assert history(fold, "rex") == ["salary", "removed"]
+    crew.disband()
+    assert history(fold, "rex") == ["removed"]
+
+
+def test_an_answer_skips_any_number_of_withheld_events(monkeypatch):
+    monkeypatch.setattr(retained_events, "ANSWER_BYTES_MAX", 1)
+    fold, _ = after_a_removal()
+
+    assert history(fold, "rex") == ["removed"]
+
+
+def test_the_client_of_a_test_gets_the_same_history():
+    async def first():
+        async for event in FoldedClient(fold, caller="rex").subscribe(actor=Crew):
+            return event.message.text
+
+    fold, _ = after_a_removal()
+    assert asyncio.run(first()) == "removed"
+
+
+def fill(team, count):
+    names = [str(UUID(int=number)) for number in range(count)]
+    for at in range(0, count, 1000):
+        team.add(["ann", *names[at : at + 1000]])
+    return names
+
+
+def test_an_event_of_10_000_members_stores_none_of_them_and_stays_private():
+    fold = Folded(app, strict=False)
+    fleet = fold.at(Fleet, "a", caller="ann")
+    names = fill(fleet, 10_000)
+    fleet.post("hello")
+
+    (slot,) = fold.machine.state.events.all()
+    (event,) = events_of(slot)
+    assert len(slot) < 100
+    assert not may_receive(event.audience, b"ann") and not may_receive(event.audience, b"")
+    request = CheckReaders([(event.actor_type, b"a", [*names[-3:], "eve", ""])])
+    assert fold.ask_system(request).callers == [names[-3:]]
+
+
+def test_an_audience_that_is_too_large_to_store_names_the_option():
+    crew = Folded(app, strict=False).at(Crew, "a", caller="ann")
+    fill(crew, 2000)
+
+    with pytest.raises(ActorFailed, match='audience="current"'):
+        crew.post("hello")
+
+
+def test_a_python_subscriber_is_told_that_it_cannot_follow_a_current_audience():
+    with pytest.raises(TypeError, match="all_private=True"):
+        FoldedClient(Folded(app), caller="ann").subscribe(actor=Fleet)
+
+
+class Office(Actor[str], allow=lambda office: [office.context.caller.replace("@other", "")]):
+    @command
+    def open(self) -> None:
+        pass
+
+
+def test_a_guard_that_reads_the_caller_runs_for_each_reader():
+    fold = Folded(App(actors=[Office]))
+    fold.at(Office, "a", caller="ann").open()
+    id = fold.app.actor_type(Office).id
+    request = CheckReaders([(id, b"a", ["eve@other", "ann", "bob"]), (9, b"a", ["ann"])])
+
+    assert fold.ask_system(request).callers == [["ann", "bob"], []]
+
+
+@pytest.mark.parametrize(("allow", "audience"), [("users", "current"), (list, "all")])
+def test_a_meaningless_audience_option_is_refused(allow, audience):
+    with pytest.raises(DefinitionError, match="audience"):
+
+        class Wrong(Actor[str], allow=allow, audience=audience):
+            pass
