@@ -4,7 +4,12 @@ indexes.py       `index` and `Index`, and which indexes a class keeps
 indexed_fields.py  the types that an index takes: scalars, tuples, and collections of either
 sortable.py      the order-preserving encoding of values; reducers.c has decimals, times and tuples
 keys.py          the order of keys, and conditions on them; tuple_keys.c has the common case
-index.c          keeps an index up to date, in the tree of sorted_entries.c
+index.h, index.c  an index, and its class; the entries are in the tree of sorted_entries.c
+index_entries.c  encodes a value and a key as an entry
+index_updates.c  follows a transaction's writes, and checks uniqueness before its commit
+index_moves.c    moves an actor's entries, at once or through a queue
+index_filling.c  indexes a whole table of actors
+index_reads.c    lists and counts the entries in a range
 item_rows.c      gives an actor an entry for each item of a collection
 frozen_buffers.c  turns a bytearray in an indexed field into bytes
 tracked_lookups.py  records the ranges that a live query reads

@@ -1,4 +1,4 @@
-/* What index.c shares with a plan's reader, and with the files that encode its values. */
+/* What an index shares with a plan's reader, and with the files that encode its values. */
 #pragma once
 #include "plain.h"
 

@@ -2,7 +2,7 @@
 
 An index holds each actor's (values, key) in an order-preserving encoding. None sorts first, strings
 sort by their UTF-8, enums by their values, and ties by key. It is rebuilt from the state whenever a
-machine is created, so snapshots do not contain it. index.c keeps it up to date.
+machine is created, so snapshots do not contain it. index_updates.c keeps it up to date.
 """
 
 from collections.abc import Container

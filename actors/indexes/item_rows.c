@@ -1,5 +1,5 @@
 /* In an index with a collection, an actor has a row for each item: its indexed value, with that item in the place of the
- * collection. index.c makes an entry of each row. Rows come in no particular order, and those of a tuple may repeat.
+ * collection. The index makes an entry of each row. Rows come in no particular order, and those of a tuple may repeat.
  */
 #include "index_reads.h"
 

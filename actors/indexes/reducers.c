@@ -1,4 +1,4 @@
-/* Encodes the usual decimals, datetimes, timedeltas and tuples as Python does. index.c calls these functions for each entry that
+/* Encodes the usual decimals, datetimes, timedeltas and tuples as Python does. An index calls these functions for each entry that
  * it makes, and leaves the value to Python if one returns None or raises. tests/actors/indexes/test_plans.py compares the two.
  */
 #include "index_reads.h"

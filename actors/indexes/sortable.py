@@ -107,4 +107,4 @@ REDUCERS: dict[type, Callable[[Any], bytes | int | None]] = {
     datetime: partial(_native.microseconds_since, EPOCH),
     timedelta: _native.microseconds_in,
 }
-"""For index.c: a value's bytes, or an integer that has the same. None leaves it to `encode`."""
+"""For index_entries.c: a value's bytes, or an integer that has the same. None leaves it to `encode`."""

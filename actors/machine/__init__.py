@@ -97,6 +97,10 @@ command_loop.c     the loop over an entry's commands, which runs each request on
                    test_machine.py
 transaction.c      begins, commits and rolls back, for both C and Python; see transaction.h
                    tests/actors/transaction/test_plain_twin.py
+savepoints.c       nested calls, which roll back on their own; it shares transaction_steps.h
+                   tests/actors/transaction/test_plain_twin.py
+transaction_type.c the class by which Python takes those steps
+                   tests/actors/transaction/test_plain_twin.py
 outputs.c          the buffer for an entry's replies and events
                    test_command_loop.py
 prefetch.c         loads what the next commands will read into the CPU cache, and changes no result

@@ -16,7 +16,7 @@ enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112, LOOKUP_CACHE_BITS = 8, SPEN
 /* The actors of one type. */
 struct actors {
     PyObject *actor, *id, *class, *instances, *create;
-    PyObject *indexes; /* a tuple (indexes/index.c) */
+    PyObject *indexes; /* a tuple (indexes/index.h) */
     uint64_t indexed_slots; /* the fields in those */
     PyObject *emits; /* by the class of an event: (message id, codec or None) */
     PyObject *timers; /* the same for timers */
@@ -257,7 +257,7 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
 PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query);
 PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
 
-/* indexes/index.c: bring the indexes up to date, and check those that are unique. */
+/* indexes/index_updates.c: bring the indexes up to date, and check those that are unique. */
 int prepare_indexes(struct transaction *self);
 /* The slots that a tuple of indexes reads, as a set of bits. */
 uint64_t indexed_slots(PyObject *indexes);

@@ -50,7 +50,7 @@ struct undo_log {
     size_t floor;     /* the innermost savepoint: changes before it are not merged with later ones */
     size_t covered;   /* the containers that changes before this one have written are tracked */
     size_t uncounted; /* changes that depend on this process's history, and so do not count against the limit */
-    size_t indexed;   /* the indexes know of the changes before this one (indexes/index.c) */
+    size_t indexed;   /* the indexes know of the changes before this one (indexes/index_updates.c) */
     int has_shifts, has_unindexed; /* has_unindexed: an index could not take a value */
     int (*after_rollback)(void); /* set by a change that leaves work until all are undone */
     int covers_all_writes;       /* the rule `all_writes_undone` */

@@ -1,0 +1,319 @@
+/* Brings the indexes up to date with a transaction's writes, and checks them before its commit. See index.h. */
+#include "index.h"
+
+/* Whether an update moves an actor once, and not for each write. */
+static inline int collects_writes(const struct index *self) { return self->fields_count > 1 || has_collection(self); }
+
+static int undo_update(struct change *change)
+{
+    ((struct undo_log *)change->at)->indexed = (size_t)change->removed;
+    return 1;
+}
+
+/* The next index, from `*number` on, with the field that a change has written. There is none unless its actor is in the
+ * state. `*field` is the field's position in that index. */
+static inline struct index *next_index(struct transaction *transaction, const struct change *change, Py_ssize_t *number,
+                                       Py_ssize_t *field)
+{
+    if (*number < 0 || change->kind != &field_written || !PyObject_TypeCheck(change->owner, actor_base_type))
+        return NULL;
+    const struct actors *actors = actors_of(transaction, change->owner);
+    if (!actors)
+        return NULL;
+    while (*number < Py_SIZE(actors->indexes)) {
+        struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, *number);
+        ++*number;
+        for (*field = 0; *field < index->fields_count; ++*field) {
+            if (index->offsets[*field] != (size_t)change->at)
+                continue;
+            if (*number == Py_SIZE(actors->indexes))
+                *number = -1; /* so that the next call ends at once */
+            PyObject *key = key_of_actor(transaction, change->owner);
+            PyObject *stored = table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key));
+            return stored == change->owner ? index : NULL;
+        }
+    }
+    return NULL;
+}
+
+/* From the entry for `old`, which may be NULL, to the one for the actor as it is. */
+static inline int move_actor(struct transaction *transaction, struct index *index, PyObject *instance, PyObject *old, int may_defer)
+{
+    PyObject *key = key_of_actor(transaction, instance);
+    PyObject *new_value = new_value_of(index, instance);
+    if (!new_value && PyErr_Occurred())
+        return 0;
+    PyObject *values[2] = {old, new_value};
+    int done;
+    if (may_defer && !index->is_unique && !has_collection(index))
+        done = defer_move(&transaction->log, index, key, values);
+    else
+        done = apply_move(&transaction->log, index, key, values);
+    Py_XDECREF(new_value);
+    return done;
+}
+
+/* `earlier[name]`, borrowed. If it is missing, it is added as for an actor none of whose fields was written. */
+static PyObject *noted_values(PyObject *earlier, PyObject *name, const struct index *index, PyObject *instance)
+{
+    PyObject *noted = PyDict_GetItem(earlier, name);
+    if (noted)
+        return noted;
+    PyObject *new_noted = PyList_New(index->fields_count + 1);
+    if (!new_noted)
+        return NULL;
+    for (Py_ssize_t at = 0; at <= index->fields_count; at++)
+        PyList_SetItem(new_noted, at, Py_NewRef(instance));
+    if (PyDict_SetItem(earlier, name, new_noted) == 0)
+        noted = new_noted;
+    Py_DECREF(new_noted);
+    return noted;
+}
+
+/* The old entry of a compound index needs all of its fields as they were, so those are collected first. `*new_earlier` maps
+ * (index, key) to a list: the actor, and the oldest value of each field. The actor stands for one that was not written,
+ * and the index for one that had no value. */
+static int note_old_value(struct transaction *transaction, PyObject **new_earlier, struct index *index, Py_ssize_t field,
+                          const struct change *change)
+{
+    if (!*new_earlier)
+        *new_earlier = PyDict_New();
+    if (!*new_earlier)
+        return 0;
+    PyObject *new_name = PyTuple_Pack(2, index, key_of_actor(transaction, change->owner));
+    if (!new_name)
+        return 0;
+    PyObject *noted = noted_values(*new_earlier, new_name, index, change->owner);
+    Py_DECREF(new_name);
+    if (!noted)
+        return 0;
+    int is_first_write = PyList_GetItem(noted, field + 1) == change->owner;
+    if (is_first_write) {
+        PyObject *old = change->old ? change->old : (PyObject *)index;
+        PyList_SetItem(noted, field + 1, Py_NewRef(old));
+    }
+    return 1;
+}
+
+/* Move one actor away from the values that `note_old_value` has collected. */
+static int move_compound(struct transaction *transaction, struct index *index, PyObject *noted, int may_defer)
+{
+    PyObject *instance = PyList_GetItem(noted, 0);
+    PyObject *new_old = PyTuple_New(index->fields_count);
+    if (!new_old)
+        return 0;
+    for (Py_ssize_t at = 0; at < index->fields_count; at++) {
+        PyObject *value = PyList_GetItem(noted, at + 1);
+        if (value == instance)
+            value = field_value(index, instance, at);
+        if (!value || value == (PyObject *)index) { /* the actor had no entry */
+            Py_DECREF(new_old);
+            return move_actor(transaction, index, instance, NULL, may_defer);
+        }
+        PyTuple_SetItem(new_old, at, Py_NewRef(value));
+    }
+    PyObject *old = index->fields_count == 1 ? PyTuple_GetItem(new_old, 0) : new_old;
+    int done = move_actor(transaction, index, instance, old, may_defer);
+    Py_DECREF(new_old);
+    return done;
+}
+
+static int move_compounds(struct transaction *transaction, PyObject *earlier, int may_defer)
+{
+    PyObject *name, *noted;
+    Py_ssize_t position = 0;
+    while (PyDict_Next(earlier, &position, &name, &noted)) {
+        struct index *index = (struct index *)PyTuple_GetItem(name, 0);
+        if (!move_compound(transaction, index, noted, may_defer))
+            return 0;
+    }
+    return 1;
+}
+
+/* Update each index of the field that a change has written. */
+static inline int follow_write(struct transaction *transaction, const struct change *change, PyObject **new_earlier,
+                               int may_defer)
+{
+    Py_ssize_t number = 0, field;
+    for (;;) {
+        struct index *index = next_index(transaction, change, &number, &field);
+        if (!index)
+            return 1;
+        if (transaction->log.freezes_buffers && !freeze_buffer(&transaction->log, change))
+            return 0;
+        int done;
+        if (collects_writes(index))
+            done = note_old_value(transaction, new_earlier, index, field, change);
+        else
+            done = move_actor(transaction, index, change->owner, change->old, may_defer);
+        if (!done)
+            return 0;
+    }
+}
+
+int update_indexes(struct transaction *transaction, int is_final)
+{
+    static const struct change_kind updated = {.undo = undo_update};
+    struct undo_log *log = &transaction->log;
+    size_t first = log->indexed, end = log->count;
+    if (first == end)
+        return 1;
+    if (!is_final) {
+        /* A rollback to a savepoint undoes this update, also for the writes before that savepoint. */
+        struct change *mark = log_change(log, &updated, Py_None);
+        if (!mark)
+            return 0;
+        mark->at = (Py_ssize_t)log;
+        mark->removed = (Py_ssize_t)first;
+    }
+    PyObject *new_earlier = NULL;
+    int may_defer = is_final && end - first <= SMALL_TRANSACTION_CHANGES;
+    int done = 1;
+    for (size_t at = first; done && at < end; at++) {
+        struct change change = log->changes[at]; /* the log may move */
+        done = follow_write(transaction, &change, &new_earlier, may_defer);
+    }
+    if (done && new_earlier)
+        done = move_compounds(transaction, new_earlier, may_defer);
+    Py_XDECREF(new_earlier);
+    if (done)
+        log->indexed = log->count;
+    return done;
+}
+
+/* Raise if the actor has a value that the index cannot hold, or that another actor has too. */
+static int check_entry(struct index *self, PyObject *value, void *key)
+{
+    struct entry entry;
+    if (!entry_of(self, value, (uint8_t *)PyBytes_AsString(key), (size_t)Py_SIZE(key), &entry))
+        return 0;
+    if (!self->is_unique || has_none(self, value)) {
+        free_entry(&entry);
+        return 1;
+    }
+    struct cursor cursor = find_cursor(&self->tree, &entry);
+    const struct entry *present = entry_at(&self->tree, cursor);
+    int is_indexed = present && compare_entries(present, &entry) == 0;
+    free_entry(&entry);
+    if (!is_indexed)
+        return 1;
+    if (find_duplicate(self, present, cursor))
+        Py_XDECREF(PyObject_CallNoArgs(self->refuse));
+    return !PyErr_Occurred();
+}
+
+/* In a class with many fields, several share a bit. */
+static uint64_t slot_bit(size_t offset) { return UINT64_C(1) << offset / sizeof(PyObject *) % 64; }
+
+uint64_t indexed_slots(PyObject *indexes)
+{
+    uint64_t slots = 0;
+    for (Py_ssize_t number = 0; number < Py_SIZE(indexes); number++) {
+        const struct index *index = (struct index *)PyTuple_GetItem(indexes, number);
+        for (Py_ssize_t field = 0; field < index->fields_count; field++)
+            slots |= slot_bit(index->offsets[field]);
+    }
+    return slots;
+}
+
+/* A shortcut for a common case: no index has changed, and the only fields written are unindexed ones of the current type. */
+static int wrote_only_unindexed(const struct transaction *transaction)
+{
+    const struct actors *actors = transaction->current;
+    const struct undo_log *log = &transaction->log;
+    if (!actors)
+        return 0;
+    for (size_t at = 0; at < log->count; at++) {
+        const struct change *change = &log->changes[at];
+        if (change->kind == &entry_changed)
+            return 0;
+        if (change->kind != &field_written || change->owner == transaction->timers.all)
+            continue;
+        if ((PyObject *)Py_TYPE(change->owner) != actors->class)
+            return 0;
+        if (actors->indexed_slots & slot_bit((size_t)change->at))
+            return 0;
+    }
+    return 1;
+}
+
+/* Check the actor's entries in each index of the field that a change has written. */
+static int check_write(struct transaction *transaction, const struct change *change)
+{
+    Py_ssize_t number = 0, field;
+    for (;;) {
+        struct index *index = next_index(transaction, change, &number, &field);
+        if (!index)
+            return 1;
+        if (!visit_rows(index, change->owner, check_entry, ((struct keyed_actor *)change->owner)->key))
+            return 0;
+    }
+}
+
+int prepare_indexes(struct transaction *transaction)
+{
+    struct undo_log *log = &transaction->log;
+    if (wrote_only_unindexed(transaction))
+        return 1;
+    if (!update_indexes(transaction, 1))
+        return 0;
+    for (size_t at = 0; at < log->count; at++) {
+        struct change change = log->changes[at];
+        if (log->has_unindexed && !check_write(transaction, &change))
+            return 0;
+        if (change.kind == &buffer_frozen && !check_frozen_buffer(&change))
+            return 0;
+        if (change.kind == &entry_changed && change.added) {
+            struct index *index = (struct index *)change.owner;
+            if (index->is_unique && !check_entry(index, change.old, change.key))
+                return 0;
+        }
+    }
+    return 1;
+}
+
+int index_actor(struct transaction *transaction, PyObject *instance, int adds)
+{
+    if (!adds && !update_indexes(transaction, 0))
+        return 0;
+    const struct actors *actors = actors_of(transaction, instance);
+    for (Py_ssize_t at = 0; actors && at < Py_SIZE(actors->indexes); at++) {
+        struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, at);
+        /* The writes of its constructor must not later pass for the values that it was indexed by. */
+        if (adds && collects_writes(index) && !update_indexes(transaction, 0))
+            return 0;
+        PyObject *values[2] = {NULL, NULL};
+        values[adds] = new_value_of(index, instance);
+        if (!values[adds] && PyErr_Occurred())
+            return 0;
+        int done = apply_move(&transaction->log, index, ((struct keyed_actor *)instance)->key, values);
+        Py_XDECREF(values[adds]);
+        if (!done)
+            return 0;
+    }
+    return 1;
+}
+
+/* Functions */
+
+static PyObject *unindex_actor(PyObject *module, PyObject *instance)
+{
+    (void)module;
+    if (!PyObject_TypeCheck(instance, actor_base_type))
+        return PyErr_Format(PyExc_TypeError, "it takes an actor");
+    struct transaction *transaction = active_transaction();
+    if (!transaction)
+        return NULL;
+    if (!index_actor(transaction, instance, 0))
+        return NULL;
+    Py_RETURN_NONE;
+}
+
+int add_index_functions(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"unindex_actor", unindex_actor, METH_O, "(actor): it is about to be deleted."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, INDEX_FIELDS_MAX) == 0;
+}

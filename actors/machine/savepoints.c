@@ -1,0 +1,109 @@
+/* Nested calls of handlers. Each begins at a savepoint, and is rolled back to it if it fails or is a query. */
+#include "transaction_steps.h"
+
+#include "tracked.h"
+
+/* Refuse a call at the limit, and warn of the first one beyond half of it. A full stack only costs the warning. */
+static int admit_deep_call(struct transaction *self)
+{
+    if (self->call_depth >= CALL_DEPTH_MAX) {
+        call_context(self, TOO_DEEP, NULL, NULL, NULL); /* it raises */
+        return 0;
+    }
+    if (self->call_depth > CALL_DEPTH_MAX / 2 || call_context(self, DEEP_CALLS, NULL, NULL, NULL))
+        return 1;
+    if (!PyErr_ExceptionMatches(PyExc_RecursionError))
+        return 0;
+    PyErr_Clear();
+    return 1;
+}
+
+int begin_call(struct transaction *self, struct savepoint *savepoint, struct actors *actors, PyObject *key, int is_query)
+{
+    if (self->call_depth >= CALL_DEPTH_MAX / 2 && !admit_deep_call(self))
+        return 0;
+    if (!track_new_containers(&self->log))
+        return 0;
+    savepoint->changes = self->log.count;
+    savepoint->floor = self->log.floor;
+    savepoint->sends = self->sends.count;
+    savepoint->buffered = self->buffered.count;
+    savepoint->buffered_bytes = fifo_bytes(&self->buffered);
+    savepoint->outputs = Py_SIZE(self->outputs);
+    savepoint->current = self->current;
+    savepoint->key = Py_NewRef(*context_slot(self, self->key_at));
+    savepoint->is_read_only = self->is_read_only;
+    copy_decimal_settings(self, savepoint->decimal_settings, decimal_settings(self));
+    self->log.floor = self->log.count;
+    self->call_depth++;
+    enter_actor(self, actors, key);
+    if (is_query)
+        set_read_only(self, 1);
+    return 1;
+}
+
+/* Writes to fields are logged by class, so also those to an object that a query has made for its answer. The answer
+ * must not be rolled back with them. */
+static PyObject *keep_answer(struct transaction *self, const struct savepoint *savepoint, PyObject *new_answer)
+{
+    size_t at = savepoint->changes;
+    while (at < self->log.count && self->log.changes[at].kind != &field_written && self->log.changes[at].kind != &dict_exposed)
+        at++;
+    if (at == self->log.count || kind_of(new_answer))
+        return new_answer;
+    PyObject *new_touched = list_touched(&self->touched);
+    PyObject *new_copy =
+        new_touched ? PyObject_CallMethodObjArgs(self->context, context_names[COPY_ANSWER], new_answer, new_touched, NULL) : NULL;
+    Py_XDECREF(new_touched);
+    Py_DECREF(new_answer);
+    return new_copy;
+}
+
+/* Show the context what a query has written to, for a warning. No failure of that may change the result. */
+static void note_query_writes(struct transaction *self, const struct savepoint *savepoint)
+{
+    enum { TOUCHED_MAX = 1024 };
+    PyObject *new_written = list_written(&self->log, savepoint->changes);
+    if (new_written && Py_SIZE(new_written)) {
+        size_t older = self->touched.count > TOUCHED_MAX ? self->touched.count - TOUCHED_MAX : 0;
+        PyObject *new_touched = list_touched(&(struct visits){self->touched.all + older, self->touched.count - older, 0});
+        if (new_touched)
+            call_context(self, QUERY_WROTE, new_written, new_touched, NULL);
+        Py_XDECREF(new_touched);
+    }
+    Py_XDECREF(new_written);
+    PyErr_Clear();
+}
+
+PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query)
+{
+    if (new_reply && is_query && self->log.count > savepoint->changes)
+        note_query_writes(self, savepoint);
+    if (new_reply && is_query)
+        new_reply = keep_answer(self, savepoint, new_reply);
+    if (!new_reply || is_query) {
+        release_locals(self);
+        drop_visits(&self->sends, savepoint->sends);
+        fifo_truncate(&self->buffered, savepoint->buffered, savepoint->buffered_bytes);
+        self->has_rolled_back = 1;
+        if (!roll_back(self, savepoint->changes, savepoint->outputs))
+            Py_CLEAR(new_reply);
+    }
+    copy_decimal_settings(self, decimal_settings(self), savepoint->decimal_settings);
+    self->log.floor = savepoint->floor;
+    self->call_depth--;
+    enter_actor(self, savepoint->current, savepoint->key);
+    Py_DECREF(savepoint->key);
+    if (is_query)
+        set_read_only(self, savepoint->is_read_only);
+    return new_reply;
+}
+
+PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
+{
+    struct savepoint savepoint;
+    if (!begin_call(self, &savepoint, route->actors, key, route->is_query))
+        return NULL;
+    PyObject *new_reply = run_checked(self, route, key, message);
+    return end_call(self, &savepoint, new_reply, route->is_query);
+}
