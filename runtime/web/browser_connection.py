@@ -252,7 +252,7 @@ class BrowserConnection:
     async def _read(self) -> None:
         while (message := await self._receive()) is not None:
             if isinstance(message, str):
-                await self._spend(self._take_text(message))
+                await self._spend(await self._take_text(message))
                 continue
             key_bytes_max = self.server.calls.key_bytes_max
             requests = frames_of(message, self.session, self._frame_bytes_max, key_bytes_max)
@@ -269,11 +269,11 @@ class BrowserConnection:
             await asyncio.shield(self.socket.draining)
         await self.server.writable.wait()
 
-    def _take_text(self, text: str) -> int:
+    async def _take_text(self, text: str) -> int:
         """Returns how many requests it counts as."""
         match message := decoded(text):
             case Subscribe():
-                return 1 + self._subscribe(message) // SCANNED_PER_REQUEST
+                return 1 + await self._subscribe(message) // SCANNED_PER_REQUEST
             case Access():
                 self._watch_access(message)
             case Stop(number):
@@ -495,7 +495,7 @@ class BrowserConnection:
             status = Status.OK if verdict is Verdict.ALLOWED else Status.FORBIDDEN
             self.send_frame(reply_frame(LIVE, message.number, (0, 0), status, 0, 0, b""))
 
-    def _subscribe(self, message: Subscribe) -> int:
+    async def _subscribe(self, message: Subscribe) -> int:
         """Returns how many retained events the subscription has to scan."""
         key = None if message.key is None else key_of(message.key)
         topic = message.actor, message.message, key
@@ -510,7 +510,7 @@ class BrowserConnection:
             self.send_text(Failed(message.number, "TooManyRequests", reason))
             return 0
         stream = self.server.feed.streams[message.actor]
-        return self.events.subscribe(message, stream, key, self.caller)
+        return await self.events.subscribe(message, stream, key, self.caller)
 
     def _stop(self, number: int) -> None:
         if number in self.events.cursors:

@@ -109,6 +109,8 @@ class EventStream:
     """The serial number of the next event."""
     history_end: int = field(default=0, init=False)
     """The events from this serial number on have all arrived live."""
+    has_current_audience: bool = field(default=False, init=False)
+    """Whether any event has stored no callers."""
     number: int = 0
     """The number of the subscription in the cluster."""
     live: bool = False
@@ -139,6 +141,7 @@ class EventStream:
             return
         self._scans.clear()
         self.end += 1
+        self.has_current_audience |= event.audience == CURRENT_AUDIENCE
         if not self.live:
             self.history_end = self.end
         self._events.append((event.position, event.message_id, event.key, frame, event.audience))
@@ -203,12 +206,15 @@ class EventStream:
         """The serial number of the first event after a position."""
         return self.first + bisect_right(self._events, position, key=lambda event: event[0])
 
-    def serial_of_last(self, count: int, topic: Topic, caller: bytes = b"") -> int:
-        """The serial number from which to read the last `count` events of a topic."""
+    def serial_of_last(
+        self, count: int, topic: Topic, caller: bytes = b"", *, is_member: bool = False
+    ) -> int:
+        """The serial number from which to read the last `count` events of a topic. Those that store
+        no callers count only for a member, since their positions would show that the actor exists."""
         at = len(self._events)
         while at and count:
             at -= 1
-            count -= self._matches(at, topic, caller)
+            count -= self._matches(at, topic, caller, is_member)
         return self.first + at
 
     def position_before(self, serial: int) -> Position:
@@ -244,11 +250,11 @@ class EventStream:
             at += 1
         return Scan(matching, self.first + at)
 
-    def _matches(self, at: int, topic: Topic, caller: bytes) -> bool:
+    def _matches(self, at: int, topic: Topic, caller: bytes, is_member: bool) -> bool:
         _, message_id, key, _, audience = self._events[at]
         if message_id != topic[0] or topic[1] not in (None, key):
             return False
-        return bool(caller) if audience == CURRENT_AUDIENCE else may_receive(audience, caller)
+        return is_member if audience == CURRENT_AUDIENCE else may_receive(audience, caller)
 
 
 @define(eq=False)

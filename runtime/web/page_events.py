@@ -5,6 +5,7 @@ the stream has got, so that the page can resume at any web server without a fals
 queued for a page: each subscription is a cursor in a shared stream (event_stream.py).
 """
 
+import asyncio
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
@@ -14,7 +15,7 @@ from attrs import define, field
 
 from .browser_protocol import EVENTS, EVENTS_HEAD, Subscribe, Subscribed
 from .event_stream import Cursor, EventStream
-from .reader_checks import ReaderChecks
+from .reader_checks import Question, ReaderChecks
 from .websocket import WebSocket, encoded
 
 RUN_BYTES_MAX = 64 * 1024
@@ -47,13 +48,16 @@ class PageEvents:
         """Whether any subscription has events to scan."""
         return any(cursor.has_more for cursor in self.cursors.values())
 
-    def subscribe(
+    async def subscribe(
         self, message: Subscribe, stream: EventStream, key: bytes | None, caller: bytes
     ) -> int:
         """Start a subscription that is permitted. Returns how many retained events it has to scan."""
         topic, after = (message.message, key), message.after
         if after is None:
-            serial = stream.serial_of_last(max(0, message.last), topic, caller)
+            is_member = False
+            if message.last > 0 and stream.has_current_audience and caller and key is not None:
+                is_member = await self._is_member(caller.decode(), stream.actor_type, key)
+            serial = stream.serial_of_last(max(0, message.last), topic, caller, is_member=is_member)
             cursor = Cursor(stream, topic, serial, caller=caller, checks=self.checks)
         else:
             cursor = Cursor.after(stream, topic, after, caller, self.checks)
@@ -65,6 +69,14 @@ class PageEvents:
         self.send_text(Subscribed(message.number, after, gap))
         self.flush_soon()
         return stream.end - cursor.serial
+
+    async def _is_member(self, caller: str, actor_type: int, key: bytes) -> bool:
+        answers = asyncio.Queue[set[bytes]](1)
+        self.checks.ask(self, Question(caller, actor_type, {key}, answers.put_nowait))
+        try:
+            return key in await answers.get()
+        finally:
+            self.checks.withdraw(self)
 
     def stop(self, number: int) -> None:
         """End a subscription."""

@@ -61,7 +61,7 @@ class WebRequests:
             return Outcome(receipt.status, receipt.message_id, receipt.version, receipt.body)
         # Older web servers use the key as the id of a session with one request.
         session = state.sessions.find(request.key)
-        if session is not None and session.replies and self._is_own(session):
+        if session is not None and session.replies and self._is_own(session, caller):
             length, _, id, *_, status, version = REPLY.unpack_from(session.replies[0])
             return Outcome(status, id, version, session.replies[0][REPLY.size : length])
         if not receipts.has_room(caller, request.keys_max):
@@ -77,11 +77,9 @@ class WebRequests:
             receipts.add(Receipt(request.key, request.fingerprint, caller, expires_ns, *reply))
         return outcome
 
-    def _is_own(self, session: Session) -> bool:
-        context = self.executor.context
-        if not context._rules.key_sessions_owned:  # pyright: ignore[reportPrivateUsage]
-            return True
-        return session.caller.decode() == (context.caller or "")
+    def _is_own(self, session: Session, caller: str) -> bool:
+        rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
+        return not rules.key_sessions_owned or session.caller.decode() == caller
 
     def set_will(self, request: requests.SetWill) -> Done:
         """Add or cancel a will."""

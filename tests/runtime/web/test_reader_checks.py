@@ -81,6 +81,19 @@ def test_the_readers_of_a_large_team_share_their_queries():
     assert web.queries <= 5
 
 
+def test_the_last_events_of_a_large_team_have_no_position_for_a_stranger():
+    web = Web(Fleet)
+    web.team.add(["ann"])
+    web.team.post("hello")
+    web.receive()
+
+    assert web.stream.serial_of_last(1, (web.id, b"a"), b"ann", is_member=True) == 0
+    web.team.post("again")
+    web.receive()
+    starts = {web.stream.serial_of_last(1, (web.id, key), b"eve") for key in (b"a", b"missing")}
+    assert len(starts) == 1
+
+
 def test_events_are_withheld_if_the_leader_cannot_check_them(monkeypatch):
     web = Web(Fleet)
     web.team.add(["ann"])

@@ -78,6 +78,16 @@ def test_a_key_that_an_older_web_server_has_used_is_not_run_again() -> None:
     assert fold.actor(Room, "hall").said == 1
 
 
+@pytest.mark.parametrize(("rules", "count"), [(12, 1), (13, 2)])
+def test_the_session_of_another_caller_does_not_stand_in_for_a_key(rules, count) -> None:
+    fold, key, command = Folded(app, rules=rules), (1).to_bytes(16), encoded(Say("."))
+    sent = frames.command(command.message_id, key, 1, 1, command.key, command.body)
+    fold.apply(EntryKind.COMMANDS, padded(frames.open_session(key, b"eve")) + padded(sent))
+
+    assert run_once(fold, 1) == Status.OK
+    assert fold.actor(Room, "hall").said == count
+
+
 def test_large_replies_of_a_few_callers_leave_keys_for_the_others() -> None:
     kept, body = Receipts(), bytes(60_000)
     for caller in map(str, range(100)):
