@@ -37,7 +37,7 @@ import fix_stores
 import orchard_store
 import plain_stores
 from processes.replica import RunningReplica, replica
-from surface import surface
+from surface import as_json, surface
 
 import leftfold
 from leftfold.actors import exchange, ledger, tickets
@@ -217,7 +217,7 @@ def store(release: Path) -> None:
     answers["choir-killed"] = choir_store.store(release)
     _store_code(release / "leftfold.tar.xz")
     (release / "expected.json").write_text(json.dumps(answers, ensure_ascii=False))
-    (release / "surface.json").write_text(json.dumps(surface(), sort_keys=True, indent=0))
+    (release / "surface.json").write_text(as_json(surface()))
 
 
 def _store_code(archive: Path) -> None:

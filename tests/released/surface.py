@@ -7,6 +7,7 @@ commands   "log stat" → its options
 import importlib
 import inspect
 import io
+import json
 import re
 from collections.abc import Iterator
 from contextlib import redirect_stdout
@@ -29,6 +30,18 @@ def surface() -> dict[str, Any]:
     """What a new release records: the public names, and the members that the API page lists. Modules
     are relative to `leftfold`, and "" is the package itself."""
     return _surface({name.partition(".")[2]: names_of(name) for name in SECTIONS}, public_members)
+
+
+def as_json(recorded: dict[str, Any]) -> str:
+    """The text of a surface.json, which has one line for each name and each command."""
+    modules = {module: _lines(names, json.dumps) for module, names in recorded["modules"].items()}
+    parts = {"commands": _lines(recorded["commands"], json.dumps), "modules": _lines(modules)}
+    return _lines(parts) + "\n"
+
+
+def _lines(values: dict[str, Any], write=str) -> str:
+    lines = (f"{json.dumps(name)}: {write(values[name])}" for name in sorted(values))
+    return "{\n" + ",\n".join(lines) + "\n}"
 
 
 def counterpart_of(recorded: dict[str, Any]) -> dict[str, Any]:

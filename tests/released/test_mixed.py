@@ -168,7 +168,7 @@ def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     return directory if directory.exists() else unpack_code(request.param, directory)
 
 
-BETWEEN = ("1acb925", "e8d317a", "2b45309", "b84313b", "a58ee8d", "65647be")
+BETWEEN = ("1acb925", "e8d317a", "2b45309", "b84313b", "a58ee8d", "65647be", "acac6e5")
 first_and_last = pytest.mark.parametrize(
     "release",
     [pytest.param(name, marks=pytest.mark.long if name in BETWEEN else ()) for name in RELEASES],

@@ -12,13 +12,7 @@ from surface import counterpart_of, missing, surface
 
 from leftfold.tools.cli import COMMANDS
 
-QUICK = set(
-    zip(
-        cycle(RELEASES),
-        ("piece", "ledger", "exchange", "tickets", "piece", "ledger", "exchange"),
-        ("killed", "stopped", "killed", "backup", "stopped", "backup", "stopped"),
-    )
-)
+QUICK = set(zip(RELEASES, cycle(("piece", "ledger", "exchange", "tickets")), cycle(ENDS)))
 """A sample that covers each release, each way of ending, and each app that test_released_plain.py does
 not open. `make campaign` opens every combination."""
 STORES = [
