@@ -53,6 +53,8 @@ int entry_io_take(struct entry_io *io)
     io->source.body_bytes = wire_length(slot) - WIRE_ENTRY_BYTES;
     io->silent_count = wire_u16(slot + WIRE_TAG_AT) ? io->silent_count + 1 : 0;
     set(io->running, 1);
+    if (io->costs)
+        request_costs_begin(io->costs, io->entry_started_ns);
     return 1;
 }
 

@@ -323,6 +323,9 @@ class Logic:
         words[RUNNING] = APPLYING
         batch = machine.batch_in(body) if entry.kind == EntryKind.TIME else []
         began_ns = self.clock_ns()
+        is_priced = entry.kind == EntryKind.COMMANDS and not is_replayed
+        if is_priced:
+            self._request_costs.begin(began_ns)
         if former is not None:
             body = self.builds.before(machine, entry, body)
         machine.stopwatch.enter(ENTRY_ACTIVITIES.get(entry.kind, Activity.OVERHEAD))
@@ -341,7 +344,7 @@ class Logic:
         self.snapshots.applied(self.clock_ns() - began_ns)
         if entry.kind == EntryKind.TIME:
             self._pace(tag, began_ns, len(egress), has_jobs=bool(batch))
-        elif entry.kind == EntryKind.COMMANDS and not is_replayed:
+        elif is_priced:
             self._request_costs.applied(entry.index, body, began_ns, self.clock_ns())
 
         if is_checked:
@@ -461,6 +464,7 @@ class Logic:
             ):  # Otherwise the client retries after our restart.
                 part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
                 hold, began_ns = self.long_polls.hold, self.clock_ns()
+                self._request_costs.begin(began_ns)
                 answers, done = self.query_guard.answer(self.machine, run, part_bytes, hold)
                 if answers:
                     self._write(self.egress, answers)

@@ -13,6 +13,10 @@ enum {
     CLIENTS_TURN_NS_MAX = 1000000000, /* Nor must it hold up the next timers for long. */
     HISTORY_SAMPLES = 32, /* the weight of the mean against new samples */
     BATCH_KINDS_MAX = 64,
+    /* Empty commands stand in for those that a client has given up, so they tend to come just after a method has
+     * become expensive. If they took the blame for that, they would hold up their sessions. */
+    EMPTY_KIND = 0,
+    EMPTY_NS = 1000,
     SESSION_KIND = OWN_REQUEST_KINDS - 1,
     NAME_BYTES_MAX = 128
 };
@@ -132,7 +136,10 @@ static void learn(struct request_costs *costs, const uint8_t *run, uint64_t byte
     struct mix mix;
     count_kinds(&mix, run, bytes);
     double taken_ns = now_ns > began_ns ? (double)(now_ns - began_ns) : 0, expected_ns = 0;
+    set(&costs->began_ns, 0);
+    set(&costs->spent_ns, costs->spent_ns + (uint64_t)taken_ns);
     uint32_t unmeasured = 0;
+    set(&costs->kinds[EMPTY_KIND].mean_ns, EMPTY_NS);
     for (uint32_t part = 0; part < mix.kinds; part++) {
         uint64_t mean_ns = costs->kinds[mix.parts[part].kind].mean_ns;
         expected_ns += mix.parts[part].count * (double)(mean_ns ? mean_ns : UNMEASURED_NS);
@@ -143,8 +150,14 @@ static void learn(struct request_costs *costs, const uint8_t *run, uint64_t byte
         if (unmeasured && cost->mean_ns)
             continue; /* A mere guess must not spoil what is known. */
         double share = (double)(cost->mean_ns ? cost->mean_ns : UNMEASURED_NS) / expected_ns;
-        add_samples(cost, mix.parts[part].count, share * taken_ns, now_ns);
+        double each_ns = mix.parts[part].kind == EMPTY_KIND ? EMPTY_NS : share * taken_ns;
+        add_samples(cost, mix.parts[part].count, each_ns, now_ns);
     }
+}
+
+void request_costs_begin(struct request_costs *costs, int64_t now_ns)
+{
+    set(&costs->began_ns, (uint64_t)now_ns);
 }
 
 void request_costs_applied(struct request_costs *costs, uint64_t index, const uint8_t *body,

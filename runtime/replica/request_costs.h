@@ -40,6 +40,8 @@ struct request_costs {
     uint64_t applied_index;   /* the last entry of commands that logic has applied */
     uint64_t answered_bytes;  /* the size of all the queries that it has taken */
     uint64_t clients_turn_ns; /* when clients will have had as much time as timers and jobs just took */
+    uint64_t began_ns;        /* when it began the requests that it is running; 0 if there are none */
+    uint64_t spent_ns;        /* the time that all finished requests have taken */
     struct request_cost kinds[REQUEST_KINDS];
 };
 
@@ -48,6 +50,8 @@ uint32_t request_kind(const uint8_t *slot);
 /* The time to allow for a request. It errs on the high side if few were measured recently. */
 int64_t request_cost_ns(const struct request_costs *costs, uint32_t kind, int64_t now_ns);
 
+/* Logic begins an entry of commands, or a run of queries. */
+void request_costs_begin(struct request_costs *costs, int64_t now_ns);
 /* Logic has applied an entry of commands, or answered a run of queries, between these times. */
 void request_costs_applied(struct request_costs *costs, uint64_t index, const uint8_t *body,
                            uint64_t bytes, int64_t began_ns, int64_t now_ns);

@@ -15,6 +15,10 @@ class RequestCosts:
         with ffi.from_buffer(memory) as buffer:
             self.table: Final = ffi.cast("struct request_costs *", buffer)
 
+    def begin(self, now_ns: int) -> None:
+        """Logic begins an entry of commands, or a run of queries."""
+        lib.request_costs_begin(self.table, now_ns)
+
     def applied(self, index: int, body: memoryview, began_ns: int, now_ns: int) -> None:
         """Logic has applied an entry of commands."""
         with ffi.from_buffer("uint8_t[]", body) as run:

@@ -33,6 +33,8 @@ AHEAD_NS = 50 * NS_PER_MS
 POLL_NS_MIN, POLL_NS_MAX = 200_000, 10 * NS_PER_MS
 """The queue is served quickly at first, since requests may wait only because their cost is unknown."""
 NOTICES_NS = 25 * NS_PER_MS
+SILENT_HOLD_NS = 200 * NS_PER_MS
+"""Clients hear of a hold (work_ahead.h) only after this time, so that a short pause throttles nobody."""
 CALM_NS = NS_PER_S
 """An overload is over once nothing has waited for this long."""
 SUSTAINED_NS = NS_PER_S
@@ -62,6 +64,8 @@ class Admission:
     wake_ns: int = field(default=0, init=False)
     """When the queue is served next; 0 while it is empty."""
     _queue: "CData" = field(init=False, repr=False)
+    _work: "CData" = field(init=False, repr=False)
+    """The `struct work` of the last split."""
     _waits: Histogram = field(init=False, repr=False)
     """Keeps the histogram mapped while C writes to it."""
     _output: "CData" = field(init=False, repr=False)
@@ -89,6 +93,7 @@ class Admission:
         self._waits = self.counters.histograms["admission_wait_ns"]
         queue.wait_ns, queue.calls = ffi.cast("uint64_t *", self._waits.words), SHM_TABLE
         self._queue = ffi.gc(queue, lib.fair_queue_free)
+        self._work = ffi.new("struct work *")
         self._output = ffi.new("uint8_t[]", self.send.slot_bytes_max)
 
     @property
@@ -123,10 +128,12 @@ class Admission:
         if not self.is_queueing:
             malformed = lib.wire_split_ingress(split)
             assert not malformed, "gateway put a malformed run into ingress"
-            if refuses_all or self.costs is None:
+            if self.costs is None:
                 return
-            if lib.work_ahead_fits(self.ahead, split, ffi.new("struct work *"), now_ns):
+            if lib.work_ahead_fits(self.ahead, split, self._work, now_ns) or refuses_all:
                 return
+            if lib.work_ahead_is_holding(self.ahead):
+                self._next_notices_ns = now_ns + SILENT_HOLD_NS
             self._overloaded_ns = max(0, self._overloaded_ns - (now_ns - self._served_ns))
             self._began_ns = self._served_ns = now_ns
             self.wake_ns = now_ns + POLL_NS_MIN
@@ -142,7 +149,10 @@ class Admission:
             self._drain_by_ns = min(self._drain_by_ns, now_ns + DRAIN_NS)
         self._time_commit(now_ns)
         room_ns = self.headroom.limit_ns(lib.work_ahead_room_ns(self.ahead, now_ns), now_ns)
-        is_cut = lib.fair_queue_give(queue, split, UNLIMITED_NS if refuses_all else room_ns, now_ns)
+        if refuses_all:
+            room_ns = UNLIMITED_NS
+        self._work = ffi.new("struct work *")
+        is_cut = lib.fair_queue_give(queue, split, self._work, room_ns, now_ns)
         if is_cut:
             has_given = split.body_count or split.queries_count
             self.wake_ns = now_ns if has_given else min(self.wake_ns, now_ns + NS_PER_MS)
@@ -155,21 +165,23 @@ class Admission:
         if not self.is_queueing:
             self.wake_ns, self._timed_entry = 0, None
 
-    def refused(self, now_ns: int) -> None:
-        """Commands were refused after all. They take none of logic's time, so more may follow now."""
+    def refused(self, rest: bytes, now_ns: int) -> None:
+        """All but these requests of the split were refused after all. Refusals take none of logic's
+        time, so more may follow now."""
         if self.is_queueing:
             self.wake_ns = now_ns
+        if self.costs is not None:
+            self._work = ffi.new("struct work *")
+            lib.work_add(self._work, self.costs.table, rest, len(rest), now_ns)
 
-    def admitted(self, body: bytes, queries: bytes, now_ns: int) -> None:
-        """These commands become the next entry, and these queries go to logic."""
+    def admitted(self, now_ns: int) -> None:
+        """The split's commands become the next entry, and its queries go to logic."""
         if self.costs is None:
             return
-        work, index = ffi.new("struct work *"), self.feed.raft.log.last + 1
-        for run in (body, queries):
-            lib.work_add(work, self.costs.table, run, len(run), now_ns)
+        work, index = self._work, self.feed.raft.log.last + 1
         lib.work_ahead_add(self.ahead, work, index, now_ns)
         self.headroom.spend(work.commands_ns, now_ns)
-        if body and self.is_queueing and self._timed_entry is None:
+        if work.commands_ns and self.is_queueing and self._timed_entry is None:
             self._timed_entry = index, now_ns
 
     # The way to a quorum

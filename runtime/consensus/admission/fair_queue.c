@@ -306,7 +306,8 @@ static void count_share(struct fair_queue *queue, const struct session_list *tur
         queue->own_lead_ns += time_ns;
 }
 
-int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t room_ns, int64_t now_ns)
+int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct work *work, int64_t room_ns,
+                    int64_t now_ns)
 {
     int joined = 0; /* how many live queries the next one follows; it then needs no turn, room or credit */
     while (queue->own.first || queue->clients.first) {
@@ -334,6 +335,7 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t 
             return 1;
         if (queue->wait_ns)
             queue->calls->record(queue->wait_ns, (uint64_t)(now_ns - request->since_ns));
+        work_add_request(work, request->slot, cost_ns);
         room_ns -= cost_ns;
         session->credit_ns -= due_ns;
         session->queries -= wire_type(request->slot) == WIRE_QUERY;

@@ -15,8 +15,8 @@
  */
 #ifndef CFFI_CDEF
 #pragma once
-#include "request_costs.h"
 #include "shm_functions.h"
+#include "work_ahead.h"
 #endif
 
 struct queued_request;
@@ -51,9 +51,10 @@ void fair_queue_free(struct fair_queue *queue);
 
 /* Like wire_split_ingress, but queue the clients' requests and act on each RECALL. It stops before a DRAIN. */
 int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t now_ns);
-/* Add requests to the split until they have used up `room_ns`. Returns 1 if the next one needs another
+/* Add requests to the split and to `work` until they have used up `room_ns`. Returns 1 if the next one needs another
  * split: this one is full, or that request is dear, and would hold up the others' replies. */
-int fair_queue_give(struct fair_queue *queue, struct wire_split *split, int64_t room_ns, int64_t now_ns);
+int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct work *work, int64_t room_ns,
+                    int64_t now_ns);
 /* How long the oldest request has waited; 0 if there is none. It visits every session that waits. */
 int64_t fair_queue_longest_wait_ns(const struct fair_queue *queue, int64_t now_ns);
 

@@ -184,15 +184,16 @@ class Ingress:
             self.ring.want(0)
         if split.count and refusal is not None:
             self._refuse_commands(split, refusal, is_selective=is_selective)
-            admission.refused(now_ns)
+            admission.refused(split.body + split.queries, now_ns)
         if split.queries and refusal is not None and refuses_all:
             count = sum(1 for _ in slots.slots_of(memoryview(split.queries)))
             queries.refuse(refusal, split.queries, count)
             split.queries = b""
+            admission.refused(split.body, now_ns)
         if split.count and self.group is not None:
             self.group.request_bytes = self.splitter.request_bytes if split.queries else 0
         if queries.leads:
-            admission.admitted(split.body, split.queries, now_ns)
+            admission.admitted(now_ns)
         return split
 
     def _refuse_commands(

@@ -1,7 +1,30 @@
 /* work_ahead: see work_ahead.h. */
 #include "work_ahead.h"
 
-enum { OVERDUE_FACTOR = 4 };
+enum {
+    OVERDUE_FACTOR = 4,
+    /* A batch is a surprise once it has run for this time, plus this multiple of all the work ahead. */
+    SURPRISE_NS = 8000000,
+    SURPRISE_FACTOR = 2,
+    HOLD_FROM_REQUESTS = 32, /* fewer cannot make a long wait */
+    HOLD_FOR_REQUESTS = 16   /* enough to move an estimate a third of the way */
+};
+
+void work_add_request(struct work *work, const uint8_t *slot, int64_t cost_ns)
+{
+    if (wire_type(slot) == WIRE_SUBSCRIBE)
+        return;
+    work->count++;
+    if (cost_ns > DEAR_REQUEST_NS)
+        work->dear_ns += cost_ns;
+    if (wire_type(slot) == WIRE_QUERY) {
+        work->queries_ns += cost_ns;
+        work->query_bytes += wire_padded(wire_length(slot));
+        work->query_count++;
+    } else {
+        work->commands_ns += cost_ns;
+    }
+}
 
 void work_add(struct work *work, const struct request_costs *costs, const uint8_t *run, uint64_t bytes,
               int64_t now_ns)
@@ -13,15 +36,7 @@ void work_add(struct work *work, const struct request_costs *costs, const uint8_
         if (kind != last_kind)
             cost_ns = request_cost_ns(costs, kind, now_ns);
         last_kind = kind;
-        work->count++;
-        if (cost_ns > DEAR_REQUEST_NS)
-            work->dear_ns += cost_ns;
-        if (wire_type(run + at) == WIRE_QUERY) {
-            work->queries_ns += cost_ns;
-            work->query_bytes += size;
-        } else if (wire_type(run + at) != WIRE_SUBSCRIBE) {
-            work->commands_ns += cost_ns;
-        }
+        work_add_request(work, run + at, cost_ns);
     }
 }
 
@@ -51,9 +66,24 @@ static void finish(struct work_ahead *ahead, struct admitted_batches *lane, uint
         if (taken_ns > ahead->slowest_ns)
             ahead->slowest_ns = taken_ns;
         ahead->cost_ns -= batch->cost_ns;
+        ahead->finished_count += batch->count;
         ahead->advanced_ns = now_ns;
         lane->first = (lane->first + 1) % AHEAD_BATCHES;
     }
+}
+
+int work_ahead_is_holding(const struct work_ahead *ahead)
+{
+    return ahead->finished_count < ahead->resume_count;
+}
+
+static void hold_if_surprised(struct work_ahead *ahead, int64_t now_ns)
+{
+    if (ahead->admitted_count - ahead->finished_count < HOLD_FROM_REQUESTS)
+        return;
+    int64_t began_ns = (int64_t)request_costs_read(&ahead->costs->began_ns);
+    if (began_ns && now_ns - began_ns > SURPRISE_NS + SURPRISE_FACTOR * ahead->cost_ns)
+        ahead->resume_count = ahead->finished_count + HOLD_FOR_REQUESTS;
 }
 
 int64_t work_ahead_room_ns(struct work_ahead *ahead, int64_t now_ns)
@@ -68,6 +98,9 @@ int64_t work_ahead_room_ns(struct work_ahead *ahead, int64_t now_ns)
         return ahead->budget_ns;
     if (running->dear_ns > ahead->dearest_ns)
         ahead->dearest_ns = running->dear_ns;
+    hold_if_surprised(ahead, now_ns);
+    if (work_ahead_is_holding(ahead))
+        return 0;
     /* Counting the part that has run lets the next entry commit before a dear handler ends. */
     int64_t done_ns = now_ns - ahead->advanced_ns;
     return ahead->budget_ns - ahead->cost_ns + (done_ns < running->cost_ns ? done_ns : running->cost_ns);
@@ -82,14 +115,17 @@ int work_ahead_fits(struct work_ahead *ahead, const struct wire_split *split, st
     return !cost_ns || cost_ns <= room_ns || (work->count == 1 && room_ns > 0);
 }
 
-static void append(struct admitted_batches *lane, uint64_t end, int64_t cost_ns, int64_t dear_ns, int64_t now_ns)
+static void append(struct admitted_batches *lane, struct admitted_batch batch, int64_t now_ns)
 {
+    if (!batch.count)
+        return;
     if (lane->count < AHEAD_BATCHES)
         lane->batches[(lane->first + lane->count++) % AHEAD_BATCHES] = (struct admitted_batch){.since_ns = now_ns};
     struct admitted_batch *newest = &lane->batches[(lane->first + lane->count - 1) % AHEAD_BATCHES];
-    newest->end = end;
-    newest->cost_ns += cost_ns;
-    newest->dear_ns += dear_ns;
+    newest->end = batch.end;
+    newest->count += batch.count;
+    newest->cost_ns += batch.cost_ns;
+    newest->dear_ns += batch.dear_ns;
 }
 
 void work_ahead_add(struct work_ahead *ahead, const struct work *work, uint64_t index, int64_t now_ns)
@@ -98,10 +134,15 @@ void work_ahead_add(struct work_ahead *ahead, const struct work *work, uint64_t 
         ahead->advanced_ns = now_ns;
     ahead->cost_ns += work->commands_ns + work->queries_ns;
     ahead->query_bytes += work->query_bytes;
-    if (work->commands_ns)
-        append(&ahead->commands, index, work->commands_ns, work->dear_ns, now_ns);
-    if (work->queries_ns)
-        append(&ahead->queries, ahead->query_bytes, work->queries_ns, work->dear_ns, now_ns);
+    ahead->admitted_count += work->count;
+    struct admitted_batch commands = {
+        .end = index, .count = work->count - work->query_count,
+        .cost_ns = work->commands_ns, .dear_ns = work->dear_ns};
+    struct admitted_batch queries = {
+        .end = ahead->query_bytes, .count = work->query_count,
+        .cost_ns = work->queries_ns, .dear_ns = work->dear_ns};
+    append(&ahead->commands, commands, now_ns);
+    append(&ahead->queries, queries, now_ns);
 }
 
 int work_ahead_is_paused(const struct work_ahead *ahead, int64_t now_ns)
@@ -114,4 +155,5 @@ void work_ahead_clear(struct work_ahead *ahead)
 {
     ahead->commands.count = ahead->queries.count = ahead->query_bytes = 0;
     ahead->cost_ns = 0;
+    ahead->finished_count = ahead->admitted_count;
 }

@@ -2,6 +2,10 @@
  *
  * What is admitted always runs, so this is how long a request that is admitted now will wait. The
  * Python loop and the fast path share the struct, so it needs no handover.
+ *
+ * A method may suddenly cost a thousand times its estimate, and logic measures a batch only at its end. So if one
+ * batch has run for much longer than all of the work should take, admission *holds*: there is no room until logic
+ * has finished a few more requests, and so has corrected the estimate. After a mere pause, that takes no time.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -11,10 +15,10 @@
 #define AHEAD_BATCHES 2048 /* beyond this, a batch joins the newest one */
 
 /* The requests that one iteration takes. `dear_ns` is the part of their cost that dear ones have. */
-struct work { int64_t commands_ns, queries_ns, dear_ns; uint64_t query_bytes, count; };
+struct work { int64_t commands_ns, queries_ns, dear_ns; uint64_t query_bytes, count, query_count; };
 
 /* It is finished when logic has reached `end`: an index, or a total size of queries. */
-struct admitted_batch { uint64_t end; int64_t cost_ns, dear_ns, since_ns; };
+struct admitted_batch { uint64_t end, count; int64_t cost_ns, dear_ns, since_ns; };
 
 struct admitted_batches {
     uint64_t first, count;
@@ -30,9 +34,13 @@ struct work_ahead {
                              * `dear_ns`; the caller clears it */
     int64_t dearest_ns;     /* likewise, the greatest `dear_ns` of a running batch */
     uint64_t query_bytes;   /* the size of all the queries ever admitted */
+    uint64_t admitted_count, finished_count; /* running totals of requests */
+    uint64_t resume_count;  /* admission holds until `finished_count` has reached this */
     struct admitted_batches commands, queries;
 };
 
+/* Add one request to `work`. */
+void work_add_request(struct work *work, const uint8_t *slot, int64_t cost_ns);
 /* Add the requests of a run to `work`. */
 void work_add(struct work *work, const struct request_costs *costs, const uint8_t *run, uint64_t bytes,
               int64_t now_ns);
@@ -44,5 +52,7 @@ int work_ahead_fits(struct work_ahead *ahead, const struct wire_split *split, st
 void work_ahead_add(struct work_ahead *ahead, const struct work *work, uint64_t index, int64_t now_ns);
 /* Whether the oldest batch is far overdue, as during a migration or without a quorum. */
 int work_ahead_is_paused(const struct work_ahead *ahead, int64_t now_ns);
+/* Whether admission holds, as of the last look at the room. */
+int work_ahead_is_holding(const struct work_ahead *ahead);
 /* Forget all batches. */
 void work_ahead_clear(struct work_ahead *ahead);

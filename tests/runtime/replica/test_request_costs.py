@@ -59,6 +59,13 @@ def test_a_pause_hardly_raises_a_cost_and_a_lasting_change_does():
     assert logic.cost_ns(CHEAP) == pytest.approx(20 * MS, rel=0.15)
 
 
+def test_empty_commands_do_not_take_the_blame_for_an_expensive_one():
+    logic, empty = Logic(), command(SYSTEM)
+    logic.run(CHEAP, 20 * US)
+    logic.run(10 * empty + CHEAP, 90 * MS)
+    assert logic.cost_ns(empty) < 100 * US and logic.cost_ns(CHEAP) > 20 * MS
+
+
 def test_after_an_idle_week_a_cheap_method_is_in_doubt_and_a_dear_one_still_dear():
     logic = Logic()
     logic.run(10 * DEAR, 10 * 80 * MS)

@@ -297,7 +297,7 @@ class LogicProcess(Process):
         self._costs = RequestCosts(generation.position.costs)
         self._hidden = deque()
         self._written = []
-        """(time, the position of each producer and logic's progress), whenever one moved in this step."""
+        """(time, the position of each producer and the table of costs), whenever one changed in this step."""
 
     def wake_ns(self):
         return super().wake_ns() + self.replica.logic_delay_ns
@@ -370,9 +370,8 @@ class LogicProcess(Process):
         self.logic._entry_io.io.calls = ffi.cast("struct shm_calls *", self._calls)
 
     def _note_written(self):
-        costs = self._costs.table
         positions = [producer.position for producer in self._producers]
-        positions += costs.applied_index, costs.answered_bytes
+        positions.append(ffi.buffer(self._costs.table)[:])
         if not self._written or positions != self._written[-1][1]:
             self._written.append((self.monotonic_ns(), positions))
 
@@ -398,8 +397,8 @@ class LogicProcess(Process):
     def _show(self, positions):
         if self.generation.has_ended:
             return
-        costs = self._costs.table
-        *positions, costs.applied_index, costs.answered_bytes = positions
+        *positions, costs = positions
+        ffi.buffer(self._costs.table)[:] = costs
         for producer, position in zip(self._producers, positions, strict=True):
             rings.show_up_to(producer, position)
         for process in self.generation.processes:
@@ -467,6 +466,9 @@ class Child:
 
     def own_cpu_ns(self):
         return self.parent.replica.snapshot_cpu_ns
+
+    def copying_ns(self):
+        return self.parent.replica.copying_ns
 
     def kill_if_hung(self, now_ns):
         return ""

@@ -61,6 +61,8 @@ class Replica:
         self.child_step_ns = 10 * MS
         """The longest that a fork takes for one packet of a snapshot, or to exit."""
         self.snapshot_cpu_ns = MS
+        self.copying_ns = 0
+        """What a snapshot costs logic itself."""
         self.installation = Installation(Release.running(), "00000000")
         self.holds_children = False
         """While set, no fork exits."""

@@ -51,7 +51,7 @@ class Queue:
         split = ffi.new("struct wire_split *", {"body_count_max": count_max})
         split.body, split.queries = self.buffers
         split.body_bytes_max = split.queries_bytes_max = ROOM_BYTES
-        lib.fair_queue_give(self.native, split, room_ns, now_ns)
+        lib.fair_queue_give(self.native, split, ffi.new("struct work *"), room_ns, now_ns)
         run = ffi.buffer(split.body, split.body_bytes)[:]
         run += ffi.buffer(split.queries, split.queries_bytes)[:]
         heads = [COMMAND.unpack_from(slot) for _, _, slot in slots.slots_of(memoryview(run))]
