@@ -12,8 +12,9 @@ actors' data as events, so in an app that could do that, the room for retained e
 taken. Beyond that room, events wait for an exporter, and so do those commands once little is left.
 
 Memory is measured at each housekeeping. If the growth per command could use up the room
-between two of those, the leader is *paced*: it measures before each entry, and takes no more commands
-than will fit. It is paced while memory is full, too. Otherwise this costs a command nothing.
+between two of those, the leader is *paced*: it takes no more commands than will fit. Python then
+measures before each entry. The fast path goes on until it has taken that many, or logic has worked
+long enough to fill half of the room. While memory is full, the leader is paced and stays in Python.
 """
 
 from collections.abc import Callable
@@ -42,6 +43,8 @@ ASK_TIME_SHARE = 50
 """Logic spends at most 1/N of its time measuring."""
 BURST_COMMANDS, BURST_BYTES = 200_000, 2 * GIB
 """About the most that logic applies, or allocates, between two housekeepings."""
+FILL_BYTES_PER_NS = 10
+"""The same limit on allocation, as a rate."""
 FIRST_GUESS_BYTES, RECENT_COMMANDS = 256 * 1024, 2048
 """The growth per command that is assumed at first, and over how many commands it is averaged."""
 HALF_LIFE_COMMANDS = 50_000
@@ -109,6 +112,8 @@ class MemoryRoom:
     is_paced: bool = field(default=False, init=False)
     commands_max: int = field(default=0, init=False)
     """While paced: how many commands may be unapplied."""
+    work_ns_max: int = field(default=0, init=False)
+    """While paced: how long logic may work before memory is measured again, whatever it runs."""
     usage: Usage = field(default=Usage(0, 0, 0, ""), init=False)
     _reusable_bytes: int = field(default=0, init=False)
     _allowed_bytes: int = field(default=0, init=False)
@@ -216,6 +221,7 @@ class MemoryRoom:
         is_tight = room_bytes < min(BURST_BYTES, BURST_COMMANDS * per_command)
         self.is_paced = is_tight or bool(self.refusal)
         self.commands_max = max(1, room_bytes // (2 * per_command))
+        self.work_ns_max = room_bytes // (2 * FILL_BYTES_PER_NS)
 
     def _refuse(self, reason: str, in_use_bytes: int) -> None:
         if not self.refusal:

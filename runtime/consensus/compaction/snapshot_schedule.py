@@ -5,9 +5,11 @@ grown by the size of the last snapshot. The first rule limits the log; the secon
 writing more to the disk than the log does. A requested snapshot is a regular one too.
 
 With slow handlers, that much log takes minutes to replay. So an *interim* snapshot is due once
-applying entries has taken 8 s (`--snapshot-replay-s`), and five times the CPU time of the last
-snapshot. It only shortens a restart: it releases no log, comes with no comparison of the states and
-no check of the invariants, and does not put off the next regular snapshot.
+applying entries has taken 8 s (`--snapshot-replay-s`), and ten times the CPU time of the last
+snapshot. That counts the child, and the pages that logic had to copy, so these snapshots take at most
+a tenth of the rate even without a spare core. An interim snapshot only shortens a restart: it releases
+no log, comes with no comparison of the states and no check of the invariants, and does not put off the
+next regular snapshot.
 
 In a cluster each replica waits for a different amount beyond these, the leader for the largest, so
 that not all fork at once.
@@ -26,12 +28,13 @@ from ...replica.config import NS_PER_S
 from ...replica.recovery_costs import (
     APPLIED_AT_FORK_NS,
     APPLIED_NS,
+    COPYING_NS,
     LOAD_NS,
     SNAPSHOT_CPU_NS,
     no_costs,
 )
 
-COST_FACTOR = 5
+COST_FACTOR = 10
 BACKOFF_MAX = 64
 HOLD_NS = 30 * NS_PER_S
 START_NS = NS_PER_S
@@ -101,7 +104,8 @@ class SnapshotSchedule:
         if not self.replay_ns or self.busy or now_ns < self._held_until_ns or not self.has_room():
             return False
         costs = self.costs
-        limit_ns = max(self.replay_ns, COST_FACTOR * (costs[SNAPSHOT_CPU_NS] or costs[LOAD_NS]))
+        cost_ns = (costs[SNAPSHOT_CPU_NS] or costs[LOAD_NS]) + costs[COPYING_NS]
+        limit_ns = max(self.replay_ns, COST_FACTOR * cost_ns)
         # Replicas are only half as far apart here, since this wait adds to a restart.
         limit_ns *= self._backoff * (1 + share) / 2
         return costs[APPLIED_NS] - costs[APPLIED_AT_FORK_NS] >= limit_ns

@@ -20,6 +20,7 @@ from ...replica.config import IN_FLIGHT_ENTRIES_MAX
 from ...replica.placement import SPIN_BATCH_BYTES_MAX
 from ...replica.shm_functions import SHM_TABLE
 from ..admission.ingress_split import COMMAND_BYTES_MIN
+from ..job_batches import UNMEASURED_NS
 from .handover import copy_writes, entry_buffer, new_entries, numbers_of, writes_in
 
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ DIGESTS_BYTES_MAX = 64 * 1024
 """Room for the digests of this replica, and as much again for those of its peers."""
 CARRIED_ENTRIES_MAX = 256
 """The maximum number of entries, and of writes, that may be in flight when a run in C begins."""
-TIME_MAX = (1 << 63) - 1
+TIME_MAX = COUNT_MAX = (1 << 63) - 1
 
 _ENTRY = Struct("<QQII")
 _PAIR = Struct("<QQ")
@@ -129,7 +130,7 @@ class LeaderLoop:
             return False
         lead, log, feed, journal = self._lead, raft.log, consensus.feed, consensus.journal
         log_time, exported = consensus.proposer.log_clock.time, raft.export_state()
-        if not self._copy_queries(exported):
+        if not self._copy_queries(exported) or not self._copy_memory_room():
             return False
         self._initial = exported
         assert log_time is not None
@@ -167,10 +168,24 @@ class LeaderLoop:
         lead.digests_first = lead.digests_bytes = lead.peer_digests_bytes = lead.dropped = 0
         return True
 
+    def _copy_memory_room(self) -> bool:
+        """Tell C how far it may go without measuring memory. Returns False if that is full."""
+        lead, proposer, memory = self._lead, self.consensus.proposer, self.consensus.memory
+        lead.commands_left, lead.spent_ns_max = COUNT_MAX, TIME_MAX
+        if memory.is_paced:
+            spent_ns = lead.ahead.costs.spent_ns if lead.ahead else 0
+            proposer.measure_memory(self.consensus.clock.monotonic_ns())
+            lead.commands_left = max(0, memory.commands_max - proposer.proposals.commands)
+            lead.spent_ns_max = spent_ns + memory.work_ns_max
+        return not memory.refusal
+
     def _copy_jobs(self) -> None:
+        memory = self.consensus.memory
         entries = self.consensus.time_entries
         term, round_trip_ns = self.consensus.raft.term, entries.network.quorum_round_trip_ns
         self._lead.job_entry = entries.jobs.awaited_entry(term, round_trip_ns)
+        if memory.is_paced and memory.work_ns_max < UNMEASURED_NS:
+            self._lead.job_entry = 0  # Python measures after each batch.
         self._lead.job_allowance_ns = entries.jobs.allowance_ns
         self._lead.offer_bytes = 0
 
@@ -227,7 +242,6 @@ class LeaderLoop:
             and consensus.snapshots.wanted is None
             and consensus.compaction.refusal is None
             and not consensus.memory.refusal
-            and not consensus.memory.is_paced
             and not consensus.admin_replies.waiting
             and not consensus.peers.unsent_peers
             and not consensus.peers.unsent_bulk

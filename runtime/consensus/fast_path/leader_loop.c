@@ -184,6 +184,14 @@ static int inspect_offer(struct leader_loop *l, struct iteration_input *f)
     return 1;
 }
 
+/* Whether Python must measure memory before these commands are taken. */
+static int is_memory_due(const struct leader_loop *l, uint64_t count)
+{
+    if (count > l->commands_left)
+        return 1;
+    return count && l->ahead && request_costs_read(&l->ahead->costs->spent_ns) > l->spent_ns_max;
+}
+
 /* Returns a leader_reason, or DONE: then the next entry's body is in `slots`, after the place for its header, and the
  * new queries are in `queries`, after those that wait. */
 static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
@@ -213,6 +221,8 @@ static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
             return LEADER_OTHER;
     }
     if (!queries_qualify(l, &s) || !(s.body_count + s.queries_count))
+        return LEADER_OTHER;
+    if (is_memory_due(l, s.body_count))
         return LEADER_OTHER;
     if (l->ahead && !work_ahead_fits(l->ahead, &s, &f->work, f->now_ns))
         return LEADER_OTHER;
@@ -340,6 +350,7 @@ static void propose_commands(struct leader_loop *l, const struct iteration_input
 {
     propose(l, f, ENTRY_COMMANDS);
     l->undurable_count++;
+    l->commands_left -= f->body_count;
     l->group.request_bytes =
         f->queries_count ? (f->body_bytes + f->queries_bytes) / (f->body_count + f->queries_count) : 0;
     add(l->commands_count, f->body_count);

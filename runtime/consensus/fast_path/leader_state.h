@@ -102,6 +102,8 @@ struct leader_loop {
     uint64_t time_entry;
     uint64_t job_entry;                    /* the only batch of jobs in flight; 0 leaves the next one to Python */
     uint64_t job_allowance_ns;             /* `allowance_ns` of ../job_batches.py */
+    uint64_t commands_left;                /* memory is measured before more commands than these are taken, */
+    uint64_t spent_ns_max;                 /* and once logic's `spent_ns` is beyond this (../admission/memory_room.py) */
     uint32_t records_outputs;              /* whether each entry records the digest of the outputs */
     uint32_t repeats;                      /* whether each write ends with the hard state */
     uint32_t has_subscribers;              /* if there is one, C takes further subscriptions like queries */

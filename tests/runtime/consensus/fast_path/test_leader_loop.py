@@ -2,6 +2,7 @@
 state whenever it ends."""
 
 import random
+from itertools import pairwise
 from unittest import mock
 
 import pytest
@@ -517,6 +518,34 @@ def test_the_fast_path_backs_off_while_the_load_would_end_each_run_at_once(proce
     assert 0 < native.runs < 50, "with such input, a run in C costs more than it saves"
     ask(command(rng, 3, 10) + query(rng, 4), 200)
     assert native.iterations > 3 * 200 - 4 * SKIPPED_MAX
+
+
+@pytest.mark.parametrize(
+    ("commands_max", "cost_ns", "gap"), [(1000, 0, 60), (7, 0, 7), (1000, 3_000_000, 4)]
+)
+def test_a_paced_leader_stays_in_c_until_memory_must_be_measured(
+    processes, commands_max, cost_ns, gap
+):
+    rng, (_, native) = random.Random(1), processes()
+    memory, proposed = native.shell.memory, native.shell.counters.counters["commands"]
+    memory.is_paced, memory.commands_max, memory.work_ns_max = True, commands_max, 10_000_000
+    costs = ffi.new("struct request_costs *")
+    ahead = ffi.new("struct work_ahead *", {"costs": costs, "budget_ns": 1 << 40})
+    native.fast_path.leader_loop._lead.ahead = ahead
+
+    def apply(process):
+        costs.spent_ns += cost_ns
+        process.logic(10, None, False)
+
+    for _ in range(60):
+        native.steps.append(lambda process: process.put("ingress", command(rng, 1, 10)))
+        native.steps.extend([lambda process: process.journal(10), apply])
+    measured_at = [0]
+    with mock.patch.object(type(memory), "poll", lambda *_: measured_at.append(proposed.value)):
+        native.settle()
+
+    assert proposed.value == 60
+    assert max(after - before for before, after in pairwise([*measured_at, 60])) == gap
 
 
 @pytest.mark.long
