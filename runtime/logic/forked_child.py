@@ -73,6 +73,7 @@ class ForkedChild:
     _hangs: int = field(default=0, init=False)
     """How many children in a row have hung."""
     _idleness: Idleness = field(init=False)
+    _kernel_at_fork_ns: int = field(default=0, init=False)
 
     def begin(
         self,
@@ -90,6 +91,7 @@ class ForkedChild:
             os.close(read_end)
             return work()
 
+        self._kernel_at_fork_ns = _kernel_time_ns()
         try:
             pid = os.fork()
             if not pid:
@@ -103,6 +105,11 @@ class ForkedChild:
     def own_cpu_ns(self) -> int:
         """In the child: the CPU time that it has used."""
         return time.process_time_ns()
+
+    def copying_ns(self) -> int:
+        """In logic: its time in the kernel from the fork on. With a large state, most of that goes
+        into copying the pages that handlers write to."""
+        return _kernel_time_ns() - self._kernel_at_fork_ns
 
     def kill_if_hung(self, now_ns: int) -> str:
         """Call this regularly. If it kills the child, it returns what the child did."""
@@ -155,6 +162,10 @@ class ForkedChild:
             traceback.print_exc()
         finally:
             os._exit(status)
+
+
+def _kernel_time_ns() -> int:
+    return round(resource.getrusage(resource.RUSAGE_SELF).ru_stime * 1e9)
 
 
 def _keep_only(descriptors: Collection[int]) -> None:

@@ -16,6 +16,7 @@ from ..protocol import slots
 from ..replica.recovery_costs import (
     APPLIED_AT_FORK_NS,
     APPLIED_NS,
+    COPYING_NS,
     LOAD_NS,
     SNAPSHOT_CPU_NS,
     no_costs,
@@ -33,6 +34,7 @@ class Snapshots:
     counters: Counters
     report: Callable[[dict[str, Any]], None]
     _newest: SnapshotChild = field(init=False)
+    _is_cost_noted: bool = field(default=False, init=False)
     _costs: memoryview = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -70,6 +72,7 @@ class Snapshots:
         """Fork the child, or return why there will be no snapshot."""
         self._newest = self.interim if request.reason == slots.INTERIM else self.regular
         self._costs[APPLIED_AT_FORK_NS] = self._costs[APPLIED_NS]
+        self._is_cost_noted = False
         began_ns = monotonic_ns()
         reason = self._newest.begin(machine, request, tell_journal)
         if reason is None:
@@ -86,5 +89,7 @@ class Snapshots:
                     child.invariants.collect(child.index, self.counters.counters, self.report)
                 if status == EXIT_NOT_ENCODABLE:
                     yield child.refused
-        if (cpu_ns := self._newest.cpu_ns) is not None:
+        if not self._is_cost_noted and (cpu_ns := self._newest.cpu_ns) is not None:
             self._costs[SNAPSHOT_CPU_NS] = cpu_ns
+            self._costs[COPYING_NS] = self._newest.process.copying_ns()
+            self._is_cost_noted = True

@@ -3,10 +3,11 @@ counters file (runtime/logic/snapshots.py), and consensus schedules snapshots by
 is replicated.
 """
 
-COST_WORDS = 4
-APPLIED_NS, APPLIED_AT_FORK_NS, SNAPSHOT_CPU_NS, LOAD_NS = range(COST_WORDS)
+COST_WORDS = 5
+APPLIED_NS, APPLIED_AT_FORK_NS, SNAPSHOT_CPU_NS, LOAD_NS, COPYING_NS = range(COST_WORDS)
 """How long logic has taken for all entries so far, and for those that its last snapshot covers; the
-CPU time for writing that snapshot; and how long logic last took to load one."""
+CPU time for writing that snapshot; how long logic last took to load one; and the time that the last
+snapshot cost logic itself, for the fork and for copying pages."""
 
 
 def no_costs() -> memoryview:

@@ -101,8 +101,9 @@ def test_a_restart_is_short_and_takes_as_long_as_estimated(alone):
     assert alone.now_s - began_s == pytest.approx(estimate_s - 1, abs=0.5)
 
 
-def test_dear_snapshots_are_taken_less_often(alone):
-    alone[1].snapshot_cpu_ns = 4 * SECOND
+@pytest.mark.parametrize("costs_ns", [(2 * SECOND, 0), (500 * MS, 1500 * MS)])
+def test_expensive_snapshots_take_a_tenth_of_the_time(alone, costs_ns):
+    alone[1].snapshot_cpu_ns, alone[1].copying_ns = costs_ns
     work(alone, 27)
     assert alone[1].counter("snapshots", "logic") == 1
     work(alone, 3)

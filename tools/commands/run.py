@@ -198,7 +198,7 @@ def run(
     snapshot_log_mib
         Take a snapshot when the log has grown by this much since the last one.
     snapshot_replay_s
-        Also take one when a restart would have to repeat this many seconds of work, and five times
+        Also take one when a restart would have to repeat this many seconds of work, and ten times
         as much as a snapshot costs. 0 turns that off.
     snapshot_at_stop
         Take a snapshot when the replica stops, so that the next start replays nothing.

@@ -65,3 +65,16 @@ def test_a_child_pauses_while_its_parent_is_busy() -> None:
         compute(WORK_NS)
 
     assert switches > 0
+
+
+def test_the_pages_that_logic_copies_count_toward_the_cost_of_a_fork():
+    pages = 16_384
+    state, child = bytearray(b"a") * (pages * 4096), ForkedChild("a test")
+    child.begin(lambda: time.sleep(60))
+    try:
+        forked_ns, began_ns = child.copying_ns(), time.process_time_ns()
+        state[::4096] = bytes(pages)
+        assert child.copying_ns() - forked_ns > (time.process_time_ns() - began_ns) / 4
+    finally:
+        child.kill()
+        child.ended()
