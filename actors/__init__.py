@@ -74,6 +74,7 @@ if TYPE_CHECKING:
         Retry,
         RetryAfter,
         effect,
+        effect_attempt,
         effect_cancelled,
         runs,
     )
@@ -120,6 +121,7 @@ __all__ = [
     "audience",
     "command",
     "effect",
+    "effect_attempt",
     "effect_cancelled",
     "event",
     "former",
@@ -150,7 +152,10 @@ _NAMES = {
     "base_error": "LeftfoldError",
     "context": "Context",
     "determinism.handler_code": "unchecked",
-    "effect": "Cancelled Effect GaveUp PermanentError Retry RetryAfter effect effect_cancelled runs",
+    "effect": (
+        "Cancelled Effect GaveUp PermanentError Retry RetryAfter effect effect_attempt "
+        "effect_cancelled runs"
+    ),
     "errors": "ActorsError DefinitionError EffectPending Rejected TargetQuarantined",
     "indexes.indexes": "Index index",
     "invariants": "invariant",

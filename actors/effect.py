@@ -273,6 +273,21 @@ def effect_cancelled() -> bool:
     return attempt is not None and attempt.is_cancelled
 
 
+def effect_attempt() -> int:
+    """In an effect's function: the number of this attempt, beginning with 1.
+
+        @runs(SendMail)
+        def send(mail: SendMail, key: str) -> str:
+            provider = "main" if effect_attempt() <= 3 else "fallback"
+            return f"sent by {provider}"
+
+    An attempt whose worker died counts too. The count can start over, as after a restore, so only
+    the key prevents duplicates. Outside a worker, as in a test, it is 1.
+    """
+    attempt = running_attempt.get(None)
+    return 1 if attempt is None else attempt.number
+
+
 @attrs.define(eq=False)
 class Attempt:
     """What a worker tells the function of an effect while it runs."""
@@ -280,6 +295,7 @@ class Attempt:
     key: str
     is_cancelled: bool = False
     interrupt: Callable[[], None] | None = None
+    number: int = 1
 
 
 running_attempt = ContextVar[Attempt]("running_attempt")

@@ -12,6 +12,7 @@ fix/         the FIX acceptor; a client too
 worker/      runs effects; a client too
 streams/     the exporter and the importer; clients too
 builds/      loads the application, and its earlier versions from the log
+trackers/    fits an app's error trackers and collectors to replicated handlers
 metrics/     what each process counts
 replica/     what the processes share: limits, rings, identity, shared memory
 protocol/    the bytes that they send each other, and that clients send

@@ -17,6 +17,7 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from contextvars import Context, copy_context
 from functools import lru_cache
 from pathlib import PurePath
 from types import FunctionType, TracebackType
@@ -25,6 +26,7 @@ from attrs import define, field, frozen
 
 from ..actors.protocol.failure import describe_error
 from .redaction import redact
+from .trackers.sentry_scopes import own_scopes
 
 LOGGER = "leftfold.failures"
 WAITING_MAX = 1_000
@@ -55,6 +57,8 @@ class ErrorReport:
     stack: Stack
     details: Mapping[str, object] = field(eq=False)
     """The record gets these as attributes, with the prefix `leftfold_`."""
+    context: Context = field(factory=copy_context, eq=False)
+    """The context variables of the failed call, where trackers keep its user and breadcrumbs."""
 
 
 def _print(sentence: str) -> None:
@@ -93,7 +97,7 @@ class ErrorLog:
         while (report := self._take()) is not None:
             began_s = time.thread_time()
             try:
-                _log(report)
+                report.context.run(_log, report)
             except BaseException as error:  # noqa: BLE001 (a tracker may even call sys.exit)
                 self._note_loss(f"logging raised {redact(describe_error(error))}")
             pause_s = PAUSE_FACTOR * (time.thread_time() - began_s)
@@ -131,10 +135,11 @@ def _log(report: ErrorReport) -> None:
     details = {"handler": report.handler, **report.details}
     extra = {f"leftfold_{name}": value for name, value in details.items()}
     vars(record).update(extra)  # `makeRecord` refuses the names that logic gives every record.
-    logger.handle(record)
-    # From version 3 on, Sentry ignores `logging` by default. If it has listened, it drops this repeat.
-    if sentry := sys.modules.get("sentry_sdk"):
-        sentry.capture_exception(error, extras=extra)
+    with own_scopes():  # Otherwise the record would be a breadcrumb of later reports.
+        logger.handle(record)
+        # Sentry 3 ignores `logging` by default. If it has listened, it drops this repeat.
+        if sentry := sys.modules.get("sentry_sdk"):
+            sentry.capture_exception(error, extras=extra)
 
 
 @lru_cache(CLASSES_MAX)

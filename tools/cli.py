@@ -32,6 +32,7 @@ from cyclopts import (
 from ..actors.protocol.plain_text import several_lines
 from ..runtime.errors import OperatorError
 from ..runtime.protocol.release import VERSION
+from ..runtime.trackers.outlets import muted_outlets
 from .terminal.log_lines import ERROR, is_journal
 from .terminal.spellings import respell
 from .terminal.streams import DispensableStdout, discard_stdout
@@ -116,6 +117,8 @@ TAKING_KEYS = ("call", "set", "state", "quarantined")
 """The commands that take an actor's key, which may begin with a dash."""
 ONLY_SHOWING = (*TASKS["Monitor"], "log", "sql", "demo")
 """The commands that may print for a long time, and are of no use once nobody reads that."""
+REPLAYING = (*TASKS["Debug"], "console", "upgrade", "state", "sql", "kept", "backup", "restore")
+"""The commands that run an app's code on its history, which must not reach the app's trackers."""
 PORTABLE = ("new", "schema", "types")
 """The commands that also run on macOS and Windows."""
 EPILOGUE = (
@@ -266,7 +269,9 @@ def _dispatch(arguments: Sequence[str]) -> int:
         cli[arguments[0]].help = inspect.getdoc(run)
     try:
         tokens = _with_checked_app(respell(cli, arguments))
-        outcome = cli(tokens, exit_on_error=False, print_error=False)
+        is_replaying = names_command and arguments[0] in REPLAYING
+        with muted_outlets() if is_replaying else contextlib.nullcontext():
+            outcome = cli(tokens, exit_on_error=False, print_error=False)
     except CycloptsError as error:
         return _report_error(_usage_message(error), EXIT_USAGE)
     except OperatorError as error:

@@ -7,7 +7,7 @@ A data file is one of these, if it is stored with the app's modules:
     or, next to a module in a package, its suffix alone, as in f"{country}.json"
 
 Anyone who can read the log or a backup can read these files. So hidden files, and those whose names
-suggest a secret, are never kept.
+suggest a secret, are never kept. Nor is a file that a tracker's variable names, such as its key.
 """
 
 import ast
@@ -24,6 +24,7 @@ from typing import Any
 
 from attrs import field, frozen
 
+from ..replica.environment import is_for_trackers
 from ..replica.identity import IDENTITY_NAME
 from .code_hash import INSTALLED, AppModule
 
@@ -130,8 +131,13 @@ def find_data_files(sources: list[AppModule], directory: Path, read: Iterable[Pa
         for name, path in (wanted | others).items()
         if path.suffix not in CODE_SUFFIXES and os.path.isfile(path)
     }
+    of_trackers = {
+        os.path.realpath(value) for name, value in os.environ.items() if is_for_trackers(name)
+    }
     kept = {
-        name: path for name, path in files.items() if name in wanted and not PRIVATE.search(name)
+        name: path
+        for name, path in files.items()
+        if name in wanted and not PRIVATE.search(name) and os.path.realpath(path) not in of_trackers
     }
     unkept = {name: path for name, path in files.items() if name not in kept}
     return DataFiles(kept, unkept, {source.name: source.file for source in sources})

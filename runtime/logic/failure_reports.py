@@ -9,7 +9,8 @@ Each exception also goes to the app's error tracker (runtime/error_log.py), from
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
+from contextvars import Context
 from time import monotonic_ns
 from typing import TYPE_CHECKING, Any
 
@@ -87,6 +88,8 @@ class FailureReports:
     clock_ns: Callable[[], int] = monotonic_ns
     on_near_limit: Callable[[], object] = field(default=lambda: None, kw_only=True)
     is_leader: Callable[[], bool] = field(default=lambda: False, kw_only=True)
+    context_of: Callable[[Hashable], Context] = field(default=lambda _: Context(), kw_only=True)
+    """What the command at a position has told the tracker (trackers/sentry_scopes.py)."""
     _error_log: ErrorLog = field(factory=ErrorLog, init=False)
     _failures: Tally = field(factory=Tally, init=False)
     _drops: Tally = field(factory=Tally, init=False)
@@ -162,7 +165,9 @@ class FailureReports:
             if is_leader or position is None:  # No other replica knows of a query.
                 error, _, message = description.partition(": ")
                 details = {"position": position and f"{position[0]}.{position[1]}"}
-                self._error_log.add(ErrorReport(handler, module, error, message, stack, details))
+                context = self.context_of(position)
+                report = ErrorReport(handler, module, error, message, stack, details, context)
+                self._error_log.add(report)
 
     def _report_breakpoints(self) -> None:
         now_ns = self.clock_ns()

@@ -19,7 +19,7 @@ from attrs import define, field
 from ...actors.codec.json_values import STATE, encode_json, to_plain
 from ...actors.machine.machine import Machine
 from ...actors.protocol.plain_text import shown
-from ..protocol.log_line import FIELDS_BYTES_MAX, MARK, TEXT_MAX
+from ..protocol.log_line import FIELDS_BYTES_MAX, MARK, fitted
 from ..replica.running_command import APPLYING, MESSAGE, QUERYING, RUNNING
 from .replay_output import ReplayOutput
 
@@ -47,9 +47,10 @@ class HandlerLogs:
         logging.setLogRecordFactory(partial(self._make, logging.getLogRecordFactory()))
 
     def is_muted(self) -> bool:
-        """Whether the running handler only repeats what another process has run."""
-        is_applying = self._is_in_logic() and self.words[RUNNING] == APPLYING
-        return is_applying and (self.replay.is_replaying or not self.speaks())
+        """Whether the running handler or upcaster only repeats what another process has run."""
+        is_main = threading.current_thread() is threading.main_thread()
+        is_repeated = is_main and self.words[RUNNING] != QUERYING
+        return is_repeated and (self.replay.is_replaying or not self.speaks())
 
     def _is_in_logic(self) -> bool:
         """A library's own threads log too."""
@@ -149,5 +150,5 @@ def _packed(text: str, details: dict[str, Any]) -> str:
     fields = details["fields"]
     if len(encode_json(fields)) > FIELDS_BYTES_MAX:
         fields = {name: shown(value) for name, value in fields.items()}
-    record = details | {"line": text[:TEXT_MAX], "fields": fields}
+    record = details | {"line": fitted(text), "fields": fields}
     return f"{MARK}{encode_json(record).decode()}\n"

@@ -1,5 +1,5 @@
 """Keeps `logging` records and OpenTelemetry spans from leaving a process that only repeats what
-another has run: a replay, or a follower.
+another has run: a replay, or a follower. trackers/outlets.py does so for all other reports.
 
 A muted call does all that it does elsewhere, up to the point of output. `logging.disable` would not do:
 a call with a wrong `extra` raises only if its record is made, so the replay would differ.

@@ -7,12 +7,12 @@ from typing import Any, TextIO
 
 from attrs import define, field
 
-MARK = "[replay] "
+from ..protocol.log_line import REPLAY_MARK
 
 
 @define(eq=False)
 class MarkedStream:
-    """Puts MARK before each line."""
+    """Puts REPLAY_MARK before each line."""
 
     stream: TextIO
     _within_line: bool = field(default=False, init=False)
@@ -20,7 +20,7 @@ class MarkedStream:
     def write(self, text: str) -> int:
         """Write to the stream."""
         for line in text.splitlines(keepends=True):
-            self.stream.write(line if self._within_line else MARK + line)
+            self.stream.write(line if self._within_line else REPLAY_MARK + line)
             self._within_line = not line.endswith("\n")
         return len(text)
 

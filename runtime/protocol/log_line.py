@@ -12,6 +12,9 @@ MARK = "\x1eleftfold record "
 LINE_BYTES_MAX = 256 * 1024
 """The supervisor waits for the end of a line up to this length."""
 TEXT_MAX = 16 * 1024
+JSON_BYTES_MAX = 100 * 1024
+"""For text that is JSON, which a cut would make unreadable. Escaping may double its size."""
+REPLAY_MARK = "[replay] "
 FIELDS_BYTES_MAX = 16 * 1024
 
 
@@ -37,3 +40,27 @@ def unpack(printed: str) -> list[dict[str, Any]]:
             record = msgspec.structs.asdict(msgspec.json.decode(packed, type=Record))
             return [{"line": before}, record] if before else [record]
     return [{"line": printed}]
+
+
+def json_object(line: str) -> dict[str, Any] | None:
+    """The object on a structured log line; None for any other line. One that was printed in a replay
+    gets the key `leftfold_replay` in place of the mark."""
+    text = line.removeprefix(REPLAY_MARK)
+    try:
+        fields = msgspec.json.decode(text, type=dict[str, Any])
+    except (ValueError, RecursionError):
+        return None
+    return fields if text == line else fields | {"leftfold_replay": True}
+
+
+def fitted(text: str) -> str:
+    """A record's text, cut off if it is too long for its line."""
+    if len(text) > TEXT_MAX and json_object(text) and len(text.encode()) <= JSON_BYTES_MAX:
+        return text
+    return text[:TEXT_MAX]
+
+
+def is_structured(beginning: bytes) -> bool:
+    """Whether a line that begins like this is unreadable in pieces."""
+    is_json = beginning.removeprefix(REPLAY_MARK.encode()).startswith(b"{")
+    return is_json or MARK.encode() in beginning

@@ -66,6 +66,7 @@ from leftfold.actors import actor as actor
 from leftfold.actors import audience as audience
 from leftfold.actors import command as command
 from leftfold.actors import effect as effect
+from leftfold.actors import effect_attempt as effect_attempt
 from leftfold.actors import effect_cancelled as effect_cancelled
 from leftfold.actors import event as event
 from leftfold.actors import former as former

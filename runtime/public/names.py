@@ -13,8 +13,8 @@ SECTIONS = {
         ),
         "State and lookups": "state Table index Index invariant Job setting unchecked",
         "Effects": (
-            "effect Effect runs on_result Retry GaveUp Cancelled effect_cancelled PermanentError "
-            "RetryAfter EffectPending"
+            "effect Effect runs on_result Retry GaveUp Cancelled effect_cancelled effect_attempt "
+            "PermanentError RetryAfter EffectPending"
         ),
         "Pages and logins": "audience Guest Unbounded",
         "Releases": "Was upcast Fields migration former take_timers FormerTimer",

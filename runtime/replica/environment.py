@@ -1,13 +1,27 @@
-"""The environment of the four processes: nothing in it can make replicas compute different results.
+"""The environment of the four processes: nothing in it can make replicas compute different results,
+unless an app bases them on the settings of its error tracker.
 
 This is imported before `leftfold run` replaces its interpreter (tools/replicas/shared_interpreter.py),
 so it imports nothing of leftfold's.
 """
 
 import os
+import sys
 
 INHERITED = ("PATH", "PYTHONPATH", "HOME", "TMPDIR", "VIRTUAL_ENV", "LD_LIBRARY_PATH")
-"""The variables that the four processes inherit, besides RECORDING."""
+"""The variables that the four processes inherit, besides RECORDING and those of trackers."""
+TRACKER_PREFIXES = ("SENTRY_", "OTEL_")
+TRACKER_NETWORK = (
+    *("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY", "GRPC_PROXY", "NO_GRPC_PROXY"),
+    *("SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"),
+    *("CLIENT_CERT_FILE", "CLIENT_KEY_FILE", "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH"),
+)
+"""How trackers reach their servers. The names of proxies may also be in lower case."""
+INSTRUMENTATION = "opentelemetry/instrumentation/auto_instrumentation"
+"""`opentelemetry-instrument` puts this folder on PYTHONPATH, for its sitecustomize.py. That starts
+threads and connections, which would not survive the template's fork."""
+INSTRUMENTED = "_LEFTFOLD_INSTRUMENTED"
+"""Tells the logic process to do the work of that file itself."""
 RECORDING = "LEFTFOLD_RECORDING"
 """Turns the recording of metrics off (runtime/metrics/recording.py)."""
 ALLOCATION = {
@@ -21,7 +35,11 @@ would map, zero and unmap memory for each."""
 
 def clean_environment(hash_seed: int) -> dict[str, str]:
     """The environment for a replica with this hash seed."""
-    inherited = {name: os.environ[name] for name in (*INHERITED, RECORDING) if name in os.environ}
+    inherited = {name: value for name, value in os.environ.items() if _is_inherited(name)}
+    if is_instrumented():
+        folders = inherited.get("PYTHONPATH", "").split(os.pathsep)
+        others = [folder for folder in folders if INSTRUMENTATION not in folder]
+        inherited |= {"PYTHONPATH": os.pathsep.join(others), INSTRUMENTED: "1"}
     return {
         **inherited,
         **ALLOCATION,
@@ -32,6 +50,22 @@ def clean_environment(hash_seed: int) -> dict[str, str]:
     }
 
 
+def _is_inherited(name: str) -> bool:
+    return name in (*INHERITED, RECORDING) or is_for_trackers(name)
+
+
+def is_for_trackers(name: str) -> bool:
+    """Whether error trackers or collectors read this variable."""
+    return name.startswith(TRACKER_PREFIXES) or name.upper() in TRACKER_NETWORK
+
+
+def is_instrumented() -> bool:
+    """Whether this process runs under `opentelemetry-instrument`. Some of its versions take their
+    folder off PYTHONPATH again."""
+    file = getattr(sys.modules.get("sitecustomize"), "__file__", None) or ""
+    return INSTRUMENTATION in file or INSTRUMENTATION in os.environ.get("PYTHONPATH", "")
+
+
 def environment_warnings(reads: dict[str, str]) -> list[str]:
     """Warn about the variables that an app reads, if they are set here but not in logic."""
     return [
@@ -39,5 +73,5 @@ def environment_warnings(reads: dict[str, str]) -> list[str]:
         "and replays would differ. Put the value under [app] in leftfold.toml, and read it with "
         "leftfold.setting()."
         for variable, location in reads.items()
-        if variable in os.environ and variable not in INHERITED
+        if variable in os.environ and not _is_inherited(variable)
     ]

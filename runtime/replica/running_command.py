@@ -103,6 +103,12 @@ class RunningCommand:
             return 0
         return 1 + crc32(self.query[: COMMAND.size])
 
+    def call(self) -> tuple[int, int] | bytes | None:
+        """Identifies what is running: a command by its position, and a query by its header."""
+        if self.words[RUNNING] == QUERYING:
+            return bytes(self.query[: COMMAND.size])
+        return self.running()
+
     def is_preparing(self) -> bool:
         """Whether logic is running a slice of a preparation."""
         return self.words[RUNNING] == PREPARING

@@ -40,8 +40,8 @@ class Child:
         """Yield the fields of each line or log record that the process has printed."""
         for data in _available(self.output, selector):
             *lines, self.printed = (self.printed + data).split(b"\n")
-            is_record = log_line.MARK.encode() in self.printed
-            bytes_max = log_line.LINE_BYTES_MAX if is_record else PRINTED_BYTES_MAX
+            is_structured = log_line.is_structured(self.printed)
+            bytes_max = log_line.LINE_BYTES_MAX if is_structured else PRINTED_BYTES_MAX
             if self.printed and (not data or len(self.printed) > bytes_max):
                 lines.append(self.printed)
                 self.printed = b""

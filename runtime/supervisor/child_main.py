@@ -18,6 +18,7 @@ import signal
 import socket
 import traceback
 from collections.abc import Callable
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -354,9 +355,14 @@ def _run_logic(context: ProcessContext) -> int:
     from ..logic.muting import muted
     from ..logic.replay_output import ReplayOutput
     from ..logic.startup import start_logic
+    from ..replica.environment import INSTRUMENTED
+    from ..trackers.outlets import muted_outlets
+    from ..trackers.sentry_scopes import HandlerScopes
 
     config = context.config
     directory = config.directory
+    if INSTRUMENTED in os.environ:
+        import_module("opentelemetry.instrumentation.auto_instrumentation.sitecustomize")
     Listener().start()
     loader = load_build(config, context.started, context.report)
     try:
@@ -400,7 +406,10 @@ def _run_logic(context: ProcessContext) -> int:
     logs.install()
     if config.debug_logs:
         show_all_levels()
-    with muted(logs.is_muted):
+    scopes = HandlerScopes(position.call)
+    scopes.install()
+    process.reports.failures.context_of = scopes.context_of
+    with muted(logs.is_muted), muted_outlets(logs.is_muted):
         duty_cycle.run(process, attachment.bell, spin, _never)
     return 0
 

@@ -29,6 +29,7 @@ MODULES = (
     *("gateway.process", "gateway.listeners"),
     *("consensus.startup", "consensus.fast_path.switch"),
     *("journal.startup", "logic.startup", "logic.handler_logs", "logic.muting"),
+    "trackers.outlets",
 )
 """What the four processes import, below `runtime`."""
 FOR_PEERS = "gateway.peers.links"

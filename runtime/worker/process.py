@@ -46,6 +46,7 @@ from ..client.log_ids import LogIds
 from ..client.service_client import Poll, ServiceClient
 from ..error_log import ErrorLog, ErrorReport
 from ..redaction import redact
+from ..trackers.sentry_scopes import own_scopes
 from .cancellations import Cancellations
 from .hung_calls import (
     HUNG_LEASES,
@@ -286,10 +287,9 @@ class Worker:
         task = asyncio.current_task()
         assert task is not None
         try:
-            if tracing.is_on():
-                await self._run_in_span(pending, task)
-            else:
-                await self._run_and_report(pending, task)
+            run = self._run_in_span if tracing.is_on() else self._run_and_report
+            with own_scopes():
+                await run(pending, task)
         except Exception as error:  # noqa: BLE001 (the main task raises it)
             self._failure = self._failure or error
             self._end_wait()
@@ -327,7 +327,7 @@ class Worker:
                 follower.cancel()
 
     async def _run_and_report(self, pending: PendingEffect, task: asyncio.Task[None]) -> None:
-        attempt = Attempt(pending.key)
+        attempt = Attempt(pending.key, number=pending.attempts)
         outcome = await self._run(pending, attempt, task)
         # The next lease is answered after this report, so reports cannot pile up.
         self._free_slot(task)

@@ -275,8 +275,7 @@ class ClusterRunner:
 
     def on_sidecar_event(self, event: str, fields: dict[str, Any]) -> None:
         """Show a message from a sidecar."""
-        del event
-        self._announce(0, fields["sentence"])
+        self._announce(0, fields["line" if event == "output" else "sentence"])
 
     def _announce(self, id: int, text: str) -> None:
         at_s = time.monotonic() - self.began_s

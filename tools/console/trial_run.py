@@ -14,6 +14,7 @@ from typing import Any
 from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.slot_layout import Status
 from ...actors.testing import CommandFailed
+from ...runtime.trackers.outlets import muted_outlets
 
 HANDLER_RAISED = "# The handler raised, so this test fails until that is fixed."
 PASSED = "the handler no longer raises"
@@ -54,7 +55,7 @@ def failure_in_directory(text: str, name: str) -> str:
 
 
 def _main() -> None:
-    with redirect_stdout(sys.stderr):  # The app may print.
+    with redirect_stdout(sys.stderr), muted_outlets():  # The app may print, or report.
         failure = failure_here(sys.stdin.buffer.read().decode(), sys.argv[1])
     sys.stdout.buffer.write(b"\0" + failure.encode(errors="replace"))
 

@@ -18,6 +18,7 @@ from ...runtime.logic.muting import muted
 from ...runtime.logic.replay_diagnosis import diagnosed
 from ...runtime.logic.replay_digests import ReplayDigests
 from ...runtime.protocol.slots import DISTANCE_MAX, EntryHeader, read_outputs_note
+from ...runtime.trackers.outlets import muted_outlets
 from ...shm import die_with_parent
 
 if TYPE_CHECKING:
@@ -46,7 +47,8 @@ class Replay(Machine):
 
     def apply_entry(self, index: int, time_ns: int, kind: int, body: Any) -> bytes:
         """As in `Machine`, without repeating what handlers have logged or traced."""
-        with nullcontext() if Replay.shows_logs else muted():
+        logs = nullcontext() if Replay.shows_logs else muted()
+        with logs, muted_outlets(lambda: not Replay.shows_logs):
             return super().apply_entry(index, time_ns, kind, body)
 
     def follow(self, history: "History") -> None:

@@ -14,7 +14,7 @@ import sys
 import time
 from contextlib import suppress
 
-from ...runtime.replica.environment import clean_environment
+from ...runtime.replica.environment import clean_environment, is_instrumented
 
 NAME = "_LEFTFOLD_NAME"
 """Marks the second interpreter, and holds the name that `ps` showed for the first."""
@@ -48,6 +48,7 @@ def _can_start_again() -> bool:
     streams = (sys.stdin, sys.stdout, sys.stderr)
     return (
         (is_script or program in (["-m", "leftfold.tools"], ["-P", "-m", "leftfold.tools"]))
+        and not is_instrumented()
         and {"-h", "--help"}.isdisjoint(sys.argv)
         and all(getattr(stream, "encoding", None) == "utf-8" for stream in streams)
         and all(name in RESTORABLE for name in os.environ if name.startswith(AT_START))

@@ -3,6 +3,7 @@
 If it exits, hangs or loses its token, it is restarted on the same port.
 """
 
+import json
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,7 @@ from ...runtime.protocol.client_frames import (
     OLDER_MEMBERS_VARIABLE,
     TOKEN_VARIABLE,
 )
+from ...runtime.protocol.log_line import json_object
 from ...runtime.replica.certificate_records import DIRECTORY_VARIABLE
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.host_address import address_text, host_of, is_unspecified
@@ -65,11 +67,15 @@ def web_sidecar(
             report("notice", {"sentence": sentence, "web": url})
         elif event == "notice":
             report("notice", {"sentence": fields["sentence"]})
+        elif event == "output" and json_object(fields["line"]):
+            report("output", {"process": "web", "line": fields["line"]})
         elif event == "output":
             line = with_port_settings(fields["line"], PORT_SETTINGS)
             report("warning", {"sentence": f"The web server: {line}"})
         elif event == "exited":
             report("warning", {"sentence": f"The web server {fields['reason']}. Restarting it."})
+        elif event != "stopped":  # structlog's lines have the key "event" too.
+            report("output", {"process": "web", "line": json.dumps({"event": event} | fields)})
 
     sidecar = Sidecar(arguments(port), translate, restart_s=RESTART_S)
     return sidecar

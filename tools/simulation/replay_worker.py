@@ -17,6 +17,7 @@ from ...actors.limits import Limits
 from ...actors.machine.machine import Machine
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
+from ...runtime.trackers.outlets import muted_outlets
 
 MARKER = "LEFTFOLD_SIMULATION_WORKER"
 """Set in a worker, where importing a script must not start its simulation again."""
@@ -58,6 +59,7 @@ class Log:
     """The number of the App that is active at its end."""
 
 
+@muted_outlets()
 def digests(log: Log) -> list[int]:
     """A checksum of each entry's outputs, followed by one of the final state."""
     apps = [name.load() for name in log.apps]

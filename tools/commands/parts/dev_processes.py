@@ -26,6 +26,7 @@ from ....runtime.errors import OperatorError
 from ....runtime.replica.environment import clean_environment
 from ....runtime.replica.host_address import address_text
 from ....runtime.replica.identity import load_identity
+from ....runtime.replica.server_socket import local_host
 from ...replicas.fix_sidecar import fix_sidecar
 from ...replicas.fork_server import ForkServer
 from ...replicas.sidecar import Sidecar
@@ -156,7 +157,7 @@ class Processes:
     def _on_replica_event(self, event: str, fields: dict[str, Any]) -> None:
         if event == "ready":
             host, self.port = fields["address"]
-            self._address = address_text((host, self.port))
+            self._address = address_text((local_host(host), self.port))
             self._start_servers()
             self.is_ready, self.is_stuck = True, False
         if event == "exited":

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from attrs import Factory, define, field, frozen
 
 from ....runtime.errors import OperatorError
+from ....runtime.protocol.log_line import json_object
 from ....runtime.replica.config import MIB
 from ....runtime.replica.host_address import address_text
 from ....runtime.supervisor.supervisor import read_status
@@ -86,6 +87,8 @@ class Display:
     def print_json(self, event: str, fields: dict[str, Any], at_s: float) -> None:
         """Print one event of the supervisor as a JSON object."""
         record = {"event": event, "time": time_text(at_s), **fields}
+        if event == "output" and (structured := json_object(fields["line"])):
+            record["json"] = structured
         text = json_module.dumps(record, separators=(",", ":"), default=str)
         self.stdout.write_plain(f"{text}\n")
         if event == "failed":
@@ -105,7 +108,17 @@ class Display:
         if event == "starting":
             self.recovery_began_s = None
         for message, level in messages_of(event, fields, self.directory):
-            self._print(message, level)
+            if event == "output" and (structured := json_object(fields["line"])):
+                self._print_structured(fields["line"], structured, level)
+            else:
+                self._print(message, level)
+
+    def _print_structured(self, line: str, structured: dict[str, Any], level: int) -> None:
+        """Print an app's JSON without any prefix that a log collector would see."""
+        if not (line.startswith("{") and line.isascii() and line.isprintable()):
+            line = json_module.dumps(structured)
+        prefix = f"<{level}>" if self.lines.journal else ""
+        self.lines.write_plain(f"{prefix}{line}\n")
 
     def _print(self, message: str, level: int = INFO) -> None:
         if self.errors is None or not self.errors.is_terminal:

@@ -29,9 +29,11 @@ PROGRAM = """
 from leftfold.runtime.start_time import shorten_start
 shorten_start()
 from leftfold.tools.{}.{} import main
+from leftfold.runtime.trackers.outlets import muted_outlets
 import gc
 gc.freeze()
-raise SystemExit(main())
+with muted_outlets():
+    raise SystemExit(main())
 """
 T = TypeVar("T")
 _kept: list[object] = []

@@ -1,0 +1,90 @@
+"""Mutes the libraries that handlers may report through, in a process that only repeats a command.
+
+An *outlet* is the function by which a library hands over a finished event, span or measurement. All
+that precedes it runs everywhere, and no outlet raises in one process but not in another, so a handler
+has the same outcome whether or not it is muted. `logging` is left to logic/muting.py.
+"""
+
+import sys
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from copy import copy
+from functools import cache
+from typing import Any
+
+from .patching import wrap
+
+SENDERS = (
+    "sentry_sdk.client:_Client.capture_event",
+    "sentry_sdk.client:_Client.capture_session",
+    "sentry_sdk.client:_Client._capture_log",
+    "sentry_sdk.client:_Client._capture_metric",
+    "sentry_sdk.client:_Client._capture_span",
+    "opentelemetry.sdk.trace:SynchronousMultiSpanProcessor.on_end",
+    "opentelemetry.sdk.trace:ConcurrentMultiSpanProcessor.on_end",
+    "opentelemetry.sdk.logs._internal:SynchronousMultiLogRecordProcessor.on_emit",
+    "opentelemetry.sdk.logs._internal:ConcurrentMultiLogRecordProcessor.on_emit",
+    # The same two, before version 1.46.
+    "opentelemetry.sdk._logs._internal:SynchronousMultiLogRecordProcessor.on_emit",
+    "opentelemetry.sdk._logs._internal:ConcurrentMultiLogRecordProcessor.on_emit",
+    "prometheus_client.exposition:_use_gateway",
+    "loguru._simple_sinks:StandardSink.write",
+    "loguru._simple_sinks:CallableSink.write",
+)
+PROMETHEUS_COUNT = "prometheus_client.values:MutexValue.inc"
+OPENTELEMETRY_MEASUREMENT = (
+    "opentelemetry.sdk.metrics._internal._view_instrument_match"
+    ":_ViewInstrumentMatch.consume_measurement"
+)
+
+_conditions: list[Callable[[], bool]] = []
+"""One for each open `muted_outlets` block. The innermost decides."""
+
+
+@contextmanager
+def muted_outlets(is_muted: Callable[[], bool] = lambda: True) -> Generator[None]:
+    """Within the block, drop what reaches an outlet while `is_muted()`."""
+    _wrap_outlets()
+    _conditions.append(is_muted)
+    try:
+        yield
+    finally:
+        _conditions.pop()
+
+
+@cache
+def _wrap_outlets() -> None:
+    for sender in SENDERS:
+        wrap(sender, _send)
+    wrap(PROMETHEUS_COUNT, _count)
+    wrap(OPENTELEMETRY_MEASUREMENT, _measure)
+
+
+def _is_muted() -> bool:
+    return any(is_muted() for is_muted in _conditions[-1:])
+
+
+def _send(send: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
+    if not _conditions:
+        return send(*arguments, **keywords)
+    try:
+        return None if _is_muted() else send(*arguments, **keywords)
+    except Exception as error:  # noqa: BLE001 (it would fail the command on the leader alone)
+        # The error's message may quote a URL or a header with a secret.
+        reason = f"{send.__module__} raised {type(error).__name__}"
+        print(f"A report of the app was lost, because {reason}.", file=sys.stderr)
+        return None
+
+
+# A muted measurement goes to a copy of its metric, so that a wrong amount raises as it does elsewhere.
+
+
+def _count(add: Callable[..., None], value: object, amount: object) -> None:
+    add(copy(value) if _is_muted() else value, amount)
+
+
+def _measure(consume: Callable[..., None], view: object, *arguments: Any, **keywords: Any) -> None:
+    if _is_muted():
+        view = copy(view)
+        vars(view)["_attributes_aggregation"] = {}
+    consume(view, *arguments, **keywords)
