@@ -38,6 +38,8 @@ class ReadAccessRules(Command[AccessRules]):
 class AdmittedReaders:
     callers: list[list[str]]
     """For each actor of the request."""
+    is_outdated: bool = False
+    """Whether one of their classes no longer has a function to ask. `callers` is then empty."""
 
 
 @system_message(171, since=6, role="gateway")

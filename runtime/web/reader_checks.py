@@ -12,7 +12,7 @@ from typing import NamedTuple
 from attrs import define, field
 
 from ...actors.system_messages.access_requests import CheckReaders
-from .cluster_calls import ClusterCalls
+from .cluster_calls import RETRY_S, ClusterCalls
 
 ACTORS_MAX = 128
 """In one query, since the replica runs a function of the app for each."""
@@ -22,6 +22,10 @@ ITEM_BYTES = 16
 
 Actor = tuple[int, bytes]
 Readers = dict[Actor, set[str]]
+
+
+class PolicyOutdated(Exception):
+    """A release has changed a class's rule. Its readers wait, until the new policy reconnects them."""
 
 
 class Question(NamedTuple):
@@ -51,7 +55,7 @@ class ReaderChecks:
         self._has_questions.set()
 
     def withdraw(self, reader: object) -> None:
-        """Drop the question of a reader that has gone, if it is still waiting."""
+        """Drop the question of a reader that has gone."""
         self._waiting.pop(reader, None)
 
     async def run(self) -> None:
@@ -63,31 +67,47 @@ class ReaderChecks:
                 await self._answer_oldest()
 
     async def _answer_oldest(self) -> None:
-        questions: list[Question] = []
+        questions: dict[object, Question] = {}
         readers: Readers = defaultdict(set)
-        while self._waiting and len(readers) < ACTORS_MAX:
-            _, question = self._waiting.popitem(last=False)
-            questions.append(question)
+        for reader, question in self._waiting.items():
+            questions[reader] = question
             for key in question.keys:
                 readers[question.actor_type, key].add(question.caller)
-        admitted = await self._admitted(readers)
-        for caller, actor_type, keys, answer in questions:
-            answer({key for key in keys if caller in admitted[actor_type, key]})
+            if len(readers) >= ACTORS_MAX:
+                break
+        try:
+            admitted = await self._admitted(readers)
+        except PolicyOutdated:
+            await asyncio.sleep(RETRY_S)
+            return
+        for reader, (caller, actor_type, keys, answer) in questions.items():
+            if self._waiting.pop(reader, None):
+                answer({key for key in keys if caller in admitted[actor_type, key]})
 
     async def _admitted(self, readers: Readers) -> Readers:
         admitted: Readers = defaultdict(set)
         for part in _parts(readers, self.calls.frame_bytes_max - WRAPPER_BYTES):
-            request = CheckReaders([(*actor, [*callers]) for actor, callers in part.items()])
-            _, answer = await self.calls.system_query(request)
-            if answer is None:
-                self.warn(
-                    "The leader could not check who may read some events, so they are withheld. "
-                    "Its leftfold is older than 0.8.0, or a guard has exceeded --query-budget-ms."
-                )
-                continue
+            await self._check(part, admitted)
+        return admitted
+
+    async def _check(self, part: Readers, admitted: Readers) -> None:
+        """Add to `admitted`. Raises PolicyOutdated."""
+        request = CheckReaders([(*actor, [*callers]) for actor, callers in part.items()])
+        _, answer = await self.calls.system_query(request)
+        if answer is None and len(part) > 1:
+            # One slow guard must not cost the other actors their events.
+            for actor, callers in part.items():
+                await self._check({actor: callers}, admitted)
+        elif answer is None:
+            self.warn(
+                "The leader could not check who may read some events, so they are withheld. "
+                "Its leftfold is older than 0.8.0, or a guard has exceeded --query-budget-ms."
+            )
+        elif answer.is_outdated:
+            raise PolicyOutdated
+        else:
             for actor, callers in zip(part, answer.callers, strict=True):
                 admitted[actor].update(callers)
-        return admitted
 
 
 def _parts(readers: Readers, bytes_max: int) -> Iterator[Readers]:

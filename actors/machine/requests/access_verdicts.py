@@ -42,6 +42,9 @@ class AccessRequests:
 
     def check_readers(self, request: requests.CheckReaders) -> requests.AdmittedReaders:
         """The callers who are in the audience of each actor."""
+        for id in {id for id, _, _ in request.actors} & self.app.actor_types.keys():
+            if self.app.actor_types[id].audience in (None, only_the_owner):
+                return requests.AdmittedReaders([], is_outdated=True)
         return requests.AdmittedReaders([self.readers(*actor) for actor in request.actors])
 
     def find_session(self, request: requests.FindSession) -> requests.SessionOwner:

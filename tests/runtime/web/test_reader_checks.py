@@ -105,6 +105,37 @@ def test_events_are_withheld_if_the_leader_cannot_check_them(monkeypatch):
     assert "withheld" in web.warnings[0]
 
 
+def test_a_guard_that_fails_its_query_withholds_only_its_own_events(monkeypatch):
+    web, ask = Web(Fleet), Folded.ask_system
+    for key in ("a", "slow"):
+        team = web.fold.at(Fleet, key, caller="ann")
+        team.add(["ann"])
+        team.post("hello")
+    web.receive()
+
+    def ask_within_budget(fold, request):
+        return None if any(key == b"slow" for _, key, _ in request.actors) else ask(fold, request)
+
+    monkeypatch.setattr(Folded, "ask_system", ask_within_budget)
+    assert web.read(web.cursor("ann"), web.cursor("ann", b"slow")) == [["hello"], []]
+
+
+def test_a_class_that_a_release_has_opened_admits_nobody_under_the_former_policy(monkeypatch):
+    web = Web(Fleet)
+    web.team.add(["ann"])
+    web.team.post("salary")
+    web.receive()
+    # The cluster now has a class without a function under this id.
+    web.stream.actor_type, _ = web.policy.exposure.events["Chart", "Posted"]
+    monkeypatch.setattr("leftfold.runtime.web.reader_checks.RETRY_S", 0)
+    cursor = web.cursor("eve")
+    cursor.read(1 << 20)
+    asyncio.run(web.checks._answer_oldest())
+
+    assert cursor.read(1 << 20) == (b"", 0)
+    assert cursor.serial == 0, "it resumes here under the new policy"
+
+
 def test_which_events_need_a_key():
     policy, ann = Web(Chart).policy, Principal("ann")
     events = policy.exposure.events
