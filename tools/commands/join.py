@@ -83,7 +83,7 @@ def join(
     election_ms
         The election timeout. Default: the cluster's setting.
     priority
-        The lead returns to the voter with the highest priority that is ready. Default: 0.
+        Leadership moves to the ready voter with the highest priority. Default: 0.
     json
         Print each event as one JSON object on stdout.
     end_with

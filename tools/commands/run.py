@@ -198,8 +198,8 @@ def run(
     snapshot_log_mib
         Take a snapshot when the log has grown by this much since the last one.
     snapshot_replay_s
-        Also take one when a restart would have to repeat this many seconds of work, and ten times
-        as much as a snapshot costs. 0 turns that off.
+        Also take a snapshot when a replay would exceed both this many seconds and five times a
+        snapshot's cost. 0 turns that off.
     snapshot_at_stop
         Take a snapshot when the replica stops, so that the next start replays nothing.
     disk_max_gib
@@ -248,7 +248,7 @@ def run(
         from 240 up; with --join, the default is the cluster's setting. Use the same value on all
         replicas, since each withholds its vote for that long.
     priority
-        The lead returns to the voter with the highest priority that is ready. Default: 0.
+        Leadership moves to the ready voter with the highest priority. Default: 0.
     raft_trace
         Log every Raft step to this file as a JSON line. A relative path is resolved against the
         replica's directory.

@@ -102,9 +102,9 @@ def upgrade(
     sample
         With --check: let each backfill visit only this many of its actors. Default: all.
     allow_differences
-        With --check: exit with 1 only if the cluster would refuse the build, or drop stored values
-        that the build does not name, if a backfill fails, an invariant breaks or an upcaster would
-        run twice, or if a new Python or library changes past results. Use it in CI.
+        With --check: accept changed replies and states. The check still fails for a refused build,
+        undeclared data loss, a failed backfill, a broken invariant, a repeated upcaster, or results
+        that a new Python or library changes. Use it in CI.
     schema
         With --check: the file of `leftfold schema freeze`, which has the order of the releases.
         Default: schema.json, if it exists.
