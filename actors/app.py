@@ -31,7 +31,7 @@ from .fields.text_keys import Key
 from .indexes.domains import domains_of
 from .indexes.indexes import indexed_fields
 from .limit_warnings import RESULT_REMEDY
-from .limits import OUTSIDE_BYTES_MAX, RAISED_MAX
+from .limits import MESSAGE_BYTES_MAX, RAISED_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
 from .own_packages import declare_own
@@ -354,7 +354,9 @@ class App:
             return self.decode(id, body, version)
         return _whole_decoder(self.messages[id], self._decoders[id])(body)
 
-    def encode_result(self, effect: object, result: object) -> Outcome:
+    def encode_result(
+        self, effect: object, result: object, bytes_max: int = MESSAGE_BYTES_MAX
+    ) -> Outcome:
         """The result of an effect as bytes; TypeError or ValueError if it cannot be its result."""
         name = type(result).__name__
         promised = self._result_classes.get(type(effect)) or reply_types(type(effect))
@@ -363,8 +365,8 @@ class App:
         if type(result) not in promised:
             raise TypeError(f"{type(effect).__name__} does not promise {name} as its result")
         id, body = (0, b"") if result is None else self.encode(result)
-        if len(body) > OUTSIDE_BYTES_MAX:
-            problem = f"{name} has {len(body)} bytes, {OUTSIDE_BYTES_MAX} are allowed"
+        if len(body) > bytes_max:
+            problem = f"{name} has {len(body)} bytes, {bytes_max} are allowed"
             raise ValueError(f"{problem}: {RESULT_REMEDY}")
         return Outcome(id, self.versions.get(id, 0), body)
 

@@ -50,7 +50,7 @@ from .limit_warnings import (
     OUTPUTS_REMEDY,
     near_limit,
 )
-from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
+from .limits import HOLDS_MAX, MESSAGE_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX, Limits, outside_bytes_max
 from .machine_state.jobs import Job, Origin, StoredJob
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
@@ -461,8 +461,11 @@ class Context:
         if len(audience) > AUDIENCE_BYTES_MAX:
             problem = f"an audience has at most {AUDIENCE_BYTES_MAX} bytes"
             raise LimitExceeded(self._with_remedy(problem, remedy))
-        remedy = remedy if len(audience) > len(output[3]) else BYTES_REMEDY
-        self._check_size(event, output[3] + audience, remedy=remedy)
+        if not self._has_one_size_limit():
+            remedy = remedy if len(audience) > len(output[3]) else BYTES_REMEDY
+            self._check_size(event, output[3] + audience, remedy=remedy)
+        elif len(audience) > AUDIENCE_BYTES_MAX // 2:
+            near_limit("bytes in an audience", len(audience), AUDIENCE_BYTES_MAX, remedy)
         self._put(EmitTo(output, audience))
 
     def set_timer(
@@ -639,6 +642,8 @@ class Context:
             route.versions.current,
             body,
         )
+        if len(body) > SMALL_MESSAGE_BYTES_MAX:
+            self._count_large_output(body)
         self._put(Post(cluster, by_name(encoded, route.message), route.actor.id, self._key))
 
     def _identify_start(self, origin: Origin) -> object:
@@ -682,15 +687,15 @@ class Context:
                 raise ContextMisuse(f"`start` takes an instance of an @effect class, not {name}")
             raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
         self._check_constraints(message)
-        body = self._encode_body(message)
-        self._check_size(message, body, OUTSIDE_BYTES_MAX)
+        body, bytes_max = self._encode_body(message), outside_bytes_max(self._rules)
+        self._check_size(message, body, bytes_max)
         try:
             decoded = route.decode(body)
         except ValueError as error:
             raise Undecodable(f"{name} has a wrong value: {error}") from error
         if self._rules.outgoing_values_declared:
             body = self._encode_decoded(decoded)
-            self._check_size(message, body, OUTSIDE_BYTES_MAX)
+            self._check_size(message, body, bytes_max)
         return route, body
 
     def _put_timer(self, deadline_ns: int, route: Route, message_id: int, message: object) -> int:
@@ -703,8 +708,11 @@ class Context:
             body = self._encode_readable(message, message_id)
         else:  # Our own record needs none of the conversions and checks of the app's messages.
             body = encode_64_bits(effect)
-        if len(body) > self._limits.message_bytes_max // 2:
+        is_exempt = effect is not None and self._has_one_size_limit()
+        if len(body) > self._limits.message_bytes_max // 2 and not is_exempt:
             self._check_size(message, body)
+        if len(body) > SMALL_MESSAGE_BYTES_MAX:
+            self._count_large_output(body)
         position = (self._index, self._position[1]) if self._own_timer_ids else None
         id = timers.reserve(position, self._rules)
         self._put(
@@ -750,6 +758,8 @@ class Context:
         body = self._encode_readable(message, id)
         if len(body) > self._limits.message_bytes_max // 2:
             self._check_size(message, body)
+        if len(body) > SMALL_MESSAGE_BYTES_MAX:
+            self._count_large_output(body)
         return body
 
     def _encode_readable(
@@ -803,6 +813,13 @@ class Context:
                 problem = f"{name} has {len(body)} bytes, {limit} are allowed"
                 raise LimitExceeded(self._with_remedy(problem, remedy))
             near_limit(f"bytes in {name}", len(body), limit, remedy)
+
+    def _has_one_size_limit(self) -> bool:
+        """Whether each message may have MESSAGE_BYTES_MAX, not counting its audience or envelope."""
+        return self._rules.messages_enlarged and self._limits.message_bytes_max == MESSAGE_BYTES_MAX
+
+    def _count_large_output(self, body: bytes) -> None:
+        """The rules that have no transactions have no bound for these either."""
 
     def _with_remedy(self, problem: str, remedy: str) -> str:
         return f"{problem}: {remedy}" if self._rules.limits_adjustable else problem

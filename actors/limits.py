@@ -8,13 +8,28 @@ and sockets belong to the runtime.
 import attrs
 from attrs import frozen
 
+from .protocol.rules import Rules
+
 SECOND_NS = 1_000_000_000
 
 # These are the same in all clusters. Changing one requires a new rule (rules.py).
+MESSAGE_BYTES_MAX = 256 << 10
+"""Arguments, a reply or any other message, from cluster version 13 on."""
+SMALL_MESSAGE_BYTES_MAX = 60 << 10
+"""A reply, an event, a timer or a send before that version. A longer message is called large."""
 OUTSIDE_BYTES_MAX = 48 << 10
-"""An effect, its result, a post, an imported command: with its envelope, each fits into a frame."""
-POST_BYTES_MAX = OUTSIDE_BYTES_MAX + 4_096
-"""A post with both its keys and a reason."""
+"""An effect, its result, a post or an imported command before that version. It still sizes what must
+reach any client: a batch of exported events, a part of a build, and a rejection's fields."""
+POST_ENVELOPE_BYTES = 4_096
+"""For both keys of a post, and a reason."""
+POST_BYTES_MAX = OUTSIDE_BYTES_MAX + POST_ENVELOPE_BYTES
+OUTPUTS_MAX = 10_000
+LARGE_OUTPUTS_BYTES_MAX = 64 << 20
+"""The large messages of one command, for each OUTPUTS_MAX that it may have."""
+LARGE_REPLIES_BYTES_MAX = 256 << 20
+"""The large replies that all sessions keep. Beyond it, the older ones are forgotten."""
+LARGE_DROPPED_BYTES_MAX = 64 << 20
+"""The same for the dropped results, for the dropped timers, and for one class's given-up effects."""
 NOTE_BYTES_MAX = 240
 """How much of the error of an effect, a post or an imported message is kept."""
 HOLDS_MAX = SOURCES_MAX = 64
@@ -51,9 +66,17 @@ CHUNK_BYTES_MIN = 4_096
 """A snapshot is written at least a page at a time."""
 
 
+def outside_bytes_max(rules: Rules) -> int:
+    """The limit for an effect, its result, a post or an imported command."""
+    return MESSAGE_BYTES_MAX if rules.messages_enlarged else OUTSIDE_BYTES_MAX
+
+
 @frozen(kw_only=True)
 class Limits:
     """The limits of a cluster, which a test can lower. Raises ValueError if they are inconsistent.
+
+    From cluster version 13 on, the defaults of `reply_bytes_max` and `message_bytes_max` stand for
+    256 KiB.
 
     ```python
     fold = Folded(app, limits=Limits(actors_max=1))
@@ -69,16 +92,16 @@ class Limits:
     session_window: int = 4_096
     # Replies kept for one session. At this size the client must confirm some before it sends more.
     session_replies_bytes_max: int = 1 << 20
-    reply_bytes_max: int = 60 << 10
+    reply_bytes_max: int = SMALL_MESSAGE_BYTES_MAX
     reason_bytes_max: int = 512
     key_bytes_max: int = 1_024
     actors_max: int = 20_000_000
     # Sends, events and timer changes of one command, with those of the handlers that its sends
     # call.
-    outputs_per_command_max: int = 10_000
+    outputs_per_command_max: int = OUTPUTS_MAX
     send_depth_max: int = 16
     # A message that is sent, emitted or put into a timer.
-    message_bytes_max: int = 60 << 10
+    message_bytes_max: int = SMALL_MESSAGE_BYTES_MAX
     # Pending effects count as timers. There is a reserve of the same size
     # (machine/legacy/shared_limits.py).
     timers_max: int = 1_000_000
@@ -114,3 +137,16 @@ class Limits:
         """With those of these values that are higher."""
         higher = {name: value for name, value in limits.items() if value > getattr(self, name)}
         return attrs.evolve(self, **higher) if higher else self
+
+
+def enlarged(limits: Limits) -> Limits:
+    """The limits from cluster version 13 on. They are derived, since old logs replay under the stored
+    ones. A limit that a test has changed stays, and so does one that has no room to grow."""
+    rooms = {
+        "reply_bytes_max": limits.session_replies_bytes_max,
+        "message_bytes_max": limits.events_kept_bytes_max - limits.key_bytes_max,
+    }
+    for name, room in rooms.items():
+        if getattr(limits, name) == SMALL_MESSAGE_BYTES_MAX and room >= MESSAGE_BYTES_MAX:
+            limits = attrs.evolve(limits, **{name: MESSAGE_BYTES_MAX})
+    return limits

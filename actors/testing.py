@@ -42,7 +42,7 @@ from .errors import ActorsError, StrictViolation
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .fields.text_keys import Key
 from .limit_warnings import KEY_REMEDY, NEAR_LIMIT, REQUEST_REMEDY
-from .limits import SECOND_NS, Limits
+from .limits import SECOND_NS, Limits, outside_bytes_max
 from .machine.failures import traceback_of_the_app
 from .machine.interruptions import Checkpoint, EntryStart, replayed
 from .machine.jobs.waits import Waits
@@ -292,7 +292,8 @@ class Folded:
         length, type_, _ = HEADER.unpack_from(slot)
         length += 0 if type_ == SlotType.QUERY else len(caller.encode())
         allowed = max(SMALL_FRAME_BYTES_MAX, self.machine.limits.message_bytes_max)
-        if length > allowed:
+        # With large frames, the machine refuses it in the same words as a client.
+        if length > allowed and not self.machine.active_rules.messages_enlarged:
             problem = f"the request has {length} bytes, and {allowed} are allowed"
             raise self._error(Status.BAD_REQUEST, f"{problem}: {REQUEST_REMEDY}", 0, 0)
 
@@ -346,7 +347,9 @@ class Folded:
             self.ask_system(requests.GiveUpEffect(key))
             self.advance()
         else:
-            self.ask_system(requests.FinishEffect(key, self.app.encode_result(effect, result)))
+            bytes_max = outside_bytes_max(self.machine.active_rules)
+            outcome = self.app.encode_result(effect, result, bytes_max)
+            self.ask_system(requests.FinishEffect(key, outcome))
         self._raise_if_failed_since(before)
         if len(quarantined) > quarantined_before:  # Under older rules.
             quarantine = next(reversed(quarantined.values()))

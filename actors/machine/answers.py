@@ -17,7 +17,7 @@ from ..limit_warnings import (
     near_limit,
     near_size_limit,
 )
-from ..limits import ANSWER_BYTES_MAX, OUTSIDE_BYTES_MAX
+from ..limits import ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
 from ..machine_state.state import State
 from ..protocol import wordings
 from ..protocol.failure import (
@@ -26,6 +26,7 @@ from ..protocol.failure import (
     encoded_text,
     reason_of,
 )
+from ..protocol.request_size import arguments_too_large
 from ..protocol.slot_layout import Status
 from ..rejections import encode_rejection
 from ..schema.routes import ActorType, decode_key
@@ -110,6 +111,15 @@ class Answers:
         if state.actors_count >= self._limits.actors_max:
             reason = self._with_remedy("there are too many actors", ACTORS_REMEDY)
             return self.text(Status.TOO_MANY_ACTORS, reason)
+        return None
+
+    def check_request(self, id: int, size: int) -> Answer | None:
+        """The refusal of arguments of this size, if any. execution.c leaves all such to Python."""
+        if size > MESSAGE_BYTES_MAX and self._rules.messages_enlarged:
+            limit = max(MESSAGE_BYTES_MAX, self._limits.message_bytes_max)
+            if size > limit:
+                return self.text(Status.BAD_REQUEST, arguments_too_large(size, limit))
+        self.measure_request(id, size)
         return None
 
     def measure_request(self, id: int, size: int, limit: int = 0) -> None:

@@ -359,6 +359,7 @@ static int add_sessions(struct command_loop *self, PyObject *sessions)
     return (self->sessions = read_typed(sessions, "table", sessions_type)) &&
            (self->control = PyObject_GetAttrString(sessions, "take")) && read_limit(sessions, "window", &self->window) &&
            read_limit(sessions, "replies_bytes_max", &self->replies_bytes_max) &&
+           read_limit(sessions, "large_replies_bytes_max", &self->large_replies_bytes_max) &&
            add_dict(self, sessions, "refusals", add_refusals);
 }
 

@@ -73,7 +73,7 @@ struct command_loop {
     uint16_t *target_of;          /* by message id, its place in `targets` plus one; 0: it has none */
     uint8_t *versions;            /* by message id; NULL: every message is of version 0 */
     Py_buffer position;           /* index, ordinal, message id: three words, which others read */
-    uint64_t window, replies_bytes_max, reply_bytes_max;
+    uint64_t window, replies_bytes_max, large_replies_bytes_max, reply_bytes_max;
     Py_ssize_t timers_max, holds_max, reason_bytes_max;
     int slow;                    /* every command in Python, for strict mode and for watchers */
     int has_failures;            /* a reply of this entry says FAILED */

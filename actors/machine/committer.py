@@ -121,7 +121,8 @@ class Committer:
         if failure is not None and failure.code is Code.DROPPED:
             is_result = timer.message_id == EFFECT
             version = UNSET if is_result else self.versions.get(timer.message_id, 0)
-            timers.drop(Dropped(timer, failure.replicated, version))
+            item = Dropped(timer, failure.replicated, version)
+            timers.drop(item, bounds_bytes=self._rules.messages_enlarged)
         elif failure is not None and timer.id in timers.schedules:
             position = self._context.position
             timers.park_run(timer, failure.replicated, position, self.timers_max, self._rules)

@@ -25,6 +25,8 @@ int answer(struct command_loop *self, const struct execution *execution, enum st
     self->has_failures |= status == STATUS_FAILED;
     session->last = execution->command->request;
     sessions_touch(&self->sessions->table, session, execution->clock_ns);
+    if (REPLY_BYTES + text_bytes > SMALL_SLOT_BYTES_MAX)
+        return count_large_reply(self->sessions, REPLY_BYTES + text_bytes, self->large_replies_bytes_max);
     return 1;
 }
 
@@ -471,7 +473,7 @@ int run(struct command_loop *self, const struct execution *execution)
 {
     const struct command *command = execution->command;
     struct target *target = target_of(self, command->tag);
-    if (!target || target->version != command->version || self->slow ||
+    if (!target || target->version != command->version || self->slow || execution->body_bytes > ARGUMENTS_BYTES_MAX ||
         (target->route ? target->route->is_query : is_at_shared_limit(self)) || (target->guard && !may_admit(target, execution)))
         return run_slowly(self, execution);
     uint64_t *position = self->position.buf;
@@ -545,6 +547,8 @@ struct target *reach_for_query(struct command_loop *self, const struct execution
     struct target *target = target_of(self, execution->command->tag);
     if (!target || !target->route || !target->route->is_query || target->version != execution->command->version || self->slow ||
         PyDict_Size(self->quarantined) || (target->guard && !may_admit(target, execution)))
+        return NULL;
+    if (execution->body_bytes > ARGUMENTS_BYTES_MAX)
         return NULL;
     if (!set_context(self, target, execution, instance))
         return NULL;

@@ -260,7 +260,7 @@ class Executor(ABC):
             if target is not None:
                 self.stopwatch.begin(target.row, command.key, self.context.caller)
                 self.note_actor(target.route, command.key)
-                if is_trusted:
+                if is_trusted and not self.rules.messages_enlarged:
                     self.answers.measure_request(id, len(command.body), OUTSIDE_BYTES_MAX)
             is_checked = not is_trusted and id in self.guarded
             if is_checked and (refusal := self.check_access(id, command.key, self.context.caller)):
@@ -289,7 +289,8 @@ class Executor(ABC):
     ) -> Answer:
         if target is None:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes message %d from a client" % id
-        self.answers.measure_request(id, len(body))
+        if too_large := self.answers.check_request(id, len(body)):
+            return too_large
         decode, route = target.decode, target.route
         if version != route.versions.current:
             refusal = route.versions.refusal(version)
@@ -398,7 +399,8 @@ class Executor(ABC):
         needs_check = id in self.guarded and not is_admitted
         if needs_check and (forbidden := self.check_query_access(id, key, caller)):
             return forbidden
-        self.answers.measure_request(id, len(body))
+        if too_large := self.answers.check_request(id, len(body)):
+            return too_large
         actor = target.actor
         refusal = target.route.versions.refusal(version)
         if refusal is not None:

@@ -399,7 +399,7 @@ class Machine:
             )
         elif tag == 0:
             name = slot[body_at:end].decode("utf-8", "replace")
-            bytes_max = self.limits.reply_bytes_max
+            bytes_max = self.active_limits.reply_bytes_max
             key = slot[COMMAND.size : body_at]
             status, id, body = inspection.inspect(self.app, self.state, name, key, bytes_max)
         else:

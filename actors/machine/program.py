@@ -11,7 +11,7 @@ from attrs import frozen
 from .. import _native
 from ..app import App
 from ..determinism import address_hashes, python_versions, stack_allowance
-from ..limits import Limits
+from ..limits import Limits, enlarged
 from ..machine_state.state import State
 from ..protocol.build_record import BuildRecord, environment_of
 from ..protocol.entry_rules import EntryRules
@@ -27,7 +27,7 @@ class Program:
     """None if the log has not named one."""
     rules: Rules
     limits: Limits
-    """With those that the build has raised."""
+    """With those that the build or its cluster version has raised."""
     seed: int
     is_strict: bool
     """Whether handlers get the slow checks of tests (warnings/strict_mode.py)."""
@@ -59,6 +59,8 @@ class Program:
         sorts_sets = app.sorts_sets(rules)
         encodes_deques = rules.deques_encoded or app.has_deques
         recursion_limit = environment_of(state.build).recursion_limit or app.recursion_limit
+        if rules.messages_enlarged:
+            limits = enlarged(limits)
         return cls(
             app=app,
             build=build,

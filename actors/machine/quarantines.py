@@ -33,14 +33,16 @@ from ..app import App
 from ..machine_state.state import UNKNOWN_FINGERPRINT, Quarantine, State
 from ..machine_state.timers import Schedule, Timer
 from ..protocol.failure import Code
+from ..protocol.slot_layout import FRAME_BYTES_MAX
 from ..schema.routes import ActorType, encode_body
 from ..snapshot.actor_codec import ActorCodec
 from ..snapshot.depth import more_depth
 from ..snapshot.writer import survives_serialization
 from ..table import Table
 
-STATE_BYTES_MAX = 192 * 1024
-"""The largest state that is put into the log. For a larger actor, each replica keeps its own."""
+STATE_BYTES_MAX = FRAME_BYTES_MAX
+"""The largest state that is put into the log: one entry, which holds the largest message. For a larger
+actor, each replica keeps its own."""
 STAYS = frozenset({Code.LOST_STATE, Code.DIFFERENT_STATES, Code.BEFORE_RULES})
 """The codes of quarantines that a new build does not lift."""
 

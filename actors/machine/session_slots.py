@@ -5,6 +5,9 @@ object that refers back to it would wait for a garbage collection, which never v
 objects.
 """
 
+import sys
+
+from ..limits import LARGE_REPLIES_BYTES_MAX
 from ..machine_state.state import State
 from ..protocol.slot_layout import LAST_REQUEST, SlotType, Status, reply_slot
 from .answers import SKIPPED_TEXT
@@ -32,6 +35,8 @@ class SessionSlots:
         self.table = state.sessions.table
         self.window = program.limits.session_window
         self.replies_bytes_max = program.limits.session_replies_bytes_max
+        is_bounded = program.rules.messages_enlarged
+        self.large_replies_bytes_max = LARGE_REPLIES_BYTES_MAX if is_bounded else sys.maxsize
         self.refusals = REFUSALS
         self._state = state
         self._slots = cursor.slots

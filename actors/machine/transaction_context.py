@@ -41,6 +41,7 @@ from ..limit_warnings import (
     OUTPUTS_REMEDY,
     near_limit,
 )
+from ..limits import LARGE_OUTPUTS_BYTES_MAX, OUTPUTS_MAX, SMALL_MESSAGE_BYTES_MAX
 from ..machine_state.jobs import Origin
 from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
@@ -93,6 +94,10 @@ class TransactionContext(Context):
     """See `Machine.follow_changes`."""
     _creations: CreationLog = field(factory=CreationLog, init=False)
     _deletions: int = field(default=0, init=False)
+    _large_outputs: tuple[tuple[int, int] | None, int] = field(
+        default=(None, 0), init=False, repr=False
+    )
+    """The position of the last command that had large outputs, and their bytes."""
     _has_deleted: bool = field(default=False, init=False)
     _query_writes: QueryWrites = field(factory=QueryWrites, init=False)
     _depths: Depths = field(factory=Depths, init=False)
@@ -214,7 +219,14 @@ class TransactionContext(Context):
 
     def _encode_checked(self, message: object) -> bytes:
         self._check_constraints(message)
-        return self._encode(message)
+        return self._encode_kept(message)
+
+    def _encode_kept(self, message: object) -> bytes:
+        """The body of a message that outlasts its call, and so counts among the outputs."""
+        body = self._encode(message)
+        if len(body) > SMALL_MESSAGE_BYTES_MAX:
+            self._count_large_output(body)
+        return body
 
     def start(self, effect: Effect[Any], *, key: str | None = None) -> str:
         actor = self._actor
@@ -237,12 +249,16 @@ class TransactionContext(Context):
 
     def _send(self, key: Any, message: object = None) -> None:
         self._check_handler("send")
-        _, encoded, copy = self._prepare_call("handler", *key_and_message(key, message))
+        _, encoded, copy = self._prepare_call(
+            "handler", *key_and_message(key, message), is_kept=True
+        )
         self._check_send_depth(_native.send_depth())
         self._check_room()
         _native.queue_send(encoded, copy)
 
-    def _prepare_call(self, kind: str, key: Key, message: object) -> tuple[Route, bytes, object]:
+    def _prepare_call(
+        self, kind: str, key: Key, message: object, *, is_kept: bool = False
+    ) -> tuple[Route, bytes, object]:
         """The route, the key as bytes, and the message as its receiver would decode it."""
         route = self._app.route_for(type(message))
         if route.method.kind != kind:
@@ -251,7 +267,7 @@ class TransactionContext(Context):
             raise ContextMisuse(f"{route.method.name} is a {route.method.kind}: {remedy}")
         encoded = self._encode_key(route.actor, key)
         self._check_not_quarantined(route.actor, encoded)
-        body = self._encode(message)
+        body = self._encode_kept(message) if is_kept else self._encode(message)
         try:
             return route, encoded, route.decode(body)
         except MemoryError:
@@ -268,6 +284,21 @@ class TransactionContext(Context):
         if len(outputs) + _native.buffered_outputs() >= self._limits.outputs_per_command_max:
             self._check_room()
         outputs.append(output)
+
+    def _count_large_output(self, body: bytes) -> None:
+        if not self._has_one_size_limit():
+            return
+        position, earlier_bytes = self._large_outputs
+        total = len(body) + (earlier_bytes if position == self.position else 0)
+        outputs_max = max(OUTPUTS_MAX, self._limits.outputs_per_command_max)
+        limit = LARGE_OUTPUTS_BYTES_MAX * outputs_max // OUTPUTS_MAX
+        if total > limit:
+            problem = f"one command has at most {limit} bytes in large sends, events and timers"
+            raise LimitExceeded(self._with_remedy(problem, OUTPUTS_REMEDY))
+        if total > limit // 2:
+            near_limit("bytes in large sends, events and timers", total, limit, OUTPUTS_REMEDY)
+        _native.on_rollback(partial(setattr, self, "_large_outputs"), self._large_outputs)
+        self._large_outputs = self.position, total
 
     def _count_start(self, starts: dict[Origin, int], origin: Origin) -> int:
         starts[origin] = count = starts.get(origin, 0) + 1

@@ -36,6 +36,7 @@ from ..fields.constraints import checker
 from ..fields.required_fields import UNSET, without_unset_fields
 from ..fields.text_keys import text_key_of
 from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
+from ..limits import SMALL_MESSAGE_BYTES_MAX
 from ..machine_state.pending_effects import FINISHED, Outcome, PendingEffect
 from ..machine_state.state import State
 from ..machine_state.timers import INDEX_SHIFT, LATE_INDEX, LATE_SHIFT, ORDINAL_SHIFT, Timer, Timers
@@ -125,7 +126,7 @@ class TransactionExecutor(Executor):
             route_numbers={target.route.message: number for number, target in enumerate(called)},
             outputs_max=limits.outputs_per_command_max,
             # Beyond these, C calls the context, which warns or refuses.
-            message_bytes_max=limits.message_bytes_max // 2,
+            message_bytes_max=min(limits.message_bytes_max // 2, SMALL_MESSAGE_BYTES_MAX),
             key_bytes_max=limits.key_bytes_max // 2,
             send_depth_max=limits.send_depth_max // 2,
             is_strict=self._strict,

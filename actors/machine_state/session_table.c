@@ -39,11 +39,11 @@ static PyObject *sessions_expire_all(PyObject *self, PyObject *clock)
     Py_RETURN_NONE;
 }
 
-static int is_erasable(const uint8_t *slot, uint64_t index)
+static int is_erasable(const uint8_t *slot, uint64_t index, size_t longer_than)
 {
     struct reply reply;
     memcpy(&reply, slot, sizeof reply);
-    return reply.index <= index && reply.status != STATUS_FAILED;
+    return reply.index <= index && reply.length > longer_than && reply.status != STATUS_FAILED;
 }
 
 static int append_erased(struct fifo *replies, const uint8_t *slot, const char *text, size_t text_bytes)
@@ -81,6 +81,31 @@ static void replace_replies(struct fifo *replies, struct fifo *erased)
     fifo_truncate(erased, 0, 0);
 }
 
+/* Replace the replies up to this entry that exceed a length. 0: an exception is set. */
+static int erase_replies(struct sessions *table, uint64_t index, size_t longer_than, const char *text, size_t text_bytes)
+{
+    struct fifo erased = {0};
+    int done = 1;
+    for (struct session *each = table->first; done && each; each = each->after) {
+        struct fifo *replies = &each->replies;
+        if (fifo_bytes(replies) <= longer_than)
+            continue;
+        for (size_t at = replies->start; done && at < replies->end;) {
+            const uint8_t *slot = replies->bytes + at;
+            size_t length = slot_padded(slot_length(slot));
+            done = is_erasable(slot, index, longer_than) ? append_erased(&erased, slot, text, text_bytes)
+                                                         : fifo_append(&erased, slot, length);
+            at += length;
+        }
+        if (done && erased.count)
+            replace_replies(replies, &erased);
+    }
+    fifo_free(&erased);
+    if (!done)
+        PyErr_NoMemory();
+    return done;
+}
+
 static PyObject *sessions_erase_replies(PyObject *self, PyObject *arguments)
 {
     unsigned long long index;
@@ -88,21 +113,49 @@ static PyObject *sessions_erase_replies(PyObject *self, PyObject *arguments)
     Py_ssize_t text_bytes;
     if (!PyArg_ParseTuple(arguments, "Ky#", &index, &text, &text_bytes))
         return NULL;
-    struct fifo erased = {0};
-    int done = 1;
-    for (struct session *each = as_sessions(self)->table.first; done && each; each = each->after) {
-        struct fifo *replies = &each->replies;
-        for (size_t at = replies->start; done && at < replies->end;) {
-            const uint8_t *slot = replies->bytes + at;
-            size_t length = slot_padded(slot_length(slot));
-            done = is_erasable(slot, index) ? append_erased(&erased, slot, text, (size_t)text_bytes) : fifo_append(&erased, slot, length);
-            at += length;
+    return erase_replies(&as_sessions(self)->table, index, 0, text, (size_t)text_bytes) ? Py_NewRef(Py_None) : NULL;
+}
+
+struct large_replies {
+    uint64_t bytes, first_index, last_index;
+};
+
+static struct large_replies find_large_replies(const struct sessions *table)
+{
+    struct large_replies found = {.first_index = UINT64_MAX};
+    for (const struct session *each = table->first; each; each = each->after) {
+        const struct fifo *replies = &each->replies;
+        if (fifo_bytes(replies) <= SMALL_SLOT_BYTES_MAX || has_expired(table, each))
+            continue;
+        struct reply reply;
+        for (size_t at = replies->start; at < replies->end; at += slot_padded(reply.length)) {
+            memcpy(&reply, replies->bytes + at, sizeof reply);
+            if (!is_erasable(replies->bytes + at, UINT64_MAX, SMALL_SLOT_BYTES_MAX))
+                continue;
+            found.bytes += reply.length;
+            found.first_index = reply.index < found.first_index ? reply.index : found.first_index;
+            found.last_index = reply.index > found.last_index ? reply.index : found.last_index;
         }
-        if (done && erased.count)
-            replace_replies(replies, &erased);
     }
-    fifo_free(&erased);
-    return done ? Py_NewRef(Py_None) : PyErr_NoMemory();
+    return found;
+}
+
+/* The upper bound differs between replicas, so it only decides when to count. What is erased follows from the state. */
+int count_large_reply(struct sessions_object *sessions, size_t length, uint64_t bytes_max)
+{
+    static const char text[] = "the command was applied, but its large reply has made way for newer ones";
+    sessions->large_replies_bytes += length;
+    while (sessions->large_replies_bytes > bytes_max) {
+        struct large_replies found = find_large_replies(&sessions->table);
+        sessions->large_replies_bytes = found.bytes;
+        if (found.bytes <= bytes_max)
+            break;
+        /* Erasing the first quarter of their span leaves room for many replies before the next count. */
+        uint64_t index = found.first_index + (found.last_index - found.first_index) / 4;
+        if (!erase_replies(&sessions->table, index, SMALL_SLOT_BYTES_MAX, text, sizeof text - 1))
+            return 0;
+    }
+    return 1;
 }
 
 static PyObject *sessions_open(PyObject *self, PyObject *arguments)
@@ -265,6 +318,7 @@ static PyObject *sessions_restore(PyObject *self, PyObject *arguments)
         sessions_remove(table, session);
         return NULL;
     }
+    as_sessions(self)->large_replies_bytes += fifo_bytes(&session->replies);
     Py_RETURN_NONE;
 }
 

@@ -5,6 +5,9 @@ unanswered. So `request - unanswered` is the floor: the client has the answers t
 it. Replies above the floor are kept, and a retried request gets the same bytes. A request that is
 not admitted changes nothing, except that the replies it acknowledges are dropped.
 
+An idle session never confirms its last reply. So the large replies of all sessions share a bound
+(limits.py), beyond which a retry of an older one gets ANSWER_FORGOTTEN.
+
 Age is measured in log time without the jumps at the start of a term. So no session ages
 during an election or while the cluster is stopped. Old sessions are removed only at TIME entries
 and when a session is opened.

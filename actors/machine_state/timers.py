@@ -18,6 +18,7 @@ import msgspec
 from attrs import define, evolve, field, frozen, setters
 
 from .. import _native
+from ..limits import LARGE_DROPPED_BYTES_MAX
 from ..protocol.rules import Rules
 from ..table import Table
 from .pending_effects import (
@@ -49,6 +50,8 @@ DROPPED_MAX = 1_000
 """Beyond this many dropped results, or dropped timers, the oldest is forgotten."""
 GIVEN_UP_MAX = 10_000
 """The same for the effects of one class that were given up, so that no class displaces another."""
+SMALL_DROPPED_BYTES_MAX = 64 << 10
+"""No timer or effect was longer before cluster version 13. With its result, it had up to twice that."""
 
 
 def position_in(id: int) -> tuple[int, int]:
@@ -171,6 +174,15 @@ def _append(dropped: dict[Any, Dropped], name: object, item: Dropped, items_max:
         del dropped[next(iter(dropped))]
 
 
+def _forget_oldest_large(dropped: dict[Any, Dropped], small_bytes_max: int) -> None:
+    large_bytes = 0
+    for name, item in [*reversed(dropped.items())]:
+        if len(item.timer.body) > small_bytes_max:
+            large_bytes += len(item.timer.body)
+            if large_bytes > LARGE_DROPPED_BYTES_MAX:
+                del dropped[name]
+
+
 @define(repr=False)
 class Timers:
     """All timers of a machine."""
@@ -250,17 +262,22 @@ class Timers:
             self.schedules[schedule.timer_id] = evolve(schedule, failed_runs=(*failed, run.id))
         self.park(run, failure)
 
-    def drop(self, item: Dropped) -> None:
-        """Remember a timer, a result or an effect, which was taken out."""
+    def drop(self, item: Dropped, *, bounds_bytes: bool = False) -> None:
+        """Remember a timer, a result or an effect, which was taken out. With `bounds_bytes`, a large
+        one may displace older large ones."""
         if item.is_given_up:
             effect = decode_effect(item.timer.body)
             name = effect.key
             self.forget_given_up(name)  # A named key may be used again.
-            _append(self.given_up.setdefault(effect.message_id, {}), name, item, GIVEN_UP_MAX)
+            dropped = self.given_up.setdefault(effect.message_id, {})
+            _append(dropped, name, item, GIVEN_UP_MAX)
         else:
             name = item.timer.id
             dropped = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
             _append(dropped, name, item, DROPPED_MAX)
+        small_bytes_max = SMALL_DROPPED_BYTES_MAX * (2 if dropped is self.dropped else 1)
+        if bounds_bytes and len(item.timer.body) > small_bytes_max:
+            _forget_oldest_large(dropped, small_bytes_max)
         self._note_owner(name, item)
         if self._noted_count > 4 * DROPPED_MAX + 2 * GIVEN_UP_MAX * len(self.given_up):
             self._collect_owners()

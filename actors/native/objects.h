@@ -18,6 +18,7 @@ struct sessions_object {
     struct sessions table;
     uint64_t sessions_max;
     int64_t timeout_ns;
+    uint64_t large_replies_bytes; /* an upper bound: it may include some that are gone */
 };
 
 struct handler_times {
@@ -46,6 +47,11 @@ struct retained_events {
 extern PyTypeObject *slots_type, *sessions_type, *retained_events_type, *command_loop_type, *handler_times_type,
     *message_type;
 extern PyType_Spec slots_spec, sessions_spec, retained_events_spec, command_loop_spec, handler_times_spec, message_spec;
+
+/* session_table.c */
+
+/* A session has kept a large reply. If all of those exceed `bytes_max`, erase the older ones. 0: an exception is set. */
+int count_large_reply(struct sessions_object *sessions, size_t length, uint64_t bytes_max);
 
 /* outputs.c */
 

@@ -383,6 +383,10 @@ class Rules:
     effect survives the loss of a field. Before, the build took over, and no retry could run it."""
     effects_cancelled_by_uuid = Rule(12)
     """`cancel_effect` also takes an effect's key as a `UUID`. Before, that failed the handler."""
+    messages_enlarged = Rule(13)
+    """Arguments, replies and all other messages may have 256 KiB, without an event's audience. Large
+    ones share a bound in one command, among kept replies and among dropped items (limits.py). Before,
+    the limits were 48 or 60 KiB, and only a frame's size limited arguments."""
     wills_wait_for_queue = Rule(13)
     """A TIME entry may say how long requests have waited at the leader (timer_pace.py), and wills are
     due that much later. One with a sweep or entropy runs no will. Before, a will could overtake the

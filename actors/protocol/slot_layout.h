@@ -11,6 +11,8 @@ enum {
     REPLY_BYTES = 48,
     EVENT_BYTES = 40,
     SESSION_ID_BYTES = 16,
+    SMALL_SLOT_BYTES_MAX = 64 << 10, /* no reply was longer before cluster version 13 */
+    ARGUMENTS_BYTES_MAX = 256 << 10, /* MESSAGE_BYTES_MAX of limits.py */
     TYPE_COMMAND = 3,
     TYPE_QUERY = 5,
     TYPE_REPLY = 17,

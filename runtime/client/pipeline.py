@@ -32,7 +32,8 @@ from itertools import islice
 from typing import Any
 
 from ...actors._native import SessionCore
-from ...actors.limit_warnings import KEY_REMEDY, REQUEST_REMEDY
+from ...actors.limit_warnings import KEY_REMEDY
+from ...actors.protocol.request_size import frame_too_large
 from ...actors.protocol.slot_layout import COMMAND, REPLY, SlotType, Status
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import KEY_BYTES_MAX, Position
@@ -241,7 +242,8 @@ class Pipeline(SessionCore):
         self._position_class = position_class(welcome.cluster_id)
         self.connected_now = True
         self.window = welcome.window
-        self.frame_bytes_max = welcome.frame_bytes_max
+        # A replica that is still replaying its log accepts more than it announces.
+        self.frame_bytes_max = max(self.frame_bytes_max, welcome.frame_bytes_max)
         self._key_bytes_max = min(KEY_BYTES_MAX, welcome.frame_bytes_max // 4)
         if self.opened:
             self.subscriptions.start()
@@ -340,6 +342,8 @@ class Pipeline(SessionCore):
                 self._take_refused(frame)
             case frames.Progress():
                 self.subscriptions.take_progress(frame.position)
+            case frames.FrameLimit():
+                self.frame_bytes_max = frame.frame_bytes_max
             case frames.Lost():
                 self.subscriptions.take_lost(frame)
             case _:
@@ -446,8 +450,7 @@ class Pipeline(SessionCore):
             )
         length = COMMAND.size + key_bytes + len(request.body) + len(self.caller)
         if length > self.frame_bytes_max:
-            problem = f"the request has {length} bytes, and {self.frame_bytes_max} are allowed"
-            return BadRequest(f"{problem}: {REQUEST_REMEDY}")
+            return BadRequest(frame_too_large(length, len(request.body), self.frame_bytes_max))
         return None
 
     # Refused requests

@@ -15,8 +15,9 @@ from typing import Self, TypeVar
 from attrs import define, field
 
 from ...actors.errors import Rejected
+from ...actors.limits import MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
 from ...actors.message import Command
-from ...actors.protocol.slot_layout import SessionKind
+from ...actors.protocol.slot_layout import FRAME_BYTES_MAX, SessionKind
 from ...actors.system_messages.system_requests import NO_KEY
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
@@ -131,6 +132,13 @@ class ServiceClient:
     async def __aenter__(self) -> Self:
         self._outage = self.outage_of("the cluster")
         return self
+
+    @property
+    def message_bytes_max(self) -> int:
+        """How large a result or an imported command may be, under the cluster's version."""
+        client = self._client or self._last
+        is_enlarged = client is not None and client.session.frame_bytes_max >= FRAME_BYTES_MAX
+        return MESSAGE_BYTES_MAX if is_enlarged else OUTSIDE_BYTES_MAX
 
     def outage_of(self, server: str) -> Outage:
         """An outage tracker for this server."""

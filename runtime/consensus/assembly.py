@@ -35,6 +35,7 @@ from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
 from .drain import Drain
+from .frame_limit import AnnouncedFrameLimit
 from .idle_digest import IdleDigest
 from .journal_writes import JournalWrites
 from .leadership.disk_handover import DiskHandover
@@ -123,6 +124,7 @@ class Assembly:
             watchdog=self.watchdog,
             network_fit=self._network_fit(),
             member_addresses=self.member_addresses,
+            frame_limit=AnnouncedFrameLimit(self.peers.send, self.config.limits.frame_bytes_max),
             admin_requests=self._admin_requests(),
             skips=self.skips,
             repair=self.peers.repair,

@@ -43,6 +43,7 @@ from .compaction.log_compaction import LogCompaction
 from .compaction.snapshot_schedule import SnapshotSchedule
 from .divergence.monitor import DivergenceMonitor
 from .drain import Drain
+from .frame_limit import AnnouncedFrameLimit
 from .journal_writes import JournalWrites
 from .lifecycle import Lifecycle
 from .logic_feed import LogicFeed
@@ -118,6 +119,7 @@ class Consensus:
     watchdog: Watchdog
     network_fit: NetworkFit
     member_addresses: MemberAddresses
+    frame_limit: AnnouncedFrameLimit
     admin_requests: AdminRequests
     admin_replies: AdminReplies
     skips: Skips
@@ -211,6 +213,7 @@ class Consensus:
         interval_ns = self.tick_ns if self.divergence.urgent else HOUSEKEEPING_NS
         self.next_housekeeping_ns = now_ns + interval_ns
         self.build_entries.poll(now_ns)
+        self.frame_limit.follow(self.upgrades.active.rules)
         covered = self.snapshots.taken if lifecycle.is_alone else 0  # A peer may lack the snapshot.
         self.time_entries.record_last_digest(now_ns, covered)
         self._forget(now_ns)
@@ -328,6 +331,7 @@ class Consensus:
             elif kind == slots.BUILD:
                 self.upgrades.active = unpack_active_build(slot)
                 self.divergence.rules = self.upgrades.active.rules
+                self.frame_limit.follow(self.upgrades.active.rules)
                 self._update_link_policy()
                 active = self.upgrades.active
                 # A snapshot ends the dependence on the code that applied the entries before.

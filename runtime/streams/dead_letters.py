@@ -148,7 +148,8 @@ class Retrier:
 
     def _request(self, letter: Letter) -> RetryDeadLetter:
         message = letter.message
-        content = Content(unreadable=LOST) if message is None else self.read(message)
+        bytes_max = self.cluster.message_bytes_max
+        content = Content(unreadable=LOST) if message is None else self.read(message, bytes_max)
         position = letter.position
         if position.startswith(RETRY_MARK):  # Its position in the stream is in another file.
             position = ""

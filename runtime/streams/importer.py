@@ -106,12 +106,12 @@ class Importer:
     async def _read(self, previous: str) -> tuple[list[Message], list[ImportMessage]]:
         messages = await self.source.read(to_end=self.once)
         name, read, is_tracked = self.name, self.read, self.dead_letter_file is not None
+        bytes_max = self.cluster.message_bytes_max
         requests: list[ImportMessage] = []
         for position, data, _, ordinal in messages:
+            content = read(data, bytes_max)
             requests.append(
-                ImportMessage(
-                    name, previous, position, crc32(data), *read(data), is_tracked, ordinal
-                )
+                ImportMessage(name, previous, position, crc32(data), *content, is_tracked, ordinal)
             )
             previous = position
         return messages, requests

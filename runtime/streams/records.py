@@ -30,7 +30,7 @@ from ...actors.codec.json_values import encode_json
 from ...actors.codec.unknown_fields import unknown_field
 from ...actors.fields.arguments import built_from_json
 from ...actors.fields.text_keys import Key
-from ...actors.limits import OUTSIDE_BYTES_MAX, POST_BYTES_MAX
+from ...actors.limits import MESSAGE_BYTES_MAX, POST_ENVELOPE_BYTES
 from ...actors.machine_state.retained_events import Position
 from ...actors.machine_state.streams import SinkEnd
 from ...actors.message import message_names, message_versions
@@ -284,16 +284,16 @@ class MessageReader:
             for name in message_names(route.message)[1:]:
                 self._renamed.setdefault(name, []).append(route)
 
-    def __call__(self, data: bytes) -> Content:
+    def __call__(self, data: bytes, bytes_max: int = MESSAGE_BYTES_MAX) -> Content:
         try:
             if self.parse is None or POST_START.match(data):
                 content = self._json(data)
             else:
                 content = self._command(*self.parse(data))
             command = content.command
-            is_small = command and len(command.key) + len(command.body) < OUTSIDE_BYTES_MAX
-            if not is_small and len(encode_body(content)) > POST_BYTES_MAX:
-                raise ValueError(f"a command has at most {OUTSIDE_BYTES_MAX} bytes: split it")
+            is_small = command and len(command.key) + len(command.body) < bytes_max
+            if not is_small and len(encode_body(content)) > bytes_max + POST_ENVELOPE_BYTES:
+                raise ValueError(f"a command has at most {bytes_max} bytes: split it")
         except Exception as error:  # noqa: BLE001 (a validator or a user's format may raise anything)
             return Content(unreadable=shortened(describe_error(error)))
         return content

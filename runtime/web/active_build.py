@@ -11,6 +11,7 @@ from attrs import define, field
 from ...actors.app import App
 from ...actors.errors import DefinitionError
 from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.request_size import batch_bytes
 from ...actors.protocol.rules import NEWEST
 from ...actors.system_messages.system_requests import ReadIds
 from ...actors.system_messages.web_requests import ReadBuild
@@ -48,7 +49,7 @@ class ActiveBuild:
         build cannot be imported."""
         app = await self._import()
         names, ids = [*app.ids], dict[str, int]()
-        step = max(1, self.calls.frame_bytes_max // NAME_BYTES_MAX)
+        step = max(1, batch_bytes(self.calls.frame_bytes_max) // NAME_BYTES_MAX)
         for at in range(0, len(names), step):
             _, answer = await self.calls.system_query(ReadIds(names[at : at + step]))
             ids |= {} if answer is None else answer.assigned

@@ -18,6 +18,7 @@ import msgspec
 from ...actors.app import App
 from ...actors.protocol.failure import describe_error
 from ...actors.protocol.rejection import without_details
+from ...actors.protocol.request_size import batch_bytes
 from ...actors.protocol.slot_layout import REPLY, SlotType, Status
 from ...actors.system_messages.access_requests import ReadAccessRules
 from ...actors.system_messages.web_requests import Outcome, ReadChanges, WebLoad
@@ -280,8 +281,10 @@ class WebServer:
             self.actor_quota.reset()
             self._build = None  # Even the same build may have other ids there.
             self._start_over("The web server is now connected to another cluster.")
+        elif self.welcome is not None:  # While a replica replays its log, it announces too little.
+            welcome.frame_bytes_max = max(welcome.frame_bytes_max, self.calls.frame_bytes_max)
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
-        self.live.frame_bytes_max = welcome.frame_bytes_max
+        self.live.frame_bytes_max = batch_bytes(welcome.frame_bytes_max)
         self._newest_index = 0
         self.has_policy.clear()
         self.writable.set()
@@ -290,6 +293,12 @@ class WebServer:
         self.calls.send_all()
         self.feed.reconnected()
         self.poll_soon()  # Its answer shows that this replica is the leader.
+
+    def _raise_frame_limit(self, limit: frames.Frame) -> None:
+        assert isinstance(limit, frames.FrameLimit)
+        if limit.frame_bytes_max > self.calls.frame_bytes_max:
+            self.calls.frame_bytes_max = limit.frame_bytes_max
+            self._welcome_all()  # That is how pages learn of it.
 
     def _caught_up(self) -> None:
         if not self.caught_up.is_set():
@@ -304,7 +313,7 @@ class WebServer:
 
     def _send_welcome(self, connection: BrowserConnection) -> None:
         assert self.welcome is not None
-        limits = self.welcome.window, self.welcome.frame_bytes_max
+        limits = self.welcome.window, self.calls.frame_bytes_max
         schema, caller = msgspec.Raw(self.exposure.schema), connection.caller.decode()
         connection.send_text(Welcome(self.cluster, *limits, schema, caller, self._newest_index))
 
@@ -357,6 +366,8 @@ class WebServer:
             has_changed |= kind in (SlotType.EVENT, SlotType.REPLY)
             if kind == SlotType.QUEUED:
                 self.overload.take(frames.decode(frame))
+            elif kind == SlotType.FRAME_LIMIT:
+                self._raise_frame_limit(frames.decode(frame))
             elif kind in FOR_THE_FEED or session == self.feed.session:
                 self.feed.take(frames.decode(frame))
             elif session == self.live.session:

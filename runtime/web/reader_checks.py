@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from attrs import define, field
 
+from ...actors.protocol.request_size import batch_bytes
 from ...actors.system_messages.access_requests import CheckReaders
 from .cluster_calls import RETRY_S, ClusterCalls
 
@@ -86,7 +87,7 @@ class ReaderChecks:
 
     async def _admitted(self, readers: Readers) -> Readers:
         admitted: Readers = defaultdict(set)
-        for part in _parts(readers, self.calls.frame_bytes_max - WRAPPER_BYTES):
+        for part in _parts(readers, batch_bytes(self.calls.frame_bytes_max) - WRAPPER_BYTES):
             await self._check(part, admitted)
         return admitted
 

@@ -430,7 +430,7 @@ class Worker:
         await self._ids.refresh(self.cluster)  # The class of the result may be new.
         app = self._ids.app
         try:
-            outcome = app.encode_result(effect, result)
+            outcome = app.encode_result(effect, result, self.cluster.message_bytes_max)
             app.decode(outcome.message_id, outcome.body)
         except Exception as error:  # The function has done its work: repeating it would not help.
             raise PermanentError(f"the result cannot be delivered: {error}") from error

@@ -136,9 +136,9 @@ def fold(request):
     [
         (Customer.say(5), Customer.say(6), r"Customer.say has reached 6 sends.* of 10\. Use cont"),
         (Customer.relay(2), Customer.relay(3), "Customer.relay has reached 6 sends"),
-        (Customer.say(1, 30_000), Customer.say(1, 31_000), r"Customer.say .* bytes in Said"),
-        (Customer.announce(300), Customer.announce(320), "Customer.announce .* of the audience"),
-        (Customer.reply(30_000), Customer.reply(31_000), r"Customer.reply .* bytes in a reply"),
+        (Customer.say(1, 131_000), Customer.say(1, 132_000), r"Customer.say .* bytes in Said"),
+        (Customer.announce(300), Customer.announce(340), "Customer.announce .* of the audience"),
+        (Customer.reply(131_000), Customer.reply(132_000), r"Customer.reply .* bytes in a reply"),
         (Customer.say(0), Customer.read(5 << 20), "Customer.read .* bytes in an answer"),
         (Customer.renew_in(1, 2), Customer.renew_in(1, 2), "Customer.renew has reached 3 pending"),
     ],
@@ -158,9 +158,14 @@ def test_the_warning_comes_after_half_of_a_limit_and_names_the_method(fold, belo
         (lambda n: ("x" * n, Page.write("")), 512, "Page.write .* 513 bytes in a key", "an id"),
         (lambda n: (1, Customer.pass_on(n)), 8, "Customer.pass_on .* 9 nested sends", "a loop"),
         (lambda n: (1, Customer.descend(n)), 32, "Customer.descend .* 33 nested calls", "a loop"),
-        (lambda n: (1, Customer.forward(n * 1_000)), 30, "Customer.forward .* bytes in", "its key"),
-        (lambda n: ("a", Page.write("x" * n * 1_000)), 30, "Page.write .* its arguments", None),
-        (lambda n: ("a", Page.search("x" * n * 1_000)), 30, "Page.search .* its arguments", None),
+        (
+            lambda n: (1, Customer.forward(n * 1_000)),
+            131,
+            "Customer.forward .* bytes in",
+            "its key",
+        ),
+        (lambda n: ("a", Page.write("x" * n * 1_000)), 131, "Page.write .* its arguments", None),
+        (lambda n: ("a", Page.search("x" * n * 1_000)), 131, "Page.search .* its arguments", None),
     ],
 )
 def test_keys_nesting_and_arguments_warn_after_half_and_fail_with_a_remedy(
@@ -204,13 +209,13 @@ def test_the_warning_about_a_result_names_its_effect(fold):
     for _ in range(2):
         fold.at(Customer, 1).fetch()
     with without_warnings():
-        fold.finish(Fetch(), "x" * 24_000)
+        fold.finish(Fetch(), "x" * 131_000)
     with pytest.warns(AppWarning, match=r"W501 Fetch .* bytes in its result"):
-        fold.finish(Fetch(), "x" * 25_000)
+        fold.finish(Fetch(), "x" * 132_000)
 
 
 def test_the_caches_full_batches_are_no_reason_for_a_warning():
-    commands = [[b"SET", b"key", b"x" * 40_000], [b"GET", b"key"]]
+    commands = [[b"SET", b"key", b"x" * 140_000], [b"GET", b"key"]]
     with without_warnings():
         assert Folded(cache.app).ask(0, cache.Execute(commands)).done == 2
 
@@ -267,10 +272,9 @@ def test_where_warnings_are_errors_it_is_shown_once_and_fails_nothing(fold):
     ("message", "remedy"),
     [
         (Customer.say(11), r"use context.for_each, or raise App\(outputs_per_command_max"),
-        (Customer.say(1, 70_000), "keep the data in an actor"),
-        (Customer.announce(630), "a part of the audience"),
+        (Customer.say(1, 270_000), "keep the data in an actor"),
         (Customer.announce(700), "a part of the audience"),
-        (Customer.reply(70_000), "return less"),
+        (Customer.reply(270_000), "return less"),
     ],
 )
 def test_errors_name_a_remedy_from_cluster_version_8_on(fold, message, remedy):
@@ -278,6 +282,11 @@ def test_errors_name_a_remedy_from_cluster_version_8_on(fold, message, remedy):
         fold.ask(1, message)
     with pytest.raises(CommandFailed, match=r"(and timers|are allowed|\d bytes)$"):
         Folded(app, limits=SMALL, rules=7).ask(1, message)
+
+
+def test_before_version_13_an_audience_counts_toward_its_event():
+    with pytest.raises(CommandFailed, match=r"61440 are allowed: .* a part of the audience"):
+        Folded(app, rules=12).ask(1, Customer.announce(630))
 
 
 def test_a_timer_can_be_moved_at_the_limit_but_not_added(fold):

@@ -5,7 +5,6 @@ import re
 from paths import ROOT
 
 from leftfold.actors import limits
-from leftfold.actors.protocol.slot_layout import SMALL_FRAME_BYTES_MAX
 from leftfold.raft.membership import MEMBERS_MAX
 from leftfold.runtime.replica.config import TransportLimits
 from leftfold.tools.api_reference import stub
@@ -25,11 +24,12 @@ def constant_in_c(header, name):
 def test_the_page_of_limits_has_the_values_of_the_source():
     replicated = limits.Limits()
     expected = {
-        "A client's request": f"{SMALL_FRAME_BYTES_MAX >> 10} KiB",
-        "A reply, an event": f"{replicated.message_bytes_max >> 10} KiB",
+        "A message": f"{limits.enlarged(replicated).message_bytes_max >> 10} KiB",
+        "Outputs of one": f"{limits.LARGE_OUTPUTS_BYTES_MAX >> 20} MiB",
+        "Replies above": f"{limits.LARGE_REPLIES_BYTES_MAX >> 20} MiB",
+        "Dropped timers": f"{limits.LARGE_DROPPED_BYTES_MAX >> 20} MiB",
         "The answer": f"{limits.ANSWER_BYTES_MAX >> 20} MiB",
         "A key": f"{replicated.key_bytes_max:,} bytes",
-        "An effect": f"{limits.OUTSIDE_BYTES_MAX >> 10} KiB",
         "Sends, events": f"{replicated.outputs_per_command_max:,}",
         "Nested sends": replicated.send_depth_max,
         "Nested calls": constant_in_c("machine/transaction.h", "CALL_DEPTH_MAX"),

@@ -3,15 +3,19 @@
 import asyncio
 
 import pytest
-from simulated_cluster import Cluster, build_of
+from simulated_cluster import Cluster, build_of, tallies
+from simulated_cluster.regions import apart, term_of
 from simulated_cluster.trials.trial import REAL_LIMITS
+from simulated_cluster.workload import Workload
 
+from leftfold import BadRequest, ReplyTooLarge
 from leftfold.runtime.replica.config import KIB
 
 pytestmark = pytest.mark.campaign
 
+LARGE = bytes(256 * KIB - 16)
 APP = """
-from leftfold import Actor, App, command, query
+from leftfold import Actor, App, command, query, timer
 
 class Blob(Actor[int]):
     size: int = 0
@@ -24,6 +28,14 @@ class Blob(Actor[int]):
     def keep(self, data: bytes) -> int:
         self.size += len(data)
         return self.size
+
+    @command
+    def keep_later(self, data: bytes) -> None:
+        self.context.set_timer(Blob.due(data), after_ns=10**10)
+
+    @timer
+    def due(self, data: bytes) -> None:
+        self.keep(data)
 
     @query
     def measure(self, data: bytes) -> int:
@@ -54,3 +66,68 @@ def test_large_replies_do_not_multiply_the_log(ask, sizes_kib):
             before = leader.counter("commands")
             assert cluster.complete(ask(client, calls)) == values
             assert 400 <= leader.counter("commands") - before <= logged_max
+
+
+@pytest.mark.parametrize("round_trip_ms", [1, pytest.param(40, marks=pytest.mark.long)])
+def test_a_flood_causes_no_election_at_50_mbit(round_trip_ms):
+    link = {"bytes_per_s": 50_000_000 // 8, "limits": REAL_LIMITS}
+    with apart(round_trip_ms, build_of(APP), **link) as cluster:
+        clients = [cluster.open_client(deadline_s=60) for _ in range(4)]
+        term, calls = term_of(cluster), [(0, cluster.build.Blob.keep(LARGE))] * 50
+        floods = [cluster.spawn(client.ask_many(calls)) for client in clients]
+        cluster.run_until(lambda: all(flood.done() for flood in floods))
+        assert cluster.ask(0, cluster.build.Blob.keep(b"")) == 200 * len(LARGE)
+        assert term_of(cluster) == term
+
+
+def test_a_connected_client_learns_of_the_limit_once_all_replicas_allow_it():
+    build = build_of(APP)
+    blob = build.Blob
+    with Cluster(build.with_rules(12), limits=REAL_LIMITS) as cluster:
+        *first, last = cluster
+        for replica in first:
+            cluster.restart(replica, build)
+        if cluster.leader() is last:
+            cluster.transfer(first[0])
+        client = cluster.open_client(cluster.leader())
+        with pytest.raises(BadRequest, match="65536 are allowed"):
+            cluster.complete(client.ask(0, blob.echo(LARGE)))
+        cluster.restart(last, build)
+        cluster.run_until(lambda: all(replica.machine.rules >= 13 for replica in cluster))
+        assert cluster.complete(client.ask(0, blob.keep(b""))) == 0
+        assert cluster.complete(client.ask(0, blob.echo(LARGE))) == LARGE
+        assert cluster.complete(client.query(0, blob.measure(LARGE))) == len(LARGE)
+
+
+def test_what_is_pending_outlasts_a_rollback_of_the_cluster_version():
+    with Cluster(build_of(APP).with_rules(12), limits=REAL_LIMITS) as cluster:
+        blob = cluster.upgrade(build_of(APP + "RELEASE = 2")).Blob
+        client = cluster.open_client()
+        cluster.complete(client.ask(0, blob.keep_later(LARGE)))
+        cluster.control(cluster.leader(), "upgrade", operation="back")
+        cluster.run_until(lambda: all(replica.machine.rules == 12 for replica in cluster))
+        cluster.snapshot(cluster.leader())
+        cluster.restart(cluster.leader())
+        with pytest.raises(ReplyTooLarge):
+            cluster.complete(client.ask(0, blob.echo(LARGE)))
+        with pytest.raises(BadRequest, match="65536 are allowed"):
+            cluster.complete(cluster.open_client().ask(0, blob.echo(LARGE)))
+        cluster.run(10)
+        assert cluster.ask(0, blob.keep(b"")) == len(LARGE)
+        cluster.converge()
+
+
+def test_large_commands_run_once_through_an_upgrade_and_failovers():
+    with Cluster(tallies().with_rules(12), limits=REAL_LIMITS) as cluster:
+        workload = Workload(cluster, pause_s=0.1, padding_bytes=1)
+        workload.wait_until_served()
+        cluster.upgrade(tallies())
+        for _ in range(3):
+            leader = cluster.leader()
+            leader.kill()
+            cluster.run(1)
+            leader.start()
+            workload.wait_until_served()
+        workload.finish()
+        cluster.converge()
+        assert cluster.reached["large message"] >= 3

@@ -23,7 +23,7 @@ from ...app import App
 from ...effect import Cancelled, GaveUp, options_of
 from ...errors import Rejected
 from ...limit_warnings import RESULT_REMEDY, near_limit
-from ...limits import OUTSIDE_BYTES_MAX, SECOND_NS
+from ...limits import SECOND_NS, outside_bytes_max
 from ...machine_state.pending_effects import (
     CANCELLED_NS,
     FINISHED,
@@ -163,9 +163,10 @@ class Effects:
             raise
         except Exception as error:
             raise Rejected(f"the result cannot be read: {describe_error(error)}") from error
-        if (size := len(outcome.body)) > OUTSIDE_BYTES_MAX // 2:
+        limit = outside_bytes_max(self.executor.rules)
+        if (size := len(outcome.body)) > limit // 2:
             cls = self.app.messages[effect.message_id]
-            near_limit("bytes in its result", size, OUTSIDE_BYTES_MAX, RESULT_REMEDY, at=cls)
+            near_limit("bytes in its result", size, limit, RESULT_REMEDY, at=cls)
         if (timer.actor_type, timer.key) in self.state.quarantined:
             self._keep(timer, effect, self.state.time_ns)
         else:
@@ -269,7 +270,8 @@ class Effects:
         if method.function is ignore_result and self.executor.rules.given_up_effects_kept:
             # The deadline tells a sweep how old it is.
             kept = evolve(timer, deadline_ns=self.state.time_ns)
-            timers.drop(Dropped(kept, "", is_given_up=True))
+            item = Dropped(kept, "", is_given_up=True)
+            timers.drop(item, bounds_bytes=self.executor.rules.messages_enlarged)
 
     def _find(self, key: str) -> tuple[Timer, PendingEffect] | None:
         """The effect with this key, unless it has its result. It is a copy, which the caller may

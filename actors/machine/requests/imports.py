@@ -21,10 +21,11 @@ from ...context import effect_key
 from ...errors import Rejected
 from ...limits import (
     DEAD_LETTERS_MAX,
-    POST_BYTES_MAX,
+    POST_ENVELOPE_BYTES,
     SENDERS_MAX,
     SOURCES_MAX,
     STREAM_NAME_BYTES_MAX,
+    outside_bytes_max,
 )
 from ...machine_state.pending_effects import EFFECT, NEVER_NS, Outcome, PendingEffect, Phase
 from ...machine_state.state import State
@@ -189,8 +190,9 @@ class Imports:
         has_originals = self.executor.rules.posts_returned_once
         if not has_originals:
             post = evolve(post, original=UNSET)
-        if len(encode_body(post)) > POST_BYTES_MAX:
-            return f"a post has at most {POST_BYTES_MAX} bytes"
+        bytes_max = outside_bytes_max(self.executor.rules) + POST_ENVELOPE_BYTES
+        if len(encode_body(post)) > bytes_max:
+            return f"a post has at most {bytes_max} bytes"
         if reason := self._misdirected(post):
             return reason
         last = streams.senders.get(request.sender)

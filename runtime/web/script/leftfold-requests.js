@@ -15,6 +15,7 @@ const COMMANDS_WAIT = "commands wait, because the cluster's disk is full";
 const CONFIRMED = "the client said that it has this answer";  // with any other reason, the command itself has run
 const RETRY_MS = 250;                   // before a temporarily refused request is resent
 const KEY_BYTES_MAX = 1024;
+const ARGUMENTS_BYTES_MAX = 256 * 1024; // before cluster version 13, a frame holds less
 const JOINED_BYTES = 256 * 1024;        // a WebSocket message ends with the command that exceeds this
 
 export class Requests {
@@ -56,6 +57,9 @@ export class Requests {
     const bytes = call.key.length + call.body.length;
     if (call.key.length > KEY_BYTES_MAX) {
       throw new RangeError(`the key of ${actor} has ${call.key.length} bytes: choose one of at most ${KEY_BYTES_MAX}`);
+    }
+    if (call.body.length > ARGUMENTS_BYTES_MAX && this.client.bytes_max > ARGUMENTS_BYTES_MAX) {
+      throw new RangeError(`${name} has ${call.body.length} bytes: send it in parts of at most ${ARGUMENTS_BYTES_MAX}`);
     }
     if (bytes > this.client.bytes_max) {
       throw new RangeError(
@@ -266,6 +270,7 @@ export class Requests {
       session.used_ms = command.sent_ms ?? session.used_ms;
       this.written = Math.max(this.written, index);
       outbox.waiting.delete(command.number);
+      outbox.noteReply(body);
       Object.assign(command, { index, isInDoubt: false });
       settle(command, error, this.client.decoder(id, body));
       this.flushSoon();

@@ -10,6 +10,8 @@ import { LeftfoldError, guarded, hex, pack, unhex, unpack } from "./leftfold-val
 
 const UNNUMBERED_MAX = 100_000; // far more than a user can issue in an outage, so only a loop reaches it
 const IDLE_MS = 30 * 60_000;    // half of a session's life, which leaves a command the other half to arrive
+// Commands whose replies the cluster has no room to keep would enter the log twice (runtime/client/session.c).
+const KEPT_REPLIES_BYTES = 1 << 20, IN_FLIGHT_BYTES_MAX = 4 << 20, REPLY_OVERHEAD_BYTES = 56, ESTIMATE_DECAY = 32;
 const FNV_OFFSET = 0xcbf29ce484222325n, FNV_PRIME = 0x100000001b3n;
 
 /** A session's states and their transitions: those of runtime/client/session_states.py that a page needs. A state
@@ -100,6 +102,7 @@ export class Outbox {
   inherited = null;             // the item of the page before, until it is known which parts belong to this page
   isLeaving = false;            // whether the page is about to unload
   mayBeOutdated = false;        // whether a duplicate of this tab may have used the session's next numbers
+  reply_bytes = 0;              // how long the next reply is expected to be
   nextToSend = 1;               // the lowest number that has not been sent on this connection
 
   /** @param {import("./leftfold-client.js").Client} client */
@@ -375,17 +378,34 @@ export class Outbox {
     // If the trial's number turns out to be taken, the next command must not have run before it.
     const mayBeTaken = ({ sent, triedAfter }) => !sent || triedAfter !== undefined;
     const trial = this.mayBeOutdated ? [...this.waiting.values()].find(mayBeTaken) : null;
-    const last = Math.min(this.answered + window, trial?.number ?? this.session.last);
+    const room = Math.min(window, Math.ceil(KEPT_REPLIES_BYTES / this.reply_bytes));
+    const last = Math.min(this.answered + room, trial?.number ?? this.session.last);
     const commands = [];
     this.nextToSend = Math.max(this.nextToSend, this.answered + 1);
-    for (; this.nextToSend <= last; this.nextToSend++) {
+    let bytes = this.nextToSend <= last ? this.bytesInFlight : 0;
+    for (; this.nextToSend <= last && bytes < IN_FLIGHT_BYTES_MAX; this.nextToSend++) {
       const command = this.waiting.get(this.nextToSend);
       if (!command) continue;
+      bytes += command.body.length;
       if (command.sent++ === 0) command.sent_ms = Date.now();
       if (command === trial) command.triedAfter ??= this.client.greeted;
       commands.push(command);
     }
     return commands;
+  }
+
+  get bytesInFlight() {
+    let bytes = 0;
+    for (let number = this.answered + 1; number < this.nextToSend; number++) {
+      bytes += this.waiting.get(number)?.body.length ?? 0;
+    }
+    return bytes;
+  }
+
+  /** The estimate rises at once, and falls slowly. */
+  noteReply(body) {
+    const decayed = this.reply_bytes - this.reply_bytes / ESTIMATE_DECAY;
+    this.reply_bytes = Math.max(REPLY_OVERHEAD_BYTES + body.length, decayed);
   }
 
   dropUnnumbered(isDropped, error) {

@@ -486,7 +486,14 @@ def test_a_failed_constructor_leaks_nothing() -> None:
     executor = vars(machine)["_executor"]
     cursor = SimpleNamespace(position=memoryview(bytearray(24)), slots=_native.Slots())
     table, events = machine.state.sessions.table, machine.state.events.kept
-    sessions = SimpleNamespace(table=table, take=print, window=1, replies_bytes_max=1, refusals={})
+    sessions = SimpleNamespace(
+        table=table,
+        take=print,
+        window=1,
+        replies_bytes_max=1,
+        large_replies_bytes_max=1,
+        refusals={},
+    )
     copied = {name: getattr(executor, name) for name in dir(executor) if name[0] != "_"}
     executor = SimpleNamespace(**copied)
     _native.CommandLoop(executor, cursor, sessions)

@@ -57,7 +57,7 @@ ITEMS = [
 AUDIENCES = [
     *(None, [], (), ["ann"], ("bo", "ann", "bo", "an", None, ""), ["é", "z", "\U0001f600", "a\0"]),
     *([str(number) for number in range(count)] for count in (16, 17)),
-    *(["x" * length] for length in (509, 510, 511, 70_000)),
+    *(["x" * length] for length in (509, 510, 511, 70_000, 270_000)),
     *("ann", b"ann", {"ann"}, [7], [b"ann"], [Name("ann")], ["\ud800"], 7),
 ]
 

@@ -48,7 +48,7 @@ def read_anything(context, seed):
         lambda: Team.exists(room),
         lambda: context.now,
         lambda: context.caller,
-        lambda: room * rng.choice([20_000, 70_000]),
+        lambda: room * rng.choice([20_000, 270_000]),
     ]
     seen = repr([read() for read in rng.sample(reads, rng.randrange(4))])
     if rng.random() < 0.2:

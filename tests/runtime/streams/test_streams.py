@@ -327,7 +327,7 @@ def test_two_importers_apply_each_message_once_and_bad_ones_block_nothing(link):
         b"[" * 9_999: "Error",
         b'{"message": "Steal"}': "has to name one of",
         pay(1, key=7): '"key": Expected `str`',
-        pay(1, key="k" * 70_000): "at most 49152 bytes",
+        pay(1, key="k" * 270_000): "at most 262144 bytes",
         pay(1, fee=2): "PayIn has no field fee",
         pay(-1): "amount",
     }

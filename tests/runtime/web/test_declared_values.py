@@ -300,7 +300,7 @@ def test_folded_has_the_limits_of_a_replica(release, tmp_path):
         TAKING.format(classes="", hint="str") + "    @query\n    def read(self, value: str): ..."
     )
     module = release(source)
-    fold = Folded(module.app)
+    fold = Folded(module.app, rules=12)  # tests/actors/test_message_sizes.py has the later limit.
     account = fold.at(module.Account, "a", caller="ann")
     room = slot_layout.SMALL_FRAME_BYTES_MAX - slot_layout.COMMAND.size - len("a" + "ann") - 10
     for method in account.take, account.read:

@@ -200,7 +200,7 @@ def run_until(worker, condition):
     [
         (lambda *_: None, "Charge does not promise NoneType"),
         (lambda *_: Charged(7), "Expected `str`, got `int`"),
-        (lambda *_: Charged("x" * 70_000), "49152 are allowed"),
+        (lambda *_: Charged("x" * 270_000), "262144 are allowed"),
         (raising(PermanentError("no such card")), "no such card"),
         (in_a_task_group(PermanentError("no such card")), "no such card"),
     ],

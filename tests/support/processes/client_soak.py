@@ -35,7 +35,7 @@ INVALID_REQUESTS: list[tuple[Any, Any]] = [
     (None, Do(1)),
     (5, Do(1)),
     ("k" * 2000, Do(1)),
-    ("k", Do(1, "x" * 70_000)),
+    ("k", Do(1, "x" * 280_000)),
     ("k", Do("one")),  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
     ("k", Unheard()),
     ("k", Seen(1, 1)),

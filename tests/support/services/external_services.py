@@ -24,6 +24,7 @@ from paths import APPS, ROOT
 from processes.command import start
 from processes.replica import DEADLINE_S, wait_until
 
+from leftfold.actors.limits import outside_bytes_max
 from leftfold.actors.testing import Folded
 from leftfold.runtime.client.service_client import ServiceClient
 from leftfold.tools.benchmarks.rivals import nats_server
@@ -61,6 +62,10 @@ class FoldedCluster(ServiceClient):
     def __init__(self, app, **options):
         self.fold, self.logged = Folded(app, **options), []
         super().__init__("", lambda level, message: self.logged.append(message))
+
+    @property
+    def message_bytes_max(self):
+        return outside_bytes_max(self.fold.machine.active_rules)
 
     async def _send(self, request, *, is_query):
         await asyncio.sleep(0)

@@ -21,6 +21,7 @@ from leftfold import (
     TimedOut,
     Unknown,
 )
+from leftfold.actors.limits import MESSAGE_BYTES_MAX
 
 from .builds import build_of
 from .checks import Violation, require
@@ -84,6 +85,8 @@ app = App(actors=[Tally, Alarm, Ballast], name="tallies")
 BUILDS = 3
 KEYS = 3
 BURST_MAX = 24
+LARGE_EVERY = 16
+"""With padding, one in this many additions is nearly as large as a message may be."""
 SILENCE_SHARE, SILENCE_S = 0.1, (1.5, 5)
 
 
@@ -221,6 +224,10 @@ class Workload:
     async def _add(self, client, number, key):
         token, called_ns = next(self._tokens), self.cluster.loop.now_ns
         padding = bytes(self.rng.randrange(self.padding_bytes + 1))
+        may_be_large = self.padding_bytes and client.session.frame_bytes_max > MESSAGE_BYTES_MAX
+        if may_be_large and token % LARGE_EVERY == 0:
+            padding = bytes(MESSAGE_BYTES_MAX - 32)
+            self.cluster.reached["large message"] += 1
         total = None
         self.unanswered[token] = key
         with self._until_expired(client):

@@ -132,8 +132,8 @@ def test_a_command_that_is_too_large_fails_alone(
     page = open_page(chromium, server)
     page.run(f"window.say = size => echo.ask('Say', {{ ...{VALUES}, text: 'x'.repeat(size) }})")
 
-    error = page.run("say(70000).catch(String)")
-    assert error.startswith("RangeError: Say has 70") and "send it in parts" in error
+    error = page.run("say(270000).catch(String)")
+    assert error.startswith("RangeError: Say has 270") and "send it in parts" in error
     # Together these exceed the size limit of a WebSocket message.
     assert page.run("Promise.all(Array(30).fill(40000).map(say)).then(all => all.length)") == 30
     assert page.run("states.map(([state]) => state)") == ["reconnecting", "live"]

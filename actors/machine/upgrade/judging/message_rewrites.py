@@ -18,7 +18,7 @@ from attrs import Factory, define
 
 from ....codec.integers import decode_any, encode
 from ....codec.unions import TAG
-from ....limits import OUTSIDE_BYTES_MAX
+from ....limits import outside_bytes_max
 from ....machine_state.state import State
 from ....message import message_versions
 from ....schema.field_compatibility import names_of
@@ -110,7 +110,12 @@ class MessageRewrites:
         pins_defaults = changes_defaults(builds.old.messages[id], builds.new.messages[id])
         if not pins_defaults and id not in builds.changed["message"]:
             return None
-        rewriter = _Rewriter(builds.message_change(id), builds.old.removed, pins_defaults)
+        rewriter = _Rewriter(
+            builds.message_change(id),
+            builds.old.removed,
+            pins_defaults,
+            outside_bytes_max(builds.rules),
+        )
         return rewriter if pins_defaults or rewriter.changed_names else None
 
 
@@ -121,6 +126,7 @@ class _Rewriter:
     change: ClassChange
     removed_earlier: frozenset[str]
     pins_defaults: bool
+    bytes_max: int
 
     @cached_property
     def changed_names(self) -> set[bytes]:
@@ -166,7 +172,7 @@ class _Rewriter:
         if not self._new.remove_unknown(fields, among=self.lost_names):
             return None
         body = encode(fields)
-        if len(body) > max(len(message.body), OUTSIDE_BYTES_MAX):
+        if len(body) > max(len(message.body), self.bytes_max):
             return None  # An upcaster has made it too large to be sent.
         return Message(message.id, self._new.version, body)
 
