@@ -4,6 +4,9 @@ a regular client of the replicas.
 process.py             the process, and what all browsers share
 config.py              its options and limits
 ports.py               its listening sockets
+http_connection.py     one HTTP connection; request_reader.py parses its requests with httptools
+http_messages.py       requests, responses and problems
+proxies.py             a client's address behind trusted proxies
 routes.py              which request goes where; CORS
 browser_connection.py  one WebSocket: what the browser may send, and how fast
 browser_protocol.py    what browser and web server send each other
@@ -26,10 +29,12 @@ actor_quota.py         charges callers for new actors
 idempotency_keys.py    refuses the keys of a caller who has none left
 overload.py            what happens while the leader has more than it can do
 waiting_room.py        where users' requests then take turns; page_requests.py holds those of a page
-shedding.py            refuses the excess of HTTP requests cheaply
+refusal_log.py         prints refused logins and origins, at a limited rate
+time_limit.py          a timeout that is cheap enough for every request
 origins.py             which web pages may connect
 cluster_link.py        the connection to the leader, which all browsers share
-cluster_calls.py       the web server's own requests on it
+cluster_calls.py       the web server's own requests on it, and those of HTTP clients
+session_pool.py        the sessions that their commands reuse
 active_build.py        follows the cluster to a new build of the app
 exposure.py            the part of a build that browsers may use; web_schema.py describes it
 event_feed.py          the subscriptions to the cluster; event_stream.py keeps their events

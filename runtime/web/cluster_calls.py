@@ -2,28 +2,34 @@
 
 Each is sent again on every new connection, and after a refusal, until it is answered or its task is
 cancelled; only an HTTP client's request fails if the cluster has no room or no time for it. A command
-has a session of its own, so it is applied once; an HTTP client's is never resent once that session may
+has a session to itself, so it is applied once; an HTTP client's is never resent once that session may
 have expired. Nothing is ever sent that would make a replica close the shared connection.
+
+An overloaded leader divides its time into equal shares. All requests of one HTTP user are in one share,
+and all users together have at most SHARES of them.
 """
 
 import asyncio
 import secrets
 import time
 from collections.abc import Callable
-from functools import cache
+from functools import cache, cached_property
 from typing import Any, TypeVar
+from zlib import crc32
 
 import msgspec
 from attrs import define, field
 
 from ...actors.limit_warnings import REQUEST_REMEDY
 from ...actors.message import Command, message_version
-from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
+from ...actors.protocol.slot_layout import COMMAND, REPLY, SlotType, Status
 from ...actors.schema.routes import encode_body, reply_types
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...actors.system_messages.web_requests import FindActor
 from ..client.refusals import DISK_FULL, MEMORY_FULL, OVERLOADED, why
 from ..protocol import client_frames as frames
+from .cluster_link import ANSWERS
+from .session_pool import SESSION_BYTES, Session, SessionPool
 
 R = TypeVar("R")
 Response = frames.Reply | frames.Answer
@@ -34,7 +40,12 @@ ANSWER_S_MAX = 30.0
 RESEND_S_MAX = 1_800.0
 """Half of a session's life. A request gets this old only if the machine was suspended, which stops
 its timers."""
-QUERY_SESSIONS = 64
+SHARES = 8
+SHARE_MARK, SHARE_BYTES = b"shr/", 8
+"""Sessions have one share if their ids begin with this mark, and agree in so many bytes (fair_queue.h)."""
+APPLIED = frozenset((Status.OK, Status.REJECTED))
+"""After these replies, a session is certain to expect the next number."""
+SESSION_LOST = frozenset((Status.SESSION_EXPIRED, Status.OUT_OF_ORDER))
 NO_ROOM = "The cluster has no room, and has not accepted this command: try again later."
 
 
@@ -58,21 +69,23 @@ class TurnedAway(Exception):
 class Call:
     """A request without an answer."""
 
+    number: int
     frames: bytes
     answer: "asyncio.Future[Response]"
-    stand_in: bytes = b""
-    """The frames of an empty command with the same number, if it ends with NoRoom rather than
-    waiting for room."""
+    sent_at_s: float
     recallable: SlotType | None = None
     """The type of an HTTP client's request, until it has been recalled from the leader's queue."""
+    session: Session | None = None
+    """A command's session."""
+    may_fail: bool = False
+    """Whether it is a command that ends with NoRoom rather than waiting for room."""
     retry: asyncio.TimerHandle | None = None
-    sent_at_s: float = field(factory=lambda: time.time())
     was_resent: bool = False
     no_room: NoRoom | None = None
-    """Set once `frames` are those of the stand-in."""
+    """Set once `frames` are those of its stand-in, an empty command with the same number."""
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class ClusterCalls:
     """All pending requests."""
 
@@ -83,14 +96,24 @@ class ClusterCalls:
     """Whether the leader has reported a queue on this connection. Older replicas know no RECALL."""
     _own_session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
     """For the web server's own queries, which must not wait behind those of its users."""
-    _query_sessions: list[bytes] = field(
-        factory=lambda: [secrets.token_bytes(16) for _ in range(QUERY_SESSIONS)], init=False
-    )
-    """Users' queries share these, since the gateway keeps a route for each session that it has seen.
-    With only one, an overloaded leader would give all queries the share of a single command."""
+    _query_sessions: list[bytes] = field(init=False)
+    """One for each share. The gateway keeps a route for each session that it has seen."""
+    sessions: SessionPool = field(init=False)
     _calls: dict[tuple[bytes, int], Call] = field(factory=dict[tuple[bytes, int], Call], init=False)
-    """By session and request number."""
+    """By session and query number. A command is listed under 0, like its session's opening."""
     _last_number: int = field(default=0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        random_bytes = SESSION_BYTES - len(SHARE_MARK)
+        self._query_sessions = [
+            SHARE_MARK + secrets.token_bytes(random_bytes) for _ in range(SHARES)
+        ]
+        self.sessions = SessionPool(self.send)
+
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        """Under Python 3.11, each `get_running_loop` makes a system call."""
+        return asyncio.get_running_loop()
 
     def __len__(self) -> int:
         return len(self._calls)
@@ -101,45 +124,72 @@ class ClusterCalls:
         return min(frames.KEY_BYTES_MAX, self.frame_bytes_max // 4)
 
     async def query(
-        self, id: int, version: int, key: bytes, body: bytes, caller: bytes
+        self, id: int, version: int, key: bytes, body: bytes, caller: bytes, user: str = ""
     ) -> Response:
-        """The answer to a query. Raises TooLarge; and for one of the app's, TurnedAway."""
+        """The answer to a query, in this user's share. Raises TooLarge; and for one of the app's,
+        TurnedAway."""
         self._check_size(key, len(body) + len(caller))
         self._last_number += 1
         number = self._last_number
-        is_own = id == SYSTEM and version != message_version(FindActor)
-        session = self._own_session if is_own else self._query_sessions[number % QUERY_SESSIONS]
+        if id != SYSTEM:
+            session = self._query_session_of(user)
+        elif version == message_version(FindActor):
+            session = self._query_sessions[number % SHARES]
+        else:
+            session = self._own_session
         frame = frames.query(id, session, number, key, body, version, caller)
         recallable = None if id == SYSTEM else SlotType.QUERY
-        return await self._call((session, number), frame, b"", recallable)
+        call = Call(number, frame, self._loop.create_future(), time.time(), recallable)
+        return await self._call((session, number), call)
+
+    def _query_session_of(self, user: str) -> bytes:
+        return self._query_sessions[crc32(user.encode("utf-8", "surrogatepass")) % SHARES]
 
     async def command(
-        self,
-        id: int,
-        version: int,
-        key: bytes,
-        body: bytes,
-        caller: bytes,
-        session: bytes = b"",
-        *,
-        may_fail: bool = False,
+        self, id: int, version: int, key: bytes, body: bytes, caller: bytes, session: bytes = b""
     ) -> Response:
-        """The reply to a command. An explicit `session` stays open, and keeps that reply.
-        Raises TooLarge; and if it `may_fail`, NoRoom, TurnedAway, or TimeoutError for an unknown
-        outcome."""
+        """The reply to a command that waits for as long as it takes. An explicit `session` stays open,
+        and keeps that reply. Raises TooLarge."""
         self._check_size(key, len(body))
-        used = session or secrets.token_bytes(16)
-        opening = frames.open_session(used, caller)
-        sent = opening + frames.command(id, used, 1, 1, key, body, version)
-        assert not (session and may_fail), "an earlier call may have run in that session"
-        stand_in = opening + frames.command(SYSTEM, used, 1, 1, NO_KEY, b"") if may_fail else b""
+        used = Session(session or secrets.token_bytes(SESSION_BYTES), caller)
+        while (earlier := self._calls.get((used.id, 0))) is not None:
+            await asyncio.wait([earlier.answer])  # It has the same idempotency key.
+            await asyncio.sleep(0)
+        frame = frames.command(id, used.id, 1, 1, key, body, version)
+        call = Call(1, frame, self._loop.create_future(), time.time(), session=used)
         try:
-            return await self._call(
-                (used, 1), sent, stand_in, SlotType.COMMAND if may_fail else None
-            )
+            return await self._call((used.id, 0), call)
         finally:
             if not session:
-                self.send(frames.close_session(used))
+                self.sessions.close(used)
+
+    async def user_command(
+        self, id: int, version: int, key: bytes, body: bytes, caller: bytes, user: str
+    ) -> Response:
+        """The reply to an HTTP client's command, in this user's share. Raises TooLarge, NoRoom,
+        TurnedAway, or TimeoutError for an unknown outcome."""
+        self._check_size(key, len(body))
+        session = self.sessions.take(caller, self._query_session_of(user)[:SHARE_BYTES])
+        number = session.number
+        frame = frames.command(id, session.id, number, 1, key, body, version)
+        answer = self._loop.create_future()
+        call = Call(number, frame, answer, time.time(), SlotType.COMMAND, session, may_fail=True)
+        try:
+            reply = await self._call((session.id, 0), call)
+        except BaseException:
+            self.sessions.close(session)
+            raise
+        if reply.status in APPLIED and not call.was_resent:
+            self.sessions.give_back(session)
+            return reply
+        self.sessions.close(session)
+        if number == 1 or reply.status not in SESSION_LOST:
+            return reply
+        # The session has vanished since its last command, as after a suspension or a restore.
+        if call.was_resent:
+            raise TimeoutError
+        self.sessions.close_idle()
+        return await self.user_command(id, version, key, body, caller, user)
 
     async def system_query(self, request: Command[R]) -> tuple[int, R | None]:
         """The index of the answer, and the answer; None from a cluster that does not offer it."""
@@ -148,11 +198,13 @@ class ClusterCalls:
         return answer.index, system_reply(type(request), answer)
 
     async def system_command(
-        self, request: Command[Any], caller: bytes = b"", *, may_fail: bool = False
+        self, request: Command[Any], caller: bytes = b"", *, user: str | None = None
     ) -> Response:
-        """The reply, for `system_reply`."""
+        """The reply, for `system_reply`. With a `user`, it may fail like `user_command`."""
         number, body = message_version(type(request)), encode_body(request)
-        return await self.command(SYSTEM, number, NO_KEY, body, caller, may_fail=may_fail)
+        if user is None:
+            return await self.command(SYSTEM, number, NO_KEY, body, caller)
+        return await self.user_command(SYSTEM, number, NO_KEY, body, caller, user)
 
     def _check_size(self, key: bytes, body_bytes: int) -> None:
         if len(key) > self.key_bytes_max:
@@ -162,15 +214,16 @@ class ClusterCalls:
             problem = f"The request takes {size} bytes; {self.frame_bytes_max} are allowed"
             raise TooLarge(f"{problem}: {REQUEST_REMEDY}.")
 
-    async def _call(
-        self, name: tuple[bytes, int], sent: bytes, stand_in: bytes, recallable: SlotType | None
-    ) -> Response:
-        while (earlier := self._calls.get(name)) is not None:
-            await asyncio.wait([earlier.answer])  # It has the same idempotency key.
-            await asyncio.sleep(0)
-        answer: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
-        call = self._calls[name] = Call(sent, answer, stand_in, recallable)
-        self.send(sent)
+    def _send(self, call: Call) -> None:
+        session = call.session
+        if session is not None and (call.number == 1 or call.was_resent):
+            self.send(frames.open_session(session.id, session.caller) + call.frames)
+        else:
+            self.send(call.frames)
+
+    async def _call(self, name: tuple[bytes, int], call: Call) -> Response:
+        self._calls[name] = call
+        self._send(call)
         try:
             return await call.answer
         except asyncio.CancelledError:
@@ -191,13 +244,14 @@ class ClusterCalls:
 
     def _recall(self, name: tuple[bytes, int], call: Call) -> None:
         if self.may_recall and call.recallable is not None:
-            session, number = name
-            self.send(frames.recall(call.recallable, session, number, number))
+            session, _ = name
+            self.send(frames.recall(call.recallable, session, call.number, call.number))
             call.recallable = None
 
     def send_all(self) -> None:
         """Resend all requests on a new connection."""
         self.may_recall = False
+        self.sessions.close_idle()  # This may be another cluster.
         for call in self._calls.values():
             self._send_again(call)
 
@@ -207,43 +261,53 @@ class ClusterCalls:
             call.retry = None
         if call.answer.done():
             return
-        if call.stand_in and time.time() - call.sent_at_s > RESEND_S_MAX:
+        if call.may_fail and time.time() - call.sent_at_s > RESEND_S_MAX:
             # Its frames would open the expired session again, and it could run twice.
             call.answer.set_exception(TimeoutError())
             return
         call.was_resent = True
-        self.send(call.frames)
+        self._send(call)
 
     def take(self, kind: int, frame: bytes) -> None:
         """Handle a REPLY, an ANSWER or a REFUSED. Number 0 is the opening of a command's session."""
-        number = int.from_bytes(frame[24:32], "little")
-        call = self._calls.get((frame[8:24], number or 1))
-        if call is None or call.answer.done():
-            return
-        response = frames.decode(frame)
         if kind == SlotType.REFUSED:
-            assert isinstance(response, frames.Refused)
-            self._take_refused(call, response)
+            refusal = frames.decode(frame)
+            assert isinstance(refusal, frames.Refused)
+            if call := self._unanswered(refusal.session, refusal.request):
+                self._take_refused(call, refusal)
             return
-        assert isinstance(response, Response)
+        if kind not in ANSWERS:
+            return
+        _, _, id, session, number, index, ordinal, status, version = REPLY.unpack_from(frame)
+        call = self._unanswered(session, number)
+        if call is None:
+            return
+        cls = frames.Answer if call.session is None else frames.Reply
+        response = cls(id, session, number, index, ordinal, status, frame[REPLY.size :], version)
         if call.no_room is not None and response.status == Status.UNKNOWN_MESSAGE:
             call.answer.set_exception(call.no_room)
         elif number or response.status:
             call.answer.set_result(response)
 
+    def _unanswered(self, session: bytes, number: int) -> Call | None:
+        call = self._calls.get((session, 0)) or self._calls.get((session, number))
+        if call is None or call.answer.done() or number not in (0, call.number):
+            return None
+        return call
+
     def _take_refused(self, call: Call, refusal: frames.Refused) -> None:
         if refusal.reason == OVERLOADED and not call.was_resent:
             call.answer.set_exception(TurnedAway())
             return
-        if call.stand_in and refusal.reason in (DISK_FULL, MEMORY_FULL) and refusal.request:
+        if call.may_fail and refusal.reason in (DISK_FULL, MEMORY_FULL) and refusal.request:
             if not call.was_resent:
                 call.answer.set_exception(NoRoom(refusal))
                 return
             # An earlier leader may have executed it. If so, the stand-in gets its reply.
             if refusal.reason == MEMORY_FULL:
-                call.frames, call.no_room = call.stand_in, NoRoom(refusal)
-        later = asyncio.get_running_loop().call_later
-        call.retry = call.retry or later(RETRY_S, self._send_again, call)
+                call.frames = frames.command(SYSTEM, refusal.session, call.number, 1, NO_KEY, b"")
+                call.no_room = NoRoom(refusal)
+        call.retry = call.retry or self._loop.call_later(RETRY_S, self._send_again, call)
 
 
 def system_reply(request: type[Command[R]], response: Response) -> R | None:

@@ -27,8 +27,11 @@ from ..protocol import client_frames as frames
 from ..protocol.answer_parts import Joiner
 
 ABOUT_MEMBERS = (SlotType.SECRET, SlotType.ROSTER)
+ANSWERS = frozenset((SlotType.REPLY, SlotType.ANSWER))
 OUTPUT_BYTES_MAX = 1024 * 1024
 """Once this much is queued for the leader, the server stops reading from browsers."""
+BATCH_WRITES_MAX = 32
+"""So many requests go out without waiting for the rest, so that the leader can start on them."""
 
 
 class ClusterListener(Protocol):
@@ -65,8 +68,10 @@ class _Connection(asyncio.Protocol):
         self.retries = 0
         self.retry_at_s = 0.0
         """Rejections before this time belong to the last retry, however many browsers get one."""
-        self.greeted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._loop = asyncio.get_running_loop()
+        self.greeted: asyncio.Future[None] = self._loop.create_future()
+        self.lost: asyncio.Future[None] = self._loop.create_future()
+        self._batch: list[bytes] = []
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -89,8 +94,18 @@ class _Connection(asyncio.Protocol):
         self.write(frames.ping(0))
 
     def write(self, data: bytes) -> None:
+        """Join the data of one loop iteration, which then costs the leader one entry and one sync."""
+        if not self._batch:
+            self._loop.call_soon(self._flush)
+        self._batch.append(data)
+        if len(self._batch) >= BATCH_WRITES_MAX:
+            self._flush()
+
+    def _flush(self) -> None:
         """Drop the data if the connection is closing: uvloop would raise."""
-        if self.transport is not None and not self.transport.is_closing():
+        data = b"".join(self._batch)
+        self._batch.clear()
+        if data and self.transport is not None and not self.transport.is_closing():
             self.transport.write(data)
 
     def data_received(self, data: bytes) -> None:
@@ -206,11 +221,18 @@ class ClusterLink:
         now_s = asyncio.get_running_loop().time()
         self._liveness.heard(now_s)
         forwarded: list[tuple[int, bytes]] = []
+        has_answers = False
         for kind, frame in batch:
             is_about_members = kind in ABOUT_MEMBERS
             is_welcomed = self._connection is connection
             if (is_about_members or not is_welcomed) and not connection.greet(frame):
                 return
+            if kind in ANSWERS:
+                if not has_answers:
+                    self._note_answer(connection)
+                has_answers = True
+                forwarded.append((kind, frame))
+                continue
             match kind:
                 case SlotType.WELCOME | SlotType.ERROR | SlotType.ROSTER:
                     (decoded,) = frames.Decoder().receive(frame)
@@ -230,14 +252,15 @@ class ClusterLink:
                 case SlotType.PONG | SlotType.PROOF | SlotType.SECRET:
                     pass
                 case _:
-                    if kind in (SlotType.REPLY, SlotType.ANSWER):
-                        self._waiting, connection.retries = False, 0
-                        self._liveness.answered()
-                        self.addresses.served()
-                        self._outage.end()
                     forwarded.append((kind, frame))
         if forwarded and self._connection is connection:
             self.listener.cluster_sent(forwarded)
+
+    def _note_answer(self, connection: _Connection) -> None:
+        self._waiting, connection.retries = False, 0
+        self._liveness.answered()
+        self.addresses.served()
+        self._outage.end()
 
     def _leave_refusing(self, connection: _Connection, frame: bytes) -> bool:
         """Leave the replica if the failover rule says so; the listener then hears of the next

@@ -41,14 +41,14 @@ class WebLimits:
     """Idempotency keys within an hour, counted by the cluster."""
     anonymous_keys_max: int = 200_000
     """For all anonymous clients together."""
-    body_bytes_max: int = 64 * KIB
-    """Per HTTP request."""
+    body_bytes_max: int = 2 * MIB
+    """Per HTTP request. With its escapes, JSON can be six times as long as the arguments."""
     login_s_max: float = 10.0
     """How long the caller function may take."""
     output_bytes_max: int = 256 * KIB
     """Queued for one browser, above which it gets no more events and is not read."""
     slow_s_max: float = 60.0
-    """How long a browser may read nothing before its connection is closed."""
+    """How long a browser may read nothing, or take to send an HTTP request."""
     silence_s_max: float = 30.0
     """How long a browser may send nothing, not even the answer to a ping."""
     hello_s_max: float = 5.0
@@ -80,6 +80,8 @@ class WebConfig:
     prefix: str = ""
     """The path below which a proxy forwards requests, such as /shop."""
     origins: tuple[str, ...] = ()
+    trusted_proxies: tuple[str, ...] = ()
+    """The addresses and networks of the proxies whose X-Forwarded-For counts."""
     tokens: tuple[str, ...] = ()
     """Each browser must send one of these or of `file_tokens`, if there are any."""
     file_tokens: tuple[Token, ...] = ()

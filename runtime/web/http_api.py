@@ -10,60 +10,64 @@ and the reply (actors/machine_state/receipts.py), so any web server may get the 
 """
 
 import asyncio
-from collections.abc import Hashable
+from collections.abc import Awaitable, Callable, Hashable
+from functools import cached_property
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, cast
-from urllib.parse import unquote
+from urllib.parse import parse_qsl, unquote
 
 import msgspec
-from aiohttp import web
-from attrs import field, frozen
+from attrs import define, field
+from multidict import CIMultiDictProxy
 
 from ...actors.codec.json_values import encode_json
 from ...actors.errors import Rejected
-from ...actors.limit_warnings import REQUEST_REMEDY
 from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import Route
 from ...actors.system_messages.web_requests import KEY_REUSED, FindKeys, Outcome, RunOnce
 from ..client import tracing
+from ..protocol import client_frames as frames
 from .cluster_calls import (
     ANSWER_S_MAX,
     NO_ROOM,
     NoRoom,
-    Response,
     TooLarge,
     TurnedAway,
     system_reply,
 )
 from .exposure import Unreadable
 from .extreme_numbers import extreme_number
+from .http_messages import JSON, Problem, Request, Response, bad_request, busy, too_large, too_many
 from .idempotency_keys import IdempotencyKeys
 from .json_requests import (
-    Problem,
-    bad_request,
+    body_of,
     fields_of_body,
     key_of,
     message_of_body,
     message_of_parameters,
     refused,
-    too_many,
 )
 from .logins import LoginFailed, LoginRequest
 from .openapi import openapi
 from .page_arguments import rejected
 from .principal import Principal, digest
+from .quotas import BYTES_PER_REQUEST
 from .server_sent_events import ServerSentEvents
+from .time_limit import TimeLimit
 
 if TYPE_CHECKING:
     from .process import WebServer
 
 WAITING_MAX = 10_000
 """The most requests that may wait for the cluster."""
-OVERLOADED = (
+OVERLOADED = Problem(
+    HTTPStatus.SERVICE_UNAVAILABLE,
+    "Overloaded",
     "The cluster is overloaded, and has not accepted this attempt. An earlier attempt may have been "
-    "executed: try again later, with the same Idempotency-Key if there was one."
-)
+    "executed: try again later, with the same Idempotency-Key if there was one.",
+    {"Retry-After": "1"},
+).response()
 NO_LONGER_EXPOSED = (
     b"A command has run with this Idempotency-Key, but the app does not expose this path now."
 )
@@ -81,7 +85,7 @@ STATUSES: dict[int, HTTPStatus] = {
 """All others are the application's or the cluster's failure."""
 
 
-@frozen
+@define
 class Client:
     """The sender of a request."""
 
@@ -90,11 +94,13 @@ class Client:
     principal: Principal
     account: str
     """Whose limits it uses; empty if there are none."""
+    user: str
+    """Whose turns it takes under overload."""
 
 
-def login_request(request: web.Request) -> LoginRequest:
+def login_request(request: Request) -> LoginRequest:
     """What a caller function may see of a request."""
-    return LoginRequest(request.cookies, request.headers, request.remote or "")
+    return LoginRequest(request.cookies, CIMultiDictProxy(request.headers), request.remote)
 
 
 class HttpApi:
@@ -104,19 +110,28 @@ class HttpApi:
         self._server, self._keys = server, IdempotencyKeys(server.calls)
         self._document: tuple[object, bytes] = None, b""
 
-    async def check_user(self, request: web.Request) -> None:
+    @cached_property
+    def _clock(self) -> Callable[[], float]:
+        """Under Python 3.11, each `get_running_loop` makes a system call."""
+        return asyncio.get_running_loop().time
+
+    @cached_property
+    def _time_limit(self) -> TimeLimit:
+        return TimeLimit(ANSWER_S_MAX)
+
+    async def check_user(self, request: Request) -> None:
         """Refuse guests, and clients that are not admitted."""
         if (await self._client(request)).principal.guest is not None:
             raise _unauthorized()
 
-    def describe(self) -> web.Response:
+    def describe(self) -> Response:
         """The OpenAPI document."""
         exposure = self._server.exposure
         if self._document[0] is not exposure:
             self._document = exposure, encode_json(openapi(exposure, self._server.config))
-        return web.json_response(body=self._document[1])
+        return Response(HTTPStatus.OK, self._document[1], JSON)
 
-    async def _client(self, request: web.Request) -> Client:
+    async def _client(self, request: Request) -> Client:
         """Check the token and the caller's rate."""
         header = request.headers.get("Authorization", "")
         scheme, _, rest = header.partition(" ")
@@ -125,72 +140,65 @@ class HttpApi:
         try:
             principal = await self._server.logins.check(token, login)
         except LoginFailed as failed:
-            raise _busy(str(failed)) from None
+            raise busy(str(failed)) from None
         if principal is None:
             raise _unauthorized()
-        now_s, account = asyncio.get_running_loop().time(), principal.account(request.remote or "")
+        now_s, account = self._clock(), principal.account(request.remote)
         if account and not self._server.quotas.of(account).requests.take(now_s):
             rate = self._server.limits.requests_per_s_max
             raise too_many(f"A caller may send {rate} requests a second.", 1)
-        return Client(token, login, principal, account)
+        return Client(token, login, principal, account, account or request.remote)
 
     async def _wait_for_cluster(self) -> None:
-        if self._server.caught_up.is_set():
-            return
         try:
-            async with asyncio.timeout(ANSWER_S_MAX):
+            with self._time_limit:
                 await self._server.caught_up.wait()
         except TimeoutError:
-            raise _busy(
+            raise busy(
                 f"There is no connection to the cluster: {self._server.link.disconnect_reason}."
             ) from None
 
     # Commands and queries
 
-    def sender(self, address: str | None, credentials: bytes) -> Hashable:
-        """Stands for a user whose login is not checked yet. Behind a proxy, all have one address."""
-        return (address, credentials) if self._server.config.caller_of else address
+    def sender(self, request: Request) -> Hashable:
+        """Stands for a user whose login is not checked yet. Many may have one address."""
+        if self._server.config.caller_of is None:
+            return request.remote
+        return request.remote, request.headers.get("Authorization") or request.headers.get("Cookie")
 
-    async def call(self, request: web.Request, verb: str, names: list[str]) -> web.Response:
+    async def call(self, request: Request, verb: str, names: list[str]) -> Response:
         """A command if the verb is "ask", else a query."""
-        server = self._server
-        if (request.content_length or 0) > server.limits.body_bytes_max:
-            problem = f"A request has at most {server.limits.body_bytes_max} bytes"
-            raise _too_large(f"{problem}: {REQUEST_REMEDY}.")
+        server, overload = self._server, self._server.overload
         try:
             client = await self._client(request)
         finally:
-            server.overload.http.arrive(self.sender(request.remote, _credentials(request)))
-        user = client.account or request.remote
-        if server.overload.turns_away(user):
-            return overloaded()
-        body = await request.read() or b"{}"
-        await self._wait_for_cluster()
-        waiting = len(server.calls) + server.overload.http.waiting
+            if overload.http.is_limited:
+                overload.http.arrive(self.sender(request))
+        if overload.http.is_limited and overload.turns_away(client.user):
+            return OVERLOADED
+        if not server.caught_up.is_set():
+            await self._wait_for_cluster()
+        waiting = len(server.calls) + overload.http.waiting
         if waiting >= WAITING_MAX or not server.writable.is_set():
-            raise _busy("Too many requests are waiting.")
-        idempotency_key = request.headers.get("Idempotency-Key", "") if verb == "ask" else ""
-        if not idempotency_key:
+            raise busy("Too many requests are waiting.")
+        if overload.http.is_limited and not _idempotency_key(request):
             self._target(client, verb, names)  # A refusal need not wait for its turn.
         try:
-            async with asyncio.timeout(ANSWER_S_MAX):
-                async with server.overload.turn_of(user):
-                    try:
-                        route, key = self._target(client, verb, names)
-                    except Problem:
-                        stored = await self._recall(client, names, body, idempotency_key)
-                        if stored is None:
-                            raise
-                        index, outcome = stored
-                    else:
-                        index, outcome = await self._execute(client, route, key, request, body)
+            with self._time_limit:
+                await overload.wait_for_turn(client.user)
+                try:
+                    index, outcome = await self._execute(client, request, verb, names)
+                except BaseException:
+                    overload.end_turn(is_answered=False)
+                    raise
+                overload.end_turn(is_answered=True)
                 return await self._respond(index, outcome)
         except Rejected as error:
             return await self._respond(0, rejected(error))
         except TooLarge as error:
-            raise _too_large(str(error)) from None
+            raise too_large(str(error)) from None
         except TurnedAway:
-            return overloaded()
+            return OVERLOADED
         except NoRoom as error:
             # The replica's own reason has paths and sizes, which are not for the public.
             detail, headers = NO_ROOM, {"Retry-After": "10"}
@@ -213,9 +221,10 @@ class HttpApi:
         return route, _key_in(names, route)
 
     async def _recall(
-        self, client: Client, names: list[str], body: bytes, idempotency_key: str
+        self, client: Client, request: Request, names: list[str]
     ) -> tuple[int, Outcome] | None:
         """The outcome of a command that is refused now, if an earlier attempt has run."""
+        idempotency_key = _idempotency_key(request)
         if not idempotency_key:
             return None
         try:
@@ -227,6 +236,7 @@ class HttpApi:
             if found is None or not found.used[0]:
                 return None
             return 0, Outcome(Status.ANSWER_FORGOTTEN, 0, 0, NO_LONGER_EXPOSED)
+        body = body_of(request, self._server.limits.body_bytes_max)
         return await self._stored_outcome(
             client, route, _key_in(names, route), body, idempotency_key
         )
@@ -242,19 +252,18 @@ class HttpApi:
         return None
 
     async def _execute(
-        self, client: Client, route: Route, key: bytes, request: web.Request, body: bytes
+        self, client: Client, request: Request, verb: str, names: list[str]
     ) -> tuple[int, Outcome]:
-        name, attributes = route.message.__qualname__, tracing.rpc_attributes(route.message)
-        attributes["http.request.method"] = request.method
-        with tracing.current(name, "SERVER", attributes, request.headers):
-            if request.method == "POST":
-                idempotency_key = request.headers.get("Idempotency-Key", "")
-                index, outcome = await self._ask(client, route, key, body, idempotency_key)
-            else:
-                index, outcome = await self._query(client, route, key, request)
-            if outcome.status not in (Status.OK, Status.REJECTED, KEY_REUSED):
-                tracing.note_failure(Status(outcome.status).name)
-        return index, outcome
+        """Judge a request by the policy that is in force when its turn has come, and pass it on."""
+        try:
+            route, key = self._target(client, verb, names)
+        except Problem:
+            if stored := await self._recall(client, request, names):
+                return stored
+            raise
+        send = self._ask if verb == "ask" else self._query
+        sending = send(client, route, key, request)
+        return await (_traced(sending, route, request) if tracing.is_on() else sending)
 
     def _route(self, verb: str, names: list[str]) -> Route:
         exposure = self._server.exposure
@@ -284,21 +293,25 @@ class HttpApi:
         return EncodedCommand(key_type, key, id, route.versions.current, body)
 
     async def _query(
-        self, client: Client, route: Route, key: bytes, request: web.Request
+        self, client: Client, route: Route, key: bytes, request: Request
     ) -> tuple[int, Outcome]:
-        message = message_of_parameters(route.message, request.query.items())
+        text = request.query_string
+        parameters = parse_qsl(text, keep_blank_values=True) if text else ()
+        message = message_of_parameters(route.message, parameters)
         command, caller = self._encoded(route, key, message), client.principal.caller.encode()
         arguments = command.message_id, command.version, key, command.body
-        answer = await self._server.calls.query(*arguments, caller)
-        if client.account:
+        answer = await self._server.calls.query(*arguments, caller, client.user)
+        if client.account and len(answer.body) >= BYTES_PER_REQUEST:
             quota = self._server.quotas.of(client.account)
-            quota.charge_answer(len(answer.body), asyncio.get_running_loop().time())
+            quota.charge_answer(len(answer.body), self._clock())
         return _outcome(answer)
 
     async def _ask(
-        self, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
+        self, client: Client, route: Route, key: bytes, request: Request
     ) -> tuple[int, Outcome]:
         server, caller = self._server, client.principal.caller.encode()
+        body = body_of(request, server.limits.body_bytes_max)
+        idempotency_key = _idempotency_key(request)
         try:
             message, fields = message_of_body(route.message, body)
             command = self._encoded(route, key, message)
@@ -321,8 +334,8 @@ class HttpApi:
             raise too_many("This caller has created too many actors.", 60)
         plain = command.message_id, command.version, key, command.body, caller
         if once is None:
-            return _outcome(await server.calls.command(*plain, may_fail=True))
-        reply = await self._keys.run_once(once, caller)
+            return _outcome(await server.calls.user_command(*plain, client.user))
+        reply = await self._keys.run_once(once, caller, client.user)
         if reply is None:
             raise too_many("This caller has used too many idempotency keys within an hour.", 60)
         if reply.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
@@ -361,7 +374,7 @@ class HttpApi:
         unknown = actors.unknown([(route, key)])
         return bool(unknown and await actors.charge(quota, client.principal.caller, unknown))
 
-    async def _respond(self, index: int, outcome: Outcome) -> web.Response:
+    async def _respond(self, index: int, outcome: Outcome) -> Response:
         server, status = self._server, outcome.status
         if status == KEY_REUSED:
             detail = "This Idempotency-Key was used for another request: choose a new one."
@@ -381,7 +394,7 @@ class HttpApi:
             except Unreadable:
                 await server.check_build(index)
                 text = server.exposure.json_of(*reply)
-            return web.json_response(body=text)
+            return Response(HTTPStatus.OK, text, JSON)
         except Unreadable as error:
             server.may_skip(index, error)
             detail = "The request was executed, but the web server cannot decode the reply."
@@ -389,14 +402,30 @@ class HttpApi:
 
     # Events
 
-    async def events(self, request: web.Request, names: list[str]) -> web.StreamResponse:
+    async def events(self, request: Request, names: list[str]) -> Response | None:
         """Server-sent events, from now on or after the last one that the client has."""
         client = await self._client(request)
         await self._wait_for_cluster()
         return await ServerSentEvents(self._server).serve(request, names, client)
 
 
-def _outcome(response: Response) -> tuple[int, Outcome]:
+async def _traced(
+    sending: Awaitable[tuple[int, Outcome]], route: Route, request: Request
+) -> tuple[int, Outcome]:
+    attributes = tracing.rpc_attributes(route.message)
+    attributes["http.request.method"] = request.method
+    with tracing.current(route.message.__qualname__, "SERVER", attributes, request.headers):
+        index, outcome = await sending
+        if outcome.status not in (Status.OK, Status.REJECTED, KEY_REUSED):
+            tracing.note_failure(Status(outcome.status).name)
+    return index, outcome
+
+
+def _idempotency_key(request: Request) -> str:
+    return request.headers.get("Idempotency-Key", "") if request.method == "POST" else ""
+
+
+def _outcome(response: frames.Reply | frames.Answer) -> tuple[int, Outcome]:
     tracing.note_reply(response)
     outcome = Outcome(response.status, response.message_id, response.version, response.body)
     return response.index, outcome
@@ -413,23 +442,3 @@ def _stored_key(principal: Principal, idempotency_key: str) -> bytes:
 def _unauthorized() -> Problem:
     detail, headers = "Send Authorization: Bearer TOKEN.", {"WWW-Authenticate": "Bearer"}
     return Problem(HTTPStatus.UNAUTHORIZED, "Unauthorized", detail, headers)
-
-
-def _credentials(request: web.Request) -> bytes:
-    """The same as shedding.py has read."""
-    header = request.headers.get("Authorization", request.headers.get("Cookie", ""))
-    return header.encode(errors="surrogateescape").strip().lower()
-
-
-def _busy(detail: str) -> Problem:
-    return Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", detail, {"Retry-After": "1"})
-
-
-def overloaded() -> web.Response:
-    """The response to a request that is turned away."""
-    status, headers = HTTPStatus.SERVICE_UNAVAILABLE, {"Retry-After": "1"}
-    return Problem(status, "Overloaded", OVERLOADED, headers).response()
-
-
-def _too_large(detail: str) -> Problem:
-    return Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "TooLarge", detail)

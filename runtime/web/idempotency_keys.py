@@ -36,16 +36,16 @@ class IdempotencyKeys:
     _batch: "tuple[list[bytes], asyncio.Task[list[bool]]] | None" = field(default=None, init=False)
     """The keys of the next lookup, and the task that will send it."""
 
-    async def run_once(self, request: RunOnce, caller: bytes) -> Response | None:
+    async def run_once(self, request: RunOnce, caller: bytes, user: str) -> Response | None:
         """The cluster's reply; None if the caller has no keys left. Raises TooLarge and NoRoom."""
-        loop, is_probe = asyncio.get_running_loop(), False
+        is_probe = False
         account = request.guest or caller
         if account in self._probe_at_s and not await self.may_be_used(request.key):
-            if loop.time() < self._probe_at_s.get(account, 0):
+            if asyncio.get_running_loop().time() < self._probe_at_s.get(account, 0):
                 return None
             self._postpone_probe(account)
             is_probe = True
-        reply = await self._run_or_recall(request, caller)
+        reply = await self._run_or_recall(request, caller, user)
         outcome = system_reply(RunOnce, reply)
         if outcome is not None and outcome.status == NO_KEYS_LEFT:
             self._postpone_probe(account)
@@ -54,9 +54,9 @@ class IdempotencyKeys:
             self._probe_at_s.pop(account, None)
         return reply
 
-    async def _run_or_recall(self, request: RunOnce, caller: bytes) -> Response:
+    async def _run_or_recall(self, request: RunOnce, caller: bytes, user: str) -> Response:
         try:
-            return await self.calls.system_command(request, caller, may_fail=True)
+            return await self.calls.system_command(request, caller, user=user)
         except NoRoom:
             if (reply := await self.recall(request, caller)) is None:
                 raise

@@ -5,19 +5,20 @@ A constructor's `Rejected` passes through.
 """
 
 import re
-from collections.abc import Callable, Iterable
+import zlib
+from collections.abc import Callable, Collection
 from functools import lru_cache
 from http import HTTPStatus
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 import msgspec
-from aiohttp import web
 from msgspec import inspect
 
 from ...actors.codec.containers import described
 from ...actors.codec.former_names import former_names_of
 from ...actors.codec.json_input import (
+    NESTING,
     alternatives,
     decode_exactly,
     from_bare_text,
@@ -25,9 +26,11 @@ from ...actors.codec.json_input import (
 from ...actors.codec.unknown_fields import unknown_field
 from ...actors.errors import Rejected
 from ...actors.fields.arguments import built_from_json, built_from_plain
+from ...actors.fields.constructors import needs_constructors
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import encode_key
 from ..protocol.client_frames import KEY_BYTES_MAX
+from .http_messages import Problem, Request, bad_request, body_too_large
 from .policy import Refusal
 
 NESTED = (
@@ -40,35 +43,8 @@ NESTED = (
 ESCAPE = re.compile(
     rb"\\ud[89ab]..\\ud[c-f]..|(?P<lone_surrogate>\\ud[89a-f][0-9a-f]{2})|\\.", re.IGNORECASE
 )
-
-
-class Problem(Exception):
-    """A request that is not executed, as problem+json (RFC 9457)."""
-
-    def __init__(
-        self, status: HTTPStatus, title: str, detail: str, headers: dict[str, str] | None = None
-    ) -> None:
-        super().__init__(detail)
-        self.status, self.title, self.detail, self.headers = status, title, detail, headers
-        self.members: dict[str, object] = {}
-        """Further members of the JSON object."""
-
-    def response(self) -> web.Response:
-        """The HTTP response that reports it."""
-        detail = self.detail.encode(errors="replace").decode()
-        return web.Response(
-            body=msgspec.json.encode(
-                {"title": self.title, "status": self.status, "detail": detail, **self.members}
-            ),
-            status=self.status,
-            headers=self.headers,
-            content_type="application/problem+json",
-        )
-
-
-def bad_request(detail: str) -> Problem:
-    """A Problem with status 400."""
-    return Problem(HTTPStatus.BAD_REQUEST, "BadRequest", detail)
+PLAIN_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,17}")
+ZLIB_OR_GZIP, BARE_DEFLATE = 32 + zlib.MAX_WBITS, -zlib.MAX_WBITS
 
 
 def refused(refusal: Refusal) -> Problem:
@@ -78,10 +54,22 @@ def refused(refusal: Refusal) -> Problem:
     return Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", refusal.reason)
 
 
-def too_many(detail: str, retry_s: int) -> Problem:
-    """A Problem with status 429."""
-    headers = {"Retry-After": str(retry_s)}
-    return Problem(HTTPStatus.TOO_MANY_REQUESTS, "TooManyRequests", detail, headers)
+def body_of(request: Request, bytes_max: int) -> bytes:
+    """The JSON that a request carries, which may be compressed. Raises Problem."""
+    coding = request.headers.get("Content-Encoding", "").lower()
+    if not request.body or coding not in ("gzip", "deflate"):
+        return request.body or b"{}"
+    for format in (ZLIB_OR_GZIP, BARE_DEFLATE):
+        inflater = zlib.decompressobj(format)
+        try:
+            body = inflater.decompress(request.body, bytes_max + 1)
+        except zlib.error:
+            continue
+        if len(body) > bytes_max:
+            raise body_too_large(bytes_max)
+        if inflater.eof:
+            return body or b"{}"
+    raise bad_request(f"The body is not valid {coding}.")
 
 
 def key_of(kind: type, segment: str) -> bytes:
@@ -125,9 +113,11 @@ def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
     return message, plain
 
 
-def message_of_parameters(cls: type[object], parameters: Iterable[tuple[str, str]]) -> object:
+def message_of_parameters(cls: type[object], parameters: Collection[tuple[str, str]]) -> object:
     """The message in a query string. A list repeats its name, and whatever is nested is JSON. A
     field without a default that is left out is None or empty, if it can be. Raises Problem."""
+    if (simple := _simple_values(cls, parameters)) is not None:
+        return _validated(lambda: msgspec.convert(simple, cls))
     plain: dict[str, Any] = {}
     forms = parameter_forms(cls)
     current = {old: new for new, names in former_names_of(cls).items() for old in names}
@@ -147,6 +137,32 @@ def message_of_parameters(cls: type[object], parameters: Iterable[tuple[str, str
     message = _validated(lambda: built_from_plain(plain, cls, strict=False))
     _check_fields(plain, cls)
     return message
+
+
+def _simple_values(cls: type, parameters: Collection[tuple[str, str]]) -> dict[str, object] | None:
+    """The values, if all are text or plainly written integers, which need no translation."""
+    kinds = _field_kinds(cls)
+    if kinds is None:
+        return None
+    values: dict[str, object] = {}
+    for name, text in parameters:
+        kind = kinds.get(name)
+        if kind is inspect.StrType:
+            values.setdefault(name, text)
+        elif kind is inspect.IntType and PLAIN_INTEGER.fullmatch(text):
+            values.setdefault(name, int(text))
+        else:
+            return None
+    return values
+
+
+@lru_cache(maxsize=1024)
+def _field_kinds(cls: type) -> dict[str, type] | None:
+    """By field; None if even a message of simple values needs more than msgspec does."""
+    forms = parameter_forms(cls)
+    if needs_constructors(cls) or any(form.is_implied for form in forms.values()):
+        return None
+    return {name: type(form.type) for name, form in forms.items()}
 
 
 def _parsed(text: str, kind: inspect.Type) -> object:
@@ -179,7 +195,10 @@ def _validated(decode: Callable[[], Any]) -> Any:
         raise bad_request("A value of the request is not valid.") from None
 
 
-def _check_fields(plain: object, cls: type) -> None:
+def _check_fields(plain: Any, cls: type) -> None:
+    is_flat = plain.__class__ is dict and NESTING.isdisjoint(map(type, plain.values()))
+    if is_flat and plain.keys() <= parameter_forms(cls).keys():
+        return
     if unknown := _validated(lambda: unknown_field(plain, cls)):
         path = "".join(
             f".{label}" if is_field else f"[{label}]" for label, is_field in unknown.path

@@ -22,7 +22,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from datetime import datetime
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, cast
 from uuid import UUID
@@ -34,17 +34,17 @@ from ..errors import OperatorError
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from ..replica.durable_files import file_stamp
 from ..replica.token_file import PREVIOUS_TOKENS_STAY, Token, read_token_file, unnamed
-from ..serving.token_bucket import Bucket
 from .config import WebConfig
 from .principal import Principal
+from .refusal_log import RefusalLog
+from .time_limit import TimeLimit
 
 THREADS_MAX = 256
 CLOSE_WAIT_S = 1.0
 TOKEN_POLL_S = 0.5
 RENEW_BEFORE_S = 10.0
 """How long before its expiry a page is asked for a new token; at most half of what is left."""
-REFUSALS_PRINTED_MAX, REFUSALS_PRINTED_PER_S = 5, 0.1
-"""Strangers choose how many there are, so they get only a small part of the output."""
+NAME_TYPES = (str, int, UUID)
 EXPIRED = "The login has expired."
 
 
@@ -61,7 +61,7 @@ class LoginRequest:
     cookies: Mapping[str, str] = field(repr=False)
     headers: Mapping[str, str] = field(repr=False)
     address: str = ""
-    """The IP address of the peer, which may be a proxy."""
+    """The client's IP address. Behind a proxy, it is the proxy's, unless `--trusted-proxy` names that."""
 
 
 class LoginFailed(Exception):
@@ -72,7 +72,7 @@ class InvalidResult(Exception):
     """The caller function has returned something that is no login."""
 
 
-@define(eq=False, repr=False)
+@define(eq=False, repr=False, slots=False)
 class Logins:
     """Checks tokens."""
 
@@ -85,35 +85,42 @@ class Logins:
     _calls: set[Future[object]] = field(factory=set[Future[object]], init=False)
     """Those that the threads have not finished, even if their pages have stopped waiting."""
     _file_tokens: tuple[Token, ...] = field(init=False)
-    _refusal_lines: Bucket = field(
-        factory=lambda: Bucket(REFUSALS_PRINTED_MAX, REFUSALS_PRINTED_PER_S), init=False
-    )
-    _unprinted_refusals: int = field(default=0, init=False)
+    _option_tokens: tuple[Token, ...] = field(init=False)
+    _is_async: bool = field(init=False)
+    _refusals: RefusalLog = field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self._refusals = RefusalLog("a login", self.warn)
+        self._is_async = inspect.iscoroutinefunction(self.config.caller_of)
+        self._option_tokens = tuple(unnamed(self.config.tokens))
         self._file_tokens = self.config.file_tokens
         if self.config.caller_of is not None:
             with suppress(ValueError):  # A built-in, such as str, has no signature.
                 _, *others = inspect.signature(self.config.caller_of).parameters.values()
                 self._request_parameter = next(filter(_takes_request, others), None)
 
+    @cached_property
+    def _time_limit(self) -> TimeLimit:
+        return TimeLimit(self.config.limits.login_s_max)
+
     async def check(self, token: str, request: LoginRequest) -> Principal | None:
         """Who sends this token; None if it is not accepted. Raises LoginFailed."""
-        function, offered = self.config.caller_of, token.encode(errors="replace")
-        tokens = *unnamed(self.config.tokens), *self._file_tokens
-        roles = [each.role for each in tokens if hmac.compare_digest(offered, each.secret.encode())]
-        if tokens and not roles:
-            self._note_refusal(request, "it has none of the shared tokens")
-            return None
-        may_write = "read" not in roles
+        may_write = True
+        if tokens := self._option_tokens + self._file_tokens:
+            roles = _roles_of(token, tokens)
+            if not roles:
+                self._refusals.note(request.address, "it has none of the shared tokens")
+                return None
+            may_write = "read" not in roles
+        function = self.config.caller_of
         if function is None:
             return Principal("", may_write=may_write)
         principal = await self._ask(function, token, request)
         if principal is None:
-            self._note_refusal(request, "the caller function has named no user")
+            self._refusals.note(request.address, "the caller function has named no user")
             return None
         if not principal.expires_s > time.time():
-            self._note_refusal(request, "it has expired")
+            self._refusals.note(request.address, "it has expired")
             return None
         return principal if may_write else evolve(principal, may_write=False)
 
@@ -126,8 +133,8 @@ class Logins:
         elif parameter is not None:
             call = partial(call, **{parameter.name: request})
         try:
-            async with asyncio.timeout(self.config.limits.login_s_max):
-                if inspect.iscoroutinefunction(function):
+            with self._time_limit:
+                if self._is_async:
                     result = call()
                 else:
                     future = self._threads.submit(call)
@@ -143,16 +150,6 @@ class Logins:
             self.warn(f"--caller failed on a token: {_describe(error)}")
         # This is outside the handler, so that no error tracker finds the function's exception.
         raise LoginFailed("The login could not be checked: try again.")
-
-    def _note_refusal(self, request: LoginRequest, reason: str) -> None:
-        if not self._refusal_lines.take(asyncio.get_running_loop().time()):
-            self._unprinted_refusals += 1
-            return
-        line = f"Refused a login from {request.address or 'an unknown address'}: {reason}."
-        if self._unprinted_refusals:
-            line += f" Refusals since the last such line: {self._unprinted_refusals}."
-        self._unprinted_refusals = 0
-        self.warn(line)
 
     async def follow_token_file(self) -> None:
         """Reload the file of shared tokens whenever it has changed, until cancelled."""
@@ -182,6 +179,11 @@ class Logins:
         """Wait briefly for the calls in progress, and return whether all have ended."""
         self._threads.shutdown(wait=False, cancel_futures=True)
         return not wait(self._calls.copy(), CLOSE_WAIT_S).not_done
+
+
+def _roles_of(token: str, tokens: tuple[Token, ...]) -> list[str]:
+    offered = token.encode(errors="replace")
+    return [each.role for each in tokens if hmac.compare_digest(offered, each.secret.encode())]
 
 
 def _takes_request(parameter: inspect.Parameter) -> bool:
@@ -223,7 +225,7 @@ def _principal_of(result: object) -> Principal | None:
     expires_s = math.inf if expires is None else float(expires)
     if isinstance(name, Guest):
         return Principal("", expires_s, name)
-    if isinstance(name, bool) or not isinstance(name, str | int | UUID):
+    if isinstance(name, bool) or not isinstance(name, NAME_TYPES):
         raise InvalidResult(
             f"it returned {type(name).__name__}; return a name, (name, expiry), Guest() or None"
         )

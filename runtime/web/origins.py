@@ -9,7 +9,7 @@ this machine (DNS rebinding), and then both headers hold that name. So matching 
 for numeric addresses and localhost, which nobody can redirect.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from functools import lru_cache
 from urllib.parse import urlsplit
 
@@ -44,6 +44,18 @@ def may_connect(origin: str | None, host: str | None, allowed: Collection[str]) 
         return True
     scheme, _, authority = origin.partition("://")
     return scheme in DEFAULT_PORTS and authority == host and _is_fixed(authority)
+
+
+def is_own_host(host: str, allowed: Collection[str]) -> bool:
+    """Whether a page that was loaded from this host may connect."""
+    return _is_fixed(host) or any(f"{scheme}://{host}" in allowed for scheme in DEFAULT_PORTS)
+
+
+def is_embedded_by_other_site(headers: Mapping[str, str]) -> bool:
+    """Whether another origin's page loads a URL, as with <object> or <img>. The browser then sends
+    cookies but no origin, and tells the page whether it has succeeded. Following a link is harmless."""
+    is_foreign = headers.get("Sec-Fetch-Site") in ("same-site", "cross-site")
+    return is_foreign and headers.get("Sec-Fetch-Dest") != "document"
 
 
 def proxy_advice(origin: str | None, host: str | None) -> str:

@@ -14,8 +14,7 @@ connections that it has not accepted, and it is *swamped*. That is a sustained o
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Hashable, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Hashable, Mapping
 from math import inf
 from statistics import fmean
 from typing import TYPE_CHECKING
@@ -156,7 +155,7 @@ class Overload:
             page.requests.leave()
 
     def let_in(self, sender: Hashable) -> bool:
-        """Decide whether an HTTP request is worth parsing. Its login is not checked yet, so where users
+        """Decide whether an HTTP request is worth a login check. Where users
         have names, it counts as the first request of a new one."""
         if not self._is_sustained:
             return True
@@ -170,30 +169,38 @@ class Overload:
         """Whether to refuse an HTTP request at once, since it would only wait in vain."""
         return self._is_sustained and self.http.is_crowded_for(user, is_hurried=self._is_saturated)
 
-    @asynccontextmanager
-    async def turn_of(self, user: Hashable) -> AsyncGenerator[None]:
-        """Wait until an HTTP request may use the cluster. Raises TurnedAway. A block that raises, as for
-        an invalid request, says nothing about the leader's pace."""
-        clock, decided = asyncio.get_running_loop().time, asyncio.Event()
-        ticket = Ticket(user, clock(), decided.set, decided.set)
-        is_answered = False
+    async def wait_for_turn(self, user: Hashable) -> None:
+        """Wait until an HTTP request may use the cluster; `end_turn` must follow. Raises TurnedAway."""
         self._period.arrived += 1
+        if self.http.pass_through():
+            return
+        decided = asyncio.Event()
+        ticket = Ticket(user, asyncio.get_running_loop().time(), decided.set, decided.set)
         self.http.enter(ticket)
-        if not ticket.has_started:
-            self._waited_s = ticket.since_s
+        if ticket.has_started:
+            return
+        self._waited_s = ticket.since_s
         try:
             await decided.wait()
-            if not ticket.has_started:
-                raise TurnedAway
-            yield
-            is_answered = True
-        finally:
-            self._period.ended += 1
+        except asyncio.CancelledError:
             if ticket.has_started:
-                self._period.was_queueing |= is_answered and self.http.waiting > 0
-                self.http.finish(clock() if is_answered else None)
+                self.end_turn(is_answered=False)
             else:
+                self._period.ended += 1
                 self.http.withdraw(ticket)
+            raise
+        if not ticket.has_started:
+            self._period.ended += 1
+            raise TurnedAway
+
+    def end_turn(self, *, is_answered: bool) -> None:
+        """A request without an answer, such as an invalid one, says nothing about the leader's pace."""
+        self._period.ended += 1
+        if is_answered and self.http.is_limited:
+            self._period.was_queueing |= self.http.waiting > 0
+            self.http.finish(asyncio.get_running_loop().time())
+        else:
+            self.http.finish(None)
 
     @property
     def _is_sustained(self) -> bool:

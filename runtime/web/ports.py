@@ -1,7 +1,6 @@
-"""The web server's listening sockets. Each connection goes through shedding.py to aiohttp."""
+"""The web server's listening sockets. http_connection.py serves what they accept."""
 
 import asyncio
-import logging
 import os
 import socket
 import ssl
@@ -10,16 +9,16 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from struct import Struct
 
-from aiohttp import web
 from attrs import define, field
 
 from ..errors import OperatorError
 from ..replica.host_address import address_text
 from ..replica.server_socket import ANY_HOST, server_socket
 from .config import WebConfig
+from .http_connection import HttpConnection, HttpServer
 from .overload import BacklogWatch
+from .proxies import TrustedProxies
 from .routes import Routes
-from .shedding import ResponseCounter, Shedder
 
 BACKLOG = 1_024
 """With a longer one, a busy server would accept only connections whose clients have given up."""
@@ -38,19 +37,8 @@ async def listening(
     routes: Routes, config: WebConfig, tls: ssl.SSLContext | None, on_swamped: Callable[[], None]
 ) -> AsyncGenerator[int]:
     """Serve during the block. Yields the main port, and sets `api_port`. Raises OperatorError."""
-    # aiohttp logs a traceback for each malformed request; routes.py reports our own errors.
-    silent = logging.getLogger("leftfold.web.http")
-    silent.disabled = True
-    runner = web.AppRunner(
-        routes.application(),
-        access_log_class=ResponseCounter,
-        logger=silent,
-        handler_cancellation=True,
-        shutdown_timeout=1.0,
-    )
-    await runner.setup()
-    assert runner.server is not None
-    protocol = partial(Shedder, runner.server, routes.early_refusal)
+    server = HttpServer(routes, config.limits, TrustedProxies(config.trusted_proxies))
+    protocol = partial(HttpConnection, server)
 
     async def listen(option: str, port: int, inherited_fd: int | None = None) -> int:
         try:
@@ -68,7 +56,7 @@ async def listening(
         return sockets[0].getsockname()[1]
 
     async with AsyncExitStack() as cleanup:
-        cleanup.push_async_callback(runner.cleanup)
+        cleanup.push_async_callback(server.stop)
         port = await listen("--port", config.port, config.listening_fd)
         if config.http_port is not None:
             routes.api_port = await listen("--http", config.http_port)
@@ -103,6 +91,8 @@ class Listener:
     def start(self) -> None:
         """Raises OSError."""
         self.bound.setblocking(False)
+        # Connections inherit this, so that the kernel notices a peer that has vanished.
+        self.bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         self.bound.listen(BACKLOG)
         self._loop.add_reader(self.bound.fileno(), self._accept)
 

@@ -10,21 +10,23 @@ Pages of the origins that the operator names get CORS headers, with credentials.
 """
 
 import asyncio
-import re
 import traceback
-from functools import lru_cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING
-
-from aiohttp import web
 
 from . import script
 from .browser_connection import BrowserConnection
 from .browser_protocol import PATH
-from .http_api import HttpApi, login_request, overloaded
-from .json_requests import Problem
-from .origins import may_connect, normal_origin, proxy_advice
-from .shedding import PlainRequest, encoded
+from .http_api import OVERLOADED, HttpApi, login_request
+from .http_messages import TEXT, Problem, Request, Response, header_lines
+from .origins import (
+    is_embedded_by_other_site,
+    is_own_host,
+    may_connect,
+    normal_origin,
+    proxy_advice,
+)
+from .refusal_log import RefusalLog
 from .static_files import Page, StaticFiles, not_found
 from .websocket import WebSocket
 
@@ -34,8 +36,13 @@ if TYPE_CHECKING:
 SCRIPTS = frozenset(f"/{file.name}" for file in script.FOLDER.glob("leftfold*.js"))
 READING = ("GET", "HEAD")
 API_METHODS = {"ask": ("POST",), "query": READING, "events": READING}
-CALLS = (b"POST", b"ask"), (b"GET", b"query")
+CALLS = ("POST", "ask"), ("GET", "query")
 PREFLIGHT_S = 600
+OTHER_ORIGIN = "Requests from other origins are not allowed: start the web server with --origin."
+UNTRUSTED_PROXY = (
+    "A request's X-Forwarded-For was ignored. If this web server is behind a proxy, name that with "
+    "--trusted-proxy, or all of its visitors have one address and share that address's limits."
+)
 FULL = "The web server has too many connections."
 
 
@@ -52,97 +59,72 @@ class Routes:
         self._scripts = StaticFiles(script.FOLDER, bytes_max)
         self._files = None if config.static is None else StaticFiles(config.static, bytes_max)
         self._connections = 0
-        self._is_stopping = False
-        self._call_pattern = re.compile(
-            rb"(?:%s)?+/(ask|query)/([^/]+)/" % re.escape(self._prefix.encode())
-        )
-        self._refusal = lru_cache(self._encode_refusal)
+        self._cors_headers = {origin: _cors_headers(origin) for origin in self._origins}
+        self._refusals = RefusalLog("a request", server.warn)
+        self._may_need_proxy_advice = not config.trusted_proxies
         self.api_port: int | None = None
         """A second port, which serves neither pages nor WebSockets."""
 
-    def application(self) -> web.Application:
-        """What aiohttp serves."""
-        application = web.Application(client_max_size=self._server.limits.body_bytes_max)
-        application.router.add_route("*", r"/{path:[\s\S]*}", self._answer)
-        application.on_response_prepare.append(self._prepare)
-        application.on_shutdown.append(self._stop)
-        return application
+    def early_refusal(self, request: Request) -> Response | None:
+        """The response to a command or a query that can be turned away before its login is checked."""
+        overload = self._server.overload
+        if not overload.http.is_limited:
+            return None
+        _, verb, *names = self._path_of(request).split("/")
+        is_call = (request.method, verb) in CALLS and self._names_actor(names)
+        return OVERLOADED if is_call and not overload.let_in(self._api.sender(request)) else None
 
-    def early_refusal(self, request: PlainRequest, address: str) -> bytes | None:
-        """The response to a command or a query that can be turned away without a closer look."""
-        server, call = self._server, self._call_pattern.match(request.target)
-        if (
-            call is not None
-            and (request.method, call[1]) in CALLS
-            and call[2].decode() in server.exposure.actors
-            and request.body_bytes <= server.limits.body_bytes_max
-            and not server.overload.let_in(self._api.sender(address, request.credentials))
-        ):
-            return self._refusal(request.origin, request.is_last)
-        return None
+    def common_headers(self, request: Request) -> bytes:
+        """The CORS headers, which errors need too."""
+        if not self._origins:
+            return b""
+        return self._cors_headers.get(request.headers.get("Origin", ""), b"Vary: Origin\r\n")
 
-    def _encode_refusal(self, origin: bytes, is_last: bool) -> bytes:
-        response = overloaded()
-        self._add_headers(response, origin.decode(errors="replace"))
-        return encoded(response, is_last=is_last)
-
-    async def _prepare(self, request: web.Request, response: web.StreamResponse) -> None:
-        self._add_headers(response, request.headers.get("Origin", ""))
-        if self._is_stopping and response.status != HTTPStatus.SWITCHING_PROTOCOLS:
-            # aiohttp closes without saying so, and the client would lose its next request.
-            response.headers["Connection"] = "close"
-
-    async def _stop(self, _: web.Application) -> None:
-        self._is_stopping = True
-
-    def _add_headers(self, response: web.StreamResponse, origin: str) -> None:
-        headers = response.headers
-        headers["X-Content-Type-Options"] = "nosniff"
-        headers.setdefault("Cache-Control", "no-store")
-        if self._origins:
-            headers.add("Vary", "Origin")
-        if origin in self._origins:
-            headers["Access-Control-Allow-Origin"] = origin
-            headers["Access-Control-Allow-Credentials"] = "true"
-            headers["Access-Control-Expose-Headers"] = "Retry-After"
-
-    async def _answer(self, request: web.Request) -> web.StreamResponse:
+    async def answer(self, request: Request) -> Response | None:
+        """The response; None once a stream or a WebSocket has ended."""
+        if self._may_need_proxy_advice and "X-Forwarded-For" in request.headers:
+            self._may_need_proxy_advice = False
+            self._server.warn(UNTRUSTED_PROXY)
         try:
             return await self._route(request)
         except Problem as problem:
             return problem.response()
-        except web.HTTPException as error:
-            return Problem(HTTPStatus(error.status), error.reason, error.text or "").response()
         except ConnectionError:
-            raise
+            return None
         except Exception:  # noqa: BLE001 (one request must not stop the others)
             self._server.warn(traceback.format_exc())
             detail = "The web server failed; its log has the details."
             return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, "InternalError", detail).response()
 
-    async def _route(self, request: web.Request) -> web.StreamResponse:
-        path = request.rel_url.raw_path
-        if self._prefix and path == self._prefix:
+    def _path_of(self, request: Request) -> str:
+        has_prefix = self._prefix and request.path.startswith(f"{self._prefix}/")
+        return request.path.removeprefix(self._prefix) if has_prefix else request.path
+
+    def _names_actor(self, names: list[str]) -> bool:
+        return bool(names) and names[0] in self._server.exposure.actors
+
+    async def _route(self, request: Request) -> Response | None:
+        if request.path == self._prefix:
             return _redirect_to_directory(request)
-        if path.startswith(f"{self._prefix}/"):
-            path = path.removeprefix(self._prefix)
+        path = self._path_of(request)
         _, first, *names = path.split("/")
         if request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers:
             return self._preflight(request)
         # A file of the application may have a path such as /events/2026/index.html.
         is_api = first in API_METHODS and bool(names)
-        is_api_port = self.api_port is not None and _port_of(request) == self.api_port
-        is_known = is_api and names[0] in self._server.exposure.actors
-        if is_api and (is_known or is_api_port or request.method == "POST"):
+        if is_api and (
+            request.method == "POST" or self._names_actor(names) or self._is_on_api_port(request)
+        ):
             return await self._call_api(request, first, names)
-        if is_api_port and path not in ("/healthz", "/openapi.json"):
-            raise web.HTTPNotFound
+        if self._is_on_api_port(request) and path not in ("/healthz", "/openapi.json"):
+            raise Problem(HTTPStatus.NOT_FOUND, "Not Found", "This port serves only the HTTP API.")
         _check_method(request, READING)
         if path == PATH:
             return await self._connect(request)
         if path == "/healthz":
             return self._health()
         if path == "/openapi.json" and self._server.config.private_openapi:
+            self._check_embedding(request)
             await self._api.check_user(request)
         page = await self._page(request, path)
         if page.status == HTTPStatus.NOT_FOUND and is_api:
@@ -151,24 +133,47 @@ class Routes:
             return self._api.describe()
         if page.status == HTTPStatus.NOT_FOUND and path == "/favicon.ico":
             # Browsers request it unprompted, and would log a 404 as an error.
-            return web.Response(status=HTTPStatus.NO_CONTENT)
+            return Response(HTTPStatus.NO_CONTENT)
         return _response(request, page)
 
-    def _check_origin(self, request: web.Request) -> None:
+    def _is_on_api_port(self, request: Request) -> bool:
+        if self.api_port is None:
+            return False
+        _, port, *_ = request.connection.transport.get_extra_info("sockname") or ("", 0)
+        return port == self.api_port
+
+    def _check_origin(self, request: Request) -> None:
         """A foreign page either sends its origin, or points its own host name here, in which case
         it has neither a token nor a cookie."""
         config = self._server.config
         origin, host = request.headers.get("Origin"), request.headers.get("Host")
-        if origin is None and (config.has_tokens or config.caller_of or host is None):
+        if origin is not None:
+            if not may_connect(origin, host, self._origins):
+                self._note_refused_origin(request)
+                raise _forbidden(OTHER_ORIGIN + proxy_advice(origin, host))
             return
-        origins = [origin] if origin is not None else [f"http://{host}", f"https://{host}"]
-        if not any(may_connect(candidate, host, self._origins) for candidate in origins):
-            detail = (
-                "Requests from other origins are not allowed: start the web server with --origin."
+        self._check_embedding(request)
+        if config.caller_of or config.has_tokens or host is None:
+            return
+        if not is_own_host(host, self._origins):
+            self._refusals.note(request.remote, f"no --origin has its host, {host!r:.100}")
+            raise _forbidden(
+                f"The web server does not know the host {host!r:.100}. Behind a proxy, pass on the "
+                "client's Host header. If this is the site's name, list its address with --origin."
             )
-            raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", detail + proxy_advice(origin, host))
 
-    def _preflight(self, request: web.Request) -> web.Response:
+    def _check_embedding(self, request: Request) -> None:
+        if is_embedded_by_other_site(request.headers) and "Origin" not in request.headers:
+            self._refusals.note(request.remote, "a page of another origin has embedded the URL")
+            raise _forbidden(
+                "A page of another origin must use fetch with CORS, and needs --origin."
+            )
+
+    def _note_refused_origin(self, request: Request) -> None:
+        origin = request.headers["Origin"]
+        self._refusals.note(request.remote, f"--origin does not list {origin!r:.100}")
+
+    def _preflight(self, request: Request) -> Response:
         self._check_origin(request)
         headers = {
             "Access-Control-Allow-Methods": "GET, HEAD, POST",
@@ -177,11 +182,9 @@ class Routes:
             ),
             "Access-Control-Max-Age": str(PREFLIGHT_S),
         }
-        return web.Response(status=HTTPStatus.NO_CONTENT, headers=headers)
+        return Response(HTTPStatus.NO_CONTENT, headers=headers)
 
-    async def _call_api(
-        self, request: web.Request, verb: str, names: list[str]
-    ) -> web.StreamResponse:
+    async def _call_api(self, request: Request, verb: str, names: list[str]) -> Response | None:
         _check_method(request, API_METHODS[verb])
         self._check_origin(request)
         if verb != "events":
@@ -194,16 +197,17 @@ class Routes:
         finally:
             self._connections -= 1
 
-    async def _connect(self, request: web.Request) -> web.StreamResponse:
+    async def _connect(self, request: Request) -> Response | None:
         if "Upgrade" not in request.headers:
-            text, headers = "This path accepts only WebSockets.", {"Upgrade": "websocket"}
-            return web.Response(status=HTTPStatus.UPGRADE_REQUIRED, text=text, headers=headers)
+            text, headers = b"This path accepts only WebSockets.", {"Upgrade": "websocket"}
+            return Response(HTTPStatus.UPGRADE_REQUIRED, text, TEXT, headers)
         server = self._server
         socket = await WebSocket.accept(request, server.limits)
         connection = BrowserConnection(server, socket, login_request(request))
         # A page learns nothing of a refused handshake, so the reason goes over the WebSocket.
         origin, host = request.headers.get("Origin"), request.headers.get("Host")
         if not may_connect(origin, host, self._origins):
+            self._note_refused_origin(request)
             advice = f", unless it is started with --origin {origin}" if origin != "null" else ""
             reason = f"Pages of {origin} may not connect{advice}.{proxy_advice(origin, host)}"
             connection.refuse(reason.encode(errors="replace").decode())
@@ -214,16 +218,16 @@ class Routes:
             await connection.serve()
         finally:
             self._connections -= 1
-        return socket.response
+        return None
 
-    def _health(self) -> web.Response:
+    def _health(self) -> Response:
         link = self._server.link
         if link.connected:
-            return web.Response(text="The cluster is connected.\n")
+            return Response(HTTPStatus.OK, b"The cluster is connected.\n", TEXT)
         text = f"There is no connection to the cluster: {link.disconnect_reason}.\n"
-        return web.Response(status=HTTPStatus.SERVICE_UNAVAILABLE, text=text)
+        return Response(HTTPStatus.SERVICE_UNAVAILABLE, text.encode(), TEXT)
 
-    async def _page(self, request: web.Request, path: str) -> Page:
+    async def _page(self, request: Request, path: str) -> Page:
         files = self._scripts if path in SCRIPTS else self._files
         if files is None:
             return not_found("There are no pages here: start the web server with --static DIR.")
@@ -238,37 +242,48 @@ class Routes:
         return page
 
 
-def _port_of(request: web.Request) -> int:
-    return request.get_extra_info("sockname", (0, 0))[1]
+def _cors_headers(origin: str) -> bytes:
+    headers = {
+        "Vary": "Origin",
+        "Access-Control-Allow-Origin": origin,
+        "Access-Control-Allow-Credentials": "true",
+        "Access-Control-Expose-Headers": "Retry-After",
+    }
+    return header_lines(headers)
 
 
-def _check_method(request: web.Request, allowed: tuple[str, ...]) -> None:
+def _forbidden(detail: str) -> Problem:
+    return Problem(HTTPStatus.FORBIDDEN, "Forbidden", detail)
+
+
+def _check_method(request: Request, allowed: tuple[str, ...]) -> None:
     if request.method not in allowed:
         detail, headers = f"Use {allowed[0]} here.", {"Allow": ", ".join(allowed)}
         raise Problem(HTTPStatus.METHOD_NOT_ALLOWED, "Method Not Allowed", detail, headers)
 
 
-def _redirect_to_directory(request: web.Request) -> web.Response:
+def _redirect_to_directory(request: Request) -> Response:
     """The location is relative, so it stays correct behind a proxy that removes a prefix."""
-    url = request.rel_url
-    query = f"?{url.raw_query_string}" if url.raw_query_string else ""
-    headers = {"Location": f"./{url.raw_name}/{query}"}
-    return web.Response(status=HTTPStatus.PERMANENT_REDIRECT, headers=headers)
+    _, _, name = request.path.rpartition("/")
+    query = f"?{request.query_string}" if request.query_string else ""
+    headers = {"Location": f"./{name}/{query}"}
+    return Response(HTTPStatus.PERMANENT_REDIRECT, headers=headers)
 
 
-def _response(request: web.Request, page: Page) -> web.Response:
+def _response(request: Request, page: Page) -> Response:
     if page.status == HTTPStatus.PERMANENT_REDIRECT:
         return _redirect_to_directory(request)
-    body, headers = page.body, {"Content-Type": page.kind, "Cache-Control": "no-cache"}
+    body, headers = page.body, dict[str, str]()
     if page.gzipped:
         headers["Vary"] = "Accept-Encoding"
     if page.etag:
         headers["ETag"] = f'W/"{page.etag}"'
-        if any(tag.value in (page.etag, "*") for tag in request.if_none_match or ()):
-            return web.Response(status=HTTPStatus.NOT_MODIFIED, headers=headers)
+        cached = request.headers.get("If-None-Match", "")
+        if cached == "*" or f'"{page.etag}"' in cached:
+            return Response(HTTPStatus.NOT_MODIFIED, b"", page.kind, headers, "no-cache")
     if page.gzipped and _accepts_gzip(request.headers.get("Accept-Encoding", "")):
         body, headers["Content-Encoding"] = page.gzipped, "gzip"
-    return web.Response(status=page.status, body=body, headers=headers)
+    return Response(page.status, body, page.kind, headers, "no-cache")
 
 
 def _accepts_gzip(header: str) -> bool:

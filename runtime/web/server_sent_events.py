@@ -11,7 +11,6 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
-from aiohttp import web
 from attrs import define, field
 
 from ...actors.codec.json_values import encode_json
@@ -21,12 +20,8 @@ from ..protocol.client_frames import BEFORE_ALL, Position
 from ..protocol.restore_point import last_shared_index
 from .event_stream import Cursor
 from .exposure import Unreadable
-from .json_requests import (
-    Problem,
-    key_of,
-    refused,
-    too_many,
-)
+from .http_messages import Problem, Request, Response, too_many
+from .json_requests import key_of, refused
 from .logins import LoginWatch
 from .page_events import RUN_BYTES_MAX
 from .principal import Principal
@@ -59,15 +54,12 @@ class ServerSentEvents:
     def __init__(self, server: "WebServer") -> None:
         self._server = server
 
-    async def serve(
-        self, request: web.Request, names: list[str], client: "Client"
-    ) -> web.StreamResponse:
+    async def serve(self, request: Request, names: list[str], client: "Client") -> Response | None:
         """Send the events from now on, or after the last one that the client has. Raises Problem."""
         server = self._server
         principal, account = client.principal, client.account
         cursor, after, has_gap = self._cursor(request, names, principal)
-        headers = {"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
-        response = web.StreamResponse(headers=headers)
+        response = Response(HTTPStatus.OK, b"", "text/event-stream", {"X-Accel-Buffering": "no"})
         if request.method == "HEAD":
             return response
         quota = server.quotas.connect(account)
@@ -87,14 +79,12 @@ class ServerSentEvents:
                 wakeup = Wakeup()
                 server.streams[end] = wakeup.report_progress
                 cleanup.callback(server.streams.pop, end)
-                await response.prepare(request)
-                await self._stream(response, cursor, wakeup, after, has_gap)
-        if request.transport is not None and request.transport.get_write_buffer_size():
-            request.transport.abort()  # The client does not read.
-        return response
+                request.connection.start_stream(request, response)
+                await self._stream(request, cursor, wakeup, after, has_gap)
+        return None
 
     def _cursor(
-        self, request: web.Request, names: list[str], principal: Principal
+        self, request: Request, names: list[str], principal: Principal
     ) -> tuple[Cursor, Position, bool]:
         server = self._server
         actor, event = unquote(names[0]), unquote(names[-1])
@@ -114,7 +104,7 @@ class ServerSentEvents:
 
     async def _stream(
         self,
-        response: web.StreamResponse,
+        request: Request,
         cursor: Cursor,
         wakeup: Wakeup,
         after: Position,
@@ -134,13 +124,16 @@ class ServerSentEvents:
                     text += self._id(position) + b"\n"
                 wakeup.is_progress_due = False
                 if text:
-                    await asyncio.wait_for(response.write(text), self._server.limits.slow_s_max)
+                    # Under Python 3.11, `wait_for` could swallow the cancellation that ends a stream.
+                    async with asyncio.timeout(self._server.limits.slow_s_max):
+                        await request.connection.stream(text)
                     text = b""
                 elif cursor.has_more:
                     await asyncio.sleep(0)
                 else:
                     try:
-                        await asyncio.wait_for(arrived.wait(), QUIET_S)
+                        async with asyncio.timeout(QUIET_S):
+                            await arrived.wait()
                     except TimeoutError:
                         text = b":\n\n"
         finally:

@@ -17,6 +17,7 @@ from urllib.parse import unquote
 from attrs import define, field, frozen
 
 INDEX = "index.html"
+WELL_KNOWN = ".well-known"
 CACHE_BYTES_MAX = 96 << 20
 COMPRESSED_BYTES_MIN = 512
 SETTLED_NS = 1_000_000_000
@@ -70,9 +71,10 @@ class StaticFiles:
 
     def read(self, path: str) -> Page:
         """The file that a path of a URL names. Links that lead out of the directory are not
-        followed, and names that begin with a dot are not served."""
+        followed, and names that begin with a dot are not served, except for /.well-known."""
         parts = [part for part in unquote(path).split("/") if part]
-        if any(part.startswith(".") or "\0" in part for part in parts):
+        checked = parts[1:] if parts[:1] == [WELL_KNOWN] else parts
+        if any(part.startswith(".") or "\0" in part for part in checked):
             return not_found("There is no such page.")
         try:
             root = self.directory.resolve()

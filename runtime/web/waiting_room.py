@@ -1,7 +1,7 @@
 """Where users' requests wait, unsent, while the leader has more than it can do. No I/O.
 
-The leader gives each session an equal share, and a web server has one for each page and each HTTP
-command. If it passed them all on, a crowd would shut out every other client. So once the leader reports
+The leader gives each session an equal share, and a web server has one for each page. If it
+passed all requests on, a crowd would shut out every other client. So once the leader reports
 a queue, only as many requests are in flight as it has lately answered in a fraction of a second.
 
 Guarantees: users take turns, and each user's requests start in order. A request leaves the room once:
@@ -49,7 +49,7 @@ class WaitingRoom:
     """When the recent requests were answered. Only `limit` forgets them, so while the leader reports no
     queue, the number in flight doubles with each round trip."""
     _expected: dict[Hashable, int] = field(factory=dict[Hashable, int], init=False)
-    """How many requests are being parsed or logged in, by sender."""
+    """How many requests are being logged in, by sender."""
     _expected_count: int = field(default=0, init=False)
 
     @property
@@ -104,6 +104,13 @@ class WaitingRoom:
         self.is_limited, self.ceiling = False, inf
         self._answers_s.clear()
 
+    def pass_through(self) -> bool:
+        """Start a request without a ticket, unless the room is limited."""
+        if self.is_limited:
+            return False
+        self.in_flight += 1
+        return True
+
     def enter(self, ticket: Ticket) -> None:
         """Start a request, now or in its turn."""
         self._lines.setdefault(ticket.user, OrderedDict())[ticket] = None
@@ -124,7 +131,8 @@ class WaitingRoom:
         self.in_flight -= 1
         if self.is_limited and answered_s is not None:
             self._answers_s.append(answered_s)
-        self._start_next()
+        if self._lines:
+            self._start_next()
 
     def turn_away(self, before_s: float) -> None:
         """Remove the requests that have waited since before this time."""

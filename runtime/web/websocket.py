@@ -1,4 +1,4 @@
-"""A WebSocket that aiohttp has accepted.
+"""A WebSocket, which an HTTP connection has switched to.
 
 A browser that falls silent is pinged, and then dropped. Browsers answer pings below the page, so
 this does not depend on the page's timers, which a background tab runs late.
@@ -11,8 +11,10 @@ transport: a server's frames are unmasked, and compression is off.
 import asyncio
 import contextlib
 import itertools
+import logging
 import socket
 from collections.abc import Callable, Generator
+from http import HTTPStatus
 from struct import Struct
 
 from aiohttp import WSCloseCode, WSMsgType, web
@@ -21,6 +23,7 @@ from attrs import define, field
 
 from .browser_protocol import CLOSE_REASON_BYTES_MAX
 from .config import WebLimits
+from .http_messages import Problem, Request, header_lines
 
 FINAL = 0x80
 MEDIUM_HEAD, LONG_HEAD = Struct(">BBH"), Struct(">BBQ")
@@ -33,6 +36,26 @@ SILENCE_CHECKS, PING_AT_CHECK = 6, 4
 SILENCE_GROUPS = 100
 LAST_DATA_MS = Struct("52xI")
 """tcpi_last_data_recv, in the kernel's struct tcp_info."""
+HANDSHAKE_HEADERS = ("Upgrade", "Connection", "Sec-WebSocket-Key", "Sec-WebSocket-Version")
+SILENT = logging.getLogger("leftfold.web.http")
+"""aiohttp would log a traceback for a client's mistake."""
+SILENT.disabled = True
+
+
+async def _hand_to_aiohttp(request: Request) -> web.BaseRequest:
+    """Give aiohttp the connection. It only takes one that begins with a handshake."""
+    arrived: asyncio.Future[web.BaseRequest] = asyncio.get_running_loop().create_future()
+
+    async def hold_open(handshake: web.BaseRequest) -> web.StreamResponse:
+        arrived.set_result(handshake)
+        return await asyncio.Future[web.StreamResponse]()  # Cancelled when the connection ends.
+
+    server = web.Server(hold_open, handler_cancellation=True, access_log=None, logger=SILENT)
+    headers = {name: request.headers.get(name, "") for name in HANDSHAKE_HEADERS}
+    head = b"GET / HTTP/1.1\r\nHost: leftfold\r\n%s\r\n" % header_lines(headers)
+    request.is_last = True
+    request.connection.switch_to(server(), head)
+    return await arrived
 
 
 def encoded(kind: WSMsgType, message: bytes) -> bytes:
@@ -62,15 +85,18 @@ class WebSocket:
     """None unless the web server is waiting for a message."""
 
     @classmethod
-    async def accept(cls, request: web.Request, limits: WebLimits) -> "WebSocket":
-        """Complete the handshake. Raises an HTTPException for one that is invalid."""
+    async def accept(cls, request: Request, limits: WebLimits) -> "WebSocket":
+        """Complete the handshake. Raises Problem if it is invalid, and ConnectionError."""
         response = web.WebSocketResponse(
             max_msg_size=limits.message_bytes_max + 1, compress=False, autoping=False
         )
-        transport = request.transport
-        if transport is None:
+        transport = request.connection.transport
+        if transport.is_closing():
             raise ConnectionResetError
-        writer = await response.prepare(request)
+        try:
+            writer = await response.prepare(await _hand_to_aiohttp(request))
+        except web.HTTPException as error:
+            raise Problem(HTTPStatus(error.status), error.reason, error.text or "") from None
         if transport.is_closing():
             raise ConnectionResetError
         transport.set_write_buffer_limits(high=limits.output_bytes_max)

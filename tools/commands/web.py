@@ -1,6 +1,6 @@
 """`leftfold web`: serve an app to browsers, as a client of its cluster (runtime/web/).
 
-Needs aiohttp, and uses uvloop if it is installed. The extra `web` has both.
+Needs aiohttp and httptools, and uses uvloop if it is installed. The extra `web` has them all.
 """
 
 import contextlib
@@ -48,6 +48,7 @@ def web(
     single_page: bool = False,
     prefix: str = "",
     origin: tuple[str, ...] = (),
+    trusted_proxy: tuple[str, ...] = (),
     token: tuple[str, ...] = (),
     token_file: Path | None = None,
     caller: str = "",
@@ -102,6 +103,9 @@ def web(
     origin
         Allow pages from this origin to connect, for example https://play.example. If the server is
         reached by a host name, list its own origin too. May be repeated.
+    trusted_proxy
+        The IP address or network of a proxy that adds each client's address to X-Forwarded-For.
+        Without it, all clients of a proxy have the proxy's address. May be repeated.
     token
         A secret that browsers must send first. To rotate it, pass both the old and the new one.
     token_file
@@ -153,9 +157,9 @@ def web(
     try:
         from ...runtime.web.process import WebServer
     except ModuleNotFoundError as error:
-        if error.name != "aiohttp":
+        if error.name not in ("aiohttp", "httptools", "multidict"):
             raise
-        raise OperatorError("aiohttp is not installed: pip install aiohttp.") from None
+        raise OperatorError(f"{error.name} is not installed: pip install {error.name}.") from None
     code = sidecar_code()
     loaded = code.load_app(app, config)
     plain, named, _ = (
@@ -176,6 +180,7 @@ def web(
         recheck_s=recheck_s,
         grace_s=grace_s,
         origins=origin,
+        trusted_proxies=trusted_proxy,
         tokens=plain,
         file_tokens=named,
         # A pipe can be read only once.

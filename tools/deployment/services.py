@@ -85,7 +85,8 @@ WEB = Service(
     "web",
     8000,
     "web",
-    '# Pages can connect only from the origins listed, as in: origin = ["https://example.com"]',
+    '# Pages can connect only from the origins listed, as in: origin = ["https://example.com"]\n'
+    '# Name your proxy, or all visitors have its address, as in: trusted-proxy = ["10.0.0.9"]',
 )
 FIX = Service("fix", 9878, "fix", "# Give each member the addresses of all acceptors.")
 SERVICES = (WEB, FIX)

@@ -11,13 +11,13 @@ from leftfold.runtime.web import principal, script
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.logins import (
     EXPIRED,
-    REFUSALS_PRINTED_MAX,
     LoginFailed,
     LoginRequest,
     Logins,
     LoginWatch,
 )
 from leftfold.runtime.web.principal import PAGE_MARK, Principal, digest
+from leftfold.runtime.web.refusal_log import LINES_MAX
 
 REQUEST = LoginRequest({"session": "SECRET"}, {"Cookie": "session=SECRET"}, "192.0.2.7")
 ENCODED = base64.b64encode(b"SECRET").decode()
@@ -64,7 +64,7 @@ def test_refused_logins_are_printed_at_a_limited_rate():
     asyncio.run(run())
 
     line = "Refused a login from 192.0.2.7: it has none of the shared tokens."
-    assert lines == [line] * REFUSALS_PRINTED_MAX
+    assert lines == [line] * LINES_MAX
 
 
 def test_no_address_of_a_user_passes_for_a_session_of_the_script(monkeypatch):

@@ -10,47 +10,26 @@ from types import SimpleNamespace
 
 import pytest
 import uvloop
-from aiohttp import web
+from browsers import raw_http
+from browsers.raw_http import Connection
+from multidict import CIMultiDict
 from services.certificates import Authority
 from whispers import app
 
 from leftfold.runtime.web import overload, ports
 from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.http_messages import Request
 from leftfold.runtime.web.ports import Listener, listening
 from leftfold.runtime.web.process import WebServer
 from leftfold.runtime.web.routes import Routes
-from leftfold.runtime.web.shedding import plain_request
 from leftfold.runtime.web.waiting_room import Ticket, WaitingRoom
 
 ORIGIN = "https://shop.example"
 SAY = "POST /ask/Room/hall/Say"
 
 
-def request(line=SAY, *headers, body="", version="1.1"):
-    length = [f"Content-Length: {len(body)}"] if body else []
-    lines = [f"{line} HTTP/{version}", "Host: localhost", *headers, *length, "", body]
-    return "\r\n".join(lines).encode()
-
-
-class Connection:
-    def __init__(self, reader, writer):
-        self.reader, self.writer = reader, writer
-
-    async def send(self, *parts):
-        for part in parts:
-            self.writer.write(part)
-            for _ in range(5):  # The server reads it in one of these iterations.
-                await asyncio.sleep(0)
-
-    async def response(self, *parts):
-        await self.send(*parts)
-        first, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode().strip().splitlines()
-        headers = dict(line.split(": ", 1) for line in lines)
-        body = await self.reader.readexactly(int(headers["Content-Length"]))
-        return int(first.split()[1]), headers, body
-
-    async def status(self, *parts):
-        return (await self.response(*parts))[0]
+def request(line=SAY, *headers, **options):
+    return raw_http.request(line, *headers, **options)
 
 
 @pytest.fixture(params=[asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
@@ -89,43 +68,13 @@ def test_only_calls_are_refused_and_the_connection_goes_on(run):
     run(overloaded(talk))
 
 
-def test_a_server_that_stops_tells_clients_not_to_reuse_their_connections(run, monkeypatch):
-    async def main():
-        config = WebConfig(app="whispers:app", port=0)
-        routes = Routes(WebServer(config, app))
-        arrived, stopping = asyncio.Event(), asyncio.Event()
-
-        async def answer_late(_):
-            arrived.set()
-            await stopping.wait()
-            return web.Response()
-
-        async def on_shutdown(_):
-            stopping.set()
-
-        application = routes.application()
-        application.on_shutdown.append(on_shutdown)
-        monkeypatch.setattr(routes, "application", lambda: application)
-        monkeypatch.setattr(routes, "_route", answer_late)
-        async with listening(routes, config, None, lambda: None) as port:
-            connection = Connection(*await asyncio.open_connection("127.0.0.1", port))
-            await connection.send(request())
-            await arrived.wait()
-        with closing(connection.writer):
-            return await connection.response()
-
-    status, headers, _ = run(main())
-
-    assert (status, headers.get("Connection")) == (200, "close")
-
-
-def test_an_early_refusal_is_the_same_as_a_late_one(run):
+def test_an_early_refusal_is_the_same_as_a_late_one(run, monkeypatch):
     async def talk(connection):
         headers = f"Origin: {ORIGIN}", "Authorization: Bearer secret"
         early = await connection.response(request(SAY, *headers, body="{}"))
-        chunked = request(SAY, *headers, "Transfer-Encoding: chunked") + b"0\r\n\r\n"
-        late = await connection.response(chunked)
-        del late[1]["Date"], late[1]["Server"]
+        monkeypatch.setattr(Routes, "early_refusal", lambda *_: None)
+        late = await connection.response(request(SAY, *headers, body="{}"))
+        del early[1]["Date"], late[1]["Date"]
         assert early == late
         assert early[1]["Access-Control-Allow-Origin"] == ORIGIN
 
@@ -146,7 +95,7 @@ def test_a_body_that_arrives_later_is_not_taken_for_a_request(run, line, status)
 def test_pipelined_requests_are_each_answered(run):
     async def talk(connection):
         connection.writer.write(request(body="{}") + request("GET /leftfold.js") + request())
-        assert [await connection.status() for _ in range(3)] == [503, 200, 401]
+        assert [await connection.status() for _ in range(3)] == [503, 200, 503]
 
     run(overloaded(talk))
 
@@ -185,10 +134,12 @@ def test_failed_logins_take_no_room(run, caller_of, header):
 def test_one_users_flood_does_not_shut_out_the_others_behind_its_proxy(header):
     server = WebServer(WebConfig(app="whispers:app", caller_of=lambda token: token), app)
     server.overload._overloaded_periods = overload.SUSTAINED_PERIODS
+    server.overload.http.limit(0)
     routes = Routes(server)
 
     def is_refused(user):
-        return routes.early_refusal(plain_request(request(SAY, header + user)), "proxy") is not None
+        headers = CIMultiDict([(header + user).split(": ")])
+        return routes.early_refusal(Request(None, *SAY.split(), "", headers, "proxy")) is not None
 
     assert any(is_refused("flood") for _ in range(100))
     assert not is_refused("ann")
@@ -220,26 +171,7 @@ def test_a_connection_for_one_request_ends_after_its_refusal(run, sent):
     run(overloaded(talk))
 
 
-@pytest.mark.parametrize(
-    "sent",
-    [
-        request()[:-1],
-        request("GET /", body="{}"),
-        request(SAY, "Content-Length: 2", body="{}"),
-        request(SAY, "Content-Length : 2"),
-        request(SAY, "Content-Length: +2"),
-        request(SAY, "Content-Length: 2", " 0"),
-        request(SAY, "Accept: */*\nContent-Length: 2"),
-        request(SAY, "TRANSFER-ENCODING: chunked", body="{}"),
-        request(SAY, "Expect: 100-continue"),
-        request("GET /leftfold", "Upgrade: websocket"),
-    ],
-)
-def test_anything_unusual_is_left_to_aiohttp(sent):
-    assert plain_request(sent) is None
-
-
-def test_requests_that_are_still_being_parsed_count_against_their_own_address():
+def test_requests_that_are_still_being_logged_in_count_against_their_own_address():
     room = WaitingRoom()
     is_crowded = partial(room.will_be_crowded_for, is_hurried=False)
     for _ in range(20):

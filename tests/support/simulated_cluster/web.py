@@ -1,4 +1,4 @@
-"""A real web server on a simulated cluster. Only its sockets and aiohttp are left out."""
+"""A real web server on a simulated cluster. Only its sockets and its HTTP parser are left out."""
 
 import asyncio
 import json
@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 from aiohttp import WSMsgType
+from multidict import CIMultiDict
 
 from leftfold.actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType
 from leftfold.actors.schema.routes import encode_key
@@ -15,7 +16,8 @@ from leftfold.runtime.web import cluster_calls
 from leftfold.runtime.web.browser_connection import BrowserConnection
 from leftfold.runtime.web.browser_protocol import LIVE, VERSION
 from leftfold.runtime.web.config import WebConfig
-from leftfold.runtime.web.http_api import HttpApi, Problem, overloaded
+from leftfold.runtime.web.http_api import OVERLOADED, HttpApi
+from leftfold.runtime.web.http_messages import Problem, Request
 from leftfold.runtime.web.logins import LoginRequest
 from leftfold.runtime.web.principal import PAGE_MARK
 from leftfold.runtime.web.process import WebServer
@@ -33,21 +35,12 @@ class Web:
 
     async def http(self, verb, method, *, remote="crowd", key="", **fields):
         """The response to a request for a method such as "Show.hold"."""
-
-        async def read():
-            return json.dumps(fields).encode()
-
-        request = SimpleNamespace(
-            method="POST" if verb == "ask" else "GET",
-            headers={"Idempotency-Key": key},
-            cookies={},
-            query={},
-            remote=remote,
-            content_length=0,
-            read=read,
+        headers, body = CIMultiDict({"Idempotency-Key": key}), json.dumps(fields).encode()
+        request = Request(
+            None, "POST" if verb == "ask" else "GET", "", "", headers, remote, body=body
         )
         if not self.server.overload.let_in(remote):
-            return overloaded()
+            return OVERLOADED
         actor, name = method.split(".")
         try:
             return await self._api.call(request, verb, [actor, "0", name])
