@@ -21,8 +21,8 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import AsyncGenerator, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from random import Random
 from statistics import median
@@ -33,11 +33,11 @@ from rich.table import Table
 
 from ...runtime.client import Client
 from ...runtime.errors import OperatorError
-from ...runtime.replica.cpu_time import cpu_time_ns
 from ..replicas.child_process import Child, tied_to_parent
 from ..terminal.console import stdout_console
 from .load import ping_app
 from .load.bank_client import succeeded
+from .measure.cpu_time import tree_cpu_ns
 from .measure.report import Directory, Flag, machine, program
 from .rivals import task_queues
 from .rivals.bank_interface import Server, server
@@ -104,23 +104,6 @@ async def _leftfold(name: str, directory: Path, note_start: str) -> AsyncGenerat
         replica.kill()
 
 
-def _family(pid: int) -> Iterator[int]:
-    """A process and its descendants."""
-    yield pid
-    for children in Path(f"/proc/{pid}/task").glob("*/children"):
-        with suppress(OSError):  # The thread has ended.
-            for child in children.read_text().split():
-                yield from _family(int(child))
-
-
-def _cpu_ns(pid: int) -> int:
-    total_ns = 0
-    for member in _family(pid):
-        with suppress(OSError):
-            total_ns += cpu_time_ns(member)
-    return total_ns
-
-
 @define
 class _System:
     """A queue with its worker."""
@@ -150,9 +133,9 @@ class _System:
 
     async def idle(self, seconds: float) -> dict[str, float]:
         """The worker's share of one core."""
-        before_ns = _cpu_ns(self.worker.process.pid)
+        before_ns = tree_cpu_ns(self.worker.process.pid)
         await asyncio.sleep(seconds)
-        return {"idle_percent": (_cpu_ns(self.worker.process.pid) - before_ns) / seconds / 1e7}
+        return {"idle_percent": (tree_cpu_ns(self.worker.process.pid) - before_ns) / seconds / 1e7}
 
     async def delays(self, count: int) -> dict[str, float]:
         """From the reply until the function starts."""
@@ -170,13 +153,17 @@ class _System:
         worker, server = self.worker.process.pid, self.queue.server_pid
         os.killpg(worker, signal.SIGSTOP)
         numbers = await self.send(count)
-        worker_ns, server_ns, began_ns = _cpu_ns(worker), _cpu_ns(server), time.monotonic_ns()
+        worker_ns, server_ns, began_ns = (
+            tree_cpu_ns(worker),
+            tree_cpu_ns(server),
+            time.monotonic_ns(),
+        )
         os.killpg(worker, signal.SIGCONT)
         await self.settle()
         return {
             "per_s": count * 1e9 / (max(self.starts_ns[number] for number in numbers) - began_ns),
-            "worker_us": (_cpu_ns(worker) - worker_ns) / count / 1e3,
-            "server_us": (_cpu_ns(server) - server_ns) / count / 1e3,
+            "worker_us": (tree_cpu_ns(worker) - worker_ns) / count / 1e3,
+            "server_us": (tree_cpu_ns(server) - server_ns) / count / 1e3,
         }
 
 

@@ -6,6 +6,7 @@ postgresql_tpcc.py                TPC-C's transactions, on the tables of postgre
 etcd.py  pysyncobj.py             three nodes each
 redis_server.py                   a Redis that syncs before each answer
 task_queues.py                    Celery and Dramatiq on that Redis
+asgi_fronts.py                    an HTTP API on Starlette and on FastAPI
 nats_server.py                    a NATS server
 click_servers.js                  rooms in Colyseus and in Socket.IO
 quickfix.py                       compiles and runs quickfix_acceptor.cpp
