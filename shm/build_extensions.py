@@ -87,6 +87,26 @@ class build_py(setuptools_build_py.build_py):
         )
         super().finalize_options()
 
+    def run(self) -> None:
+        """Also write stubs for the module names that have no file: see actors/examples/__init__.py."""
+        super().run()
+        if self.editable_mode:
+            return
+        actors = Path(self.build_lib, "leftfold", "actors")
+        examples = actors / "examples"
+        for module in sorted(examples.rglob("*.py")):
+            if module != examples / "__init__.py":
+                self.write_stub(module, actors / module.relative_to(examples))
+        for module in sorted(actors.glob("cache/*.py")):
+            self.write_stub(module, examples / module.relative_to(actors))
+
+    def write_stub(self, module: Path, alias: Path) -> None:
+        """Lead type checkers from an alias to the module that it stands for."""
+        parts = module.relative_to(self.build_lib).with_suffix("").parts
+        name = ".".join(parts).removesuffix(".__init__")
+        alias.parent.mkdir(parents=True, exist_ok=True)
+        alias.with_suffix(".pyi").write_text(f"from {name} import *\n")
+
 
 class build_ext(setuptools_build_ext.build_ext):
     """setuptools' build_ext, with cffi's bindings, and a clear error on unsupported systems."""

@@ -7,20 +7,23 @@ cards/       a card game with a page: plain actors, logins, private data and pre
 game/        a multiplayer arena with a page: a tick, and many browsers on one actor
 exchange/    an order book: events, and large state in Tables
 fx/          a currency venue: FIX sessions, indexes and invariants
-cache/       Redis's commands: batches of requests in one command
 
 Their modules are named without this folder: `leftfold run leftfold.actors.ledger:app`. Those names
 are in stored builds, in the hashes of messages and in error replies, so they cannot change.
 actors/__init__.py therefore puts this folder first in its search path. Type checkers do not see
-that, and follow the one-line modules of the same names in actors/, which Python never runs.
+that, so the wheel has stubs under those names (shm/build_extensions.py).
 
-A path with the folder, such as `leftfold.actors.examples.ledger`, gives the same module.
+A path with the folder, such as `leftfold.actors.examples.ledger`, gives the same module. leftfold's
+own code uses such paths, since a clone has no stubs.
 """
 
 import sys
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
+
+_FORMER_EXAMPLES = ("cache",)
+"""Earlier releases had these in this folder, so their aliases must keep working."""
 
 
 class _Aliases:
@@ -29,7 +32,8 @@ class _Aliases:
     def find_spec(self, name: str, path: object, target: object = None, /) -> ModuleSpec | None:
         """An alias, if the name is within one of the apps."""
         above, _, within = name.partition(f"{__name__}.")
-        if not above and PathFinder.find_spec(within.partition(".")[0], __path__):
+        app = within.partition(".")[0]
+        if not above and (app in _FORMER_EXAMPLES or PathFinder.find_spec(app, __path__)):
             return ModuleSpec(name, self)  # pyright: ignore[reportArgumentType]
         return None
 

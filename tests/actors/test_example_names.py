@@ -4,7 +4,6 @@ import re
 import subprocess
 import sys
 from importlib import import_module
-from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -21,9 +20,6 @@ FILES = {
 
 @pytest.mark.parametrize("name", FILES)
 def test_both_paths_give_one_module_with_its_released_name(name):
-    if name.startswith("cache.lua") and not find_spec("lupa"):
-        assert Path(find_spec(f"leftfold.actors.{name}").origin) == FILES[name]
-        return
     module = import_module(f"leftfold.actors.examples.{name}")
 
     assert module is import_module(f"leftfold.actors.{name}")
@@ -31,11 +27,11 @@ def test_both_paths_give_one_module_with_its_released_name(name):
     assert Path(module.__file__) == FILES[name]
 
 
-@pytest.mark.parametrize("name", FILES)
-def test_type_checkers_are_led_to_each_module(name):
-    pointer = FOLDER.parent / FILES[name].relative_to(FOLDER)
+@pytest.mark.parametrize("name", ["cache", "cache.keyspace"])
+def test_the_cache_keeps_the_path_that_it_had_as_an_example(name):
+    former = import_module(f"leftfold.actors.examples.{name}")
 
-    assert f".examples.{name} import *" in pointer.read_text()
+    assert former is import_module(f"leftfold.actors.{name}")
 
 
 def test_the_index_lists_every_app():

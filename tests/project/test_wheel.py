@@ -1,6 +1,7 @@
 """A wheel has every file that an installation needs. Where a wheel cannot be built, a one-line
 error says why."""
 
+import json
 import subprocess
 import sys
 from pathlib import Path
@@ -101,3 +102,39 @@ sys.exit(wheel.py_limited_api)
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
     assert result.stderr == "cp313\n"
+
+
+EXAMPLE_PATHS = """
+from typing import assert_type
+
+from leftfold.actors import cache, ledger
+from leftfold.actors.examples.cache import Cache
+from leftfold.actors.examples.exchange.order_book import Book
+from leftfold.actors.examples.ledger import Deposit
+from leftfold.actors.exchange import order_book
+
+assert_type(ledger.Deposit("alice", 1), Deposit)
+assert_type(order_book.Book(), Book)
+assert_type(cache.Cache(), Cache)
+"""
+
+
+@pytest.mark.campaign
+def test_type_checkers_find_a_bundled_app_under_both_of_its_paths(tmp_path: Path) -> None:
+    script = BUILD_SCRIPT.replace("build_ext", "build_py")
+    subprocess.run(
+        [sys.executable, "-W", "ignore", "-c", script, "", tmp_path], cwd=ROOT, check=True
+    )
+    (built,) = tmp_path.glob("lib*")
+    (built / "sample.py").write_text(EXAMPLE_PATHS)
+    settings = {"typeCheckingMode": "strict", "reportMissingModuleSource": False}
+    (built / "pyrightconfig.json").write_text(json.dumps(settings))
+    examples = ROOT / "actors/examples"
+
+    for file in set(examples.rglob("*.py")) - {examples / "__init__.py"}:
+        assert (built / "leftfold/actors" / file.relative_to(examples).with_suffix(".pyi")).exists()
+    for checker in (
+        ["basedpyright", "--pythonpath", sys.executable],
+        ["mypy", "--follow-imports=silent"],
+    ):
+        subprocess.run([sys.executable, "-m", *checker, "sample.py"], cwd=built, check=True)

@@ -27,7 +27,7 @@ from picows import (
 )
 from rich.console import Console
 
-from ...actors.exchange import ImmediateOrCancel, Limit, Traded
+from ...actors.examples.exchange import ImmediateOrCancel, Limit, Traded
 from ...actors.message import Command, message_id
 from ...runtime.client.codec import call
 from ...runtime.protocol import client_frames as frames

@@ -21,7 +21,7 @@ from typing import Any
 
 import nats
 
-from ...actors.ledger import PayIn, app
+from ...actors.examples.ledger import PayIn, app
 from ...actors.machine_state.streams import SinkEnd
 from ...runtime.client import BlockingClient
 from ...runtime.client.service_client import ServiceClient

@@ -13,7 +13,7 @@ from typing import Any
 
 from rich.table import Table
 
-from ...actors.game import SNAKES_MAX, TICK_NS, WILD, Arena, Join, Turn, app
+from ...actors.examples.game import SNAKES_MAX, TICK_NS, WILD, Arena, Join, Turn, app
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.testing import Folded

@@ -25,8 +25,8 @@ from typing import Annotated, Any
 from rich.console import Console
 from rich.table import Table
 
-from ...actors.ledger import Deposit
-from ...actors.ledger import app as ledger
+from ...actors.examples.ledger import Deposit
+from ...actors.examples.ledger import app as ledger
 from ...actors.limits import SECOND_NS, Limits
 from ...actors.machine_state.forgetting import Sweep
 from ...actors.protocol.slot_layout import EntryKind

@@ -21,7 +21,8 @@ from typing import Any
 
 from attrs import frozen
 
-from ...actors import App, cache, exchange, ledger
+from ...actors import App, cache
+from ...actors.examples import exchange, ledger
 from ...actors.limits import Limits
 from ...actors.testing import Folded
 from ...runtime.supervisor.supervisor import read_status

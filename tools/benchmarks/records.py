@@ -16,7 +16,7 @@ from typing import Any
 import attrs
 
 from ...actors import App, Context, Table, actor, handler, state
-from ...actors.ledger import Balance, Deposit, Transfer, Transferred
+from ...actors.examples.ledger import Balance, Deposit, Transfer, Transferred
 from ...actors.protocol.slot_layout import EntryKind, padded
 from ...actors.testing import SESSION, Folded
 from ...runtime.protocol import client_frames

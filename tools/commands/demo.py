@@ -23,7 +23,7 @@ from cyclopts import Parameter
 from rich.console import Console
 from rich.table import Table
 
-from ...actors.exchange import Depth
+from ...actors.examples.exchange import Depth
 from ...runtime.errors import OperatorError
 from ...runtime.replica.durable_files import contents_of
 from ..history.comparing.digest_worker import LogDigest, digest_log

@@ -14,7 +14,7 @@ from itertools import pairwise
 
 import attrs
 
-from ...actors.exchange.order_book import PRICE_MAX, Book, Half
+from ...actors.examples.exchange.order_book import PRICE_MAX, Book, Half
 from .action import Action
 
 # Prices are in 1/10,000; the real orders are priced in whole cents.

@@ -13,9 +13,8 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.fix.messages import layout_of
-from ...actors.fx import PAIRS, Member, Pair
-from ...actors.fx.messages import (
+from ...actors.examples.fx import PAIRS, Member, Pair
+from ...actors.examples.fx.messages import (
     CancelOrder,
     Instrument,
     MarketDataRequest,
@@ -25,6 +24,7 @@ from ...actors.fx.messages import (
     Side,
     Snapshot,
 )
+from ...actors.fix.messages import layout_of
 from ...runtime.client import Client
 from ...runtime.fix.wire import Parser, frame
 

@@ -7,7 +7,7 @@ it also reports the replicas' status to the actor, for the page to show.
 import attrs
 
 from ...actors import App, Command, Context, actor, handler, message, query
-from ...actors.exchange import (
+from ...actors.examples.exchange import (
     Cancel,
     DepthOf,
     ImmediateOrCancel,

@@ -8,8 +8,8 @@ from datetime import datetime
 from decimal import Decimal
 
 from ...actors import App, command, query
-from ...actors.fx import PAIRS, Credit, Member, Pair, Rfq, Trade, pair_of
-from ...actors.fx.messages import Level, NewOrder, Side
+from ...actors.examples.fx import PAIRS, Credit, Member, Pair, Rfq, Trade, pair_of
+from ...actors.examples.fx.messages import Level, NewOrder, Side
 from .live_exchange import Cluster, KillLeader, ReplicasOf
 
 YOU = "YOU"

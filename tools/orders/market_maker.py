@@ -9,8 +9,8 @@ import random
 from collections import deque
 
 from ...actors.errors import Rejected
-from ...actors.exchange import Cancel, Limit
-from ...actors.exchange.order_book import Side
+from ...actors.examples.exchange import Cancel, Limit
+from ...actors.examples.exchange.order_book import Side
 from ...runtime.client import Client
 
 PRICE = 10_000

@@ -23,8 +23,8 @@ from typing import Any
 
 import attrs
 
-from ...actors.exchange import Cancel, Limit, Market, Reduce
-from ...actors.exchange.order_book import Book
+from ...actors.examples.exchange import Cancel, Limit, Market, Reduce
+from ...actors.examples.exchange.order_book import Book
 from ...actors.message import Command
 from .distributions import REAL, TICK, Shape, apply_action, fit, quantile
 from .order_files import (

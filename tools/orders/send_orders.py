@@ -16,7 +16,7 @@ from itertools import islice
 
 from attrs import define, field
 
-from ...actors.exchange import Depth, DepthOf, Placed
+from ...actors.examples.exchange import Depth, DepthOf, Placed
 from ...runtime.client.asyncio_client import Client
 from ...runtime.client.errors import ClientError, Rejected
 from ...runtime.errors import OperatorError

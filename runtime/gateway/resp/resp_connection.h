@@ -8,7 +8,7 @@
  * a read is never overtaken by a later write. If a client sends more, it waits in the socket, or
  * in read_ahead.c.
  *
- * A batch has parts. The commands for the cache (actors/examples/cache) go to the replica as one slot, a
+ * A batch has parts. The commands for the cache (actors/cache) go to the replica as one slot, a
  * QUERY if all of them only read, else a COMMAND, and come back as one reply. A command of the app
  * is a slot of its own. Commands that need no actor are answered in the gateway (resp_builtins.h).
  *

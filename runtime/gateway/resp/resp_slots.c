@@ -1,6 +1,6 @@
 /* resp_slots: writes the parts of a batch as slots for the replica. See resp_connection.h.
  *
- * The bodies are msgpack, as actors/examples/cache/__init__.py defines the messages.
+ * The bodies are msgpack, as actors/cache/__init__.py defines the messages.
  */
 #include "resp_connection.h"
 #include "connections.h"

@@ -3,7 +3,7 @@
 from typing import Any, assert_type
 
 from leftfold import BlockingClient, Client, ClusterPosition, Event, Unknown
-from leftfold.actors.ledger import Account, Balance, Changed, Held, PayIn
+from leftfold.actors.examples.ledger import Account, Balance, Changed, Held, PayIn
 
 
 def follow(client: BlockingClient) -> None:

@@ -133,7 +133,7 @@ def test_a_change_to_a_bundled_app_must_declare_whether_it_is_compatible(
 ) -> None:
     """A bundled app's code is not part of its build, so that it can be rewritten. A version number
     is, and it must be raised by hand."""
-    path = Path(ledger.__file__).parents[name == "fix"] / name
+    path = Path(ledger.__file__).parents[name in ("cache", "fix")] / name
     files = sorted(path.rglob("*.py")) or [path.with_suffix(".py")]
     digest = blake2b(digest_size=8)
     for words in sorted(

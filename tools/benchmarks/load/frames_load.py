@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
-from ....actors.ledger import Deposit, Transfer
+from ....actors.examples.ledger import Deposit, Transfer
 from ....runtime._native import ffi, lib
 from ....runtime.client.codec import Call, call
 from ....runtime.errors import OperatorError

@@ -18,8 +18,8 @@ from attrs import define, field
 from rich.console import Console
 
 from ....actors.errors import Rejected
-from ....actors.exchange import DepthOf, OrderBook
-from ....actors.exchange import app as exchange
+from ....actors.examples.exchange import DepthOf, OrderBook
+from ....actors.examples.exchange import app as exchange
 from ....actors.testing import Folded
 from ....runtime.errors import OperatorError
 from ....runtime.protocol.slots import CONTROL_STATUS

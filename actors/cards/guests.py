@@ -1,3 +1,0 @@
-"""Leads type checkers to an example app: the code is in actors/examples/cards/guests.py."""
-
-from ..examples.cards.guests import *
