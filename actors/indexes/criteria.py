@@ -141,7 +141,13 @@ class Order(NamedTuple):
 
     def sorted(self, actors: list[Any], after: Cursor | None = None) -> list[Any]:
         """Those that follow the cursor, in order."""
-        columns = [[*map(operator.attrgetter(field), actors)] for field in (*self.fields, "key")]
+        columns = [[*map(operator.attrgetter(field), actors)] for field in self.fields]
+        if _have_uuid_keys(actors) and (after is None or type(after.key) is UUID):
+            # A UUID is made and compared in Python, and its bytes have the same order.
+            columns.append([*map(_native.stored_key, actors)])
+            after = after and Cursor(after.values, after.key.bytes)
+        else:
+            columns.append([*map(operator.attrgetter("key"), actors)])
         if after is None and self._are_plain(columns):
             ranks = [*zip(*columns, strict=True)] if self.fields else columns[0]
             with suppress(TypeError):
@@ -197,6 +203,16 @@ class Search(NamedTuple):
     order: Order
     limit: int | None
     after: Cursor | None
+
+
+def _have_uuid_keys(actors: list[Any]) -> bool:
+    """Whether each actor's `key` is its stored UUID. A lookup on a base class mixes classes, and a
+    mixin may have hidden `key`."""
+    if not actors or actors[0].__key_type__ is not UUID:
+        return False
+    classes: set[Any] = {*map(type, actors)}
+    own_key = vars(_native.ActorBase)["key"]
+    return all(cls.__key_type__ is UUID and cls.key is own_key for cls in classes)
 
 
 def _ranks(field: str, values: list[Any]) -> list[Any]:

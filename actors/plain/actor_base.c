@@ -178,6 +178,14 @@ static PyObject *set_key(PyObject *module, PyObject *arguments)
     Py_RETURN_NONE;
 }
 
+static PyObject *stored_key(PyObject *module, PyObject *instance)
+{
+    (void)module;
+    if (!PyObject_TypeCheck(instance, actor_base_type) || !((struct keyed_actor *)instance)->key)
+        return PyErr_Format(PyExc_TypeError, "it takes an actor that has a key");
+    return Py_NewRef(((struct keyed_actor *)instance)->key);
+}
+
 static PyObject *reach_actors(PyObject *module, PyObject *arguments)
 {
     (void)module;
@@ -217,6 +225,7 @@ int add_actor_functions(PyObject *module)
         {"active_context", active_context, METH_NOARGS, "The context of the running transaction."},
         {"actor_exists", (PyCFunction)(void (*)(void))actor_exists, METH_FASTCALL, "(class, key): Actor.exists"},
         {"set_key", set_key, METH_VARARGS, "(actor, key as bytes): for one that no transaction has reached."},
+        {"stored_key", stored_key, METH_O, "(actor): its key as bytes."},
         {"reach_actors", reach_actors, METH_VARARGS, "(class, keys as bytes): as `at` for each."},
         {"call_as", (PyCFunction)(void (*)(void))call_as, METH_FASTCALL | METH_KEYWORDS,
          "(actor, function, its arguments): call it while the context is that actor's."},
