@@ -17,7 +17,7 @@ metrics/           a replica's metrics, for people and for other tools
 orders/            order flow for the exchange: from files, or generated
 terminal/          terminal output and option handling that the commands share
 benchmarks/        programs that measure leftfold and compare it with other systems
-typing/            type stubs for C modules that have none
+typing/            symlinks that show type checkers one package `leftfold`, and a stub for posix_ipc
 
 commands/ imports the other folders, and none of them imports it. Code that two commands share goes
 in one of the others.

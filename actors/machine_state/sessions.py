@@ -45,11 +45,6 @@ class Session:
     caller: bytes = b""
     """The caller for whom it was opened, if the client named one."""
 
-    @property
-    def replies_bytes(self) -> int:
-        """The total size of the stored replies."""
-        return sum(map(len, self.replies))
-
 
 class Sessions:
     """All sessions of a machine, in order of opening."""

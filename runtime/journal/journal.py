@@ -402,12 +402,6 @@ class Journal:
             self._first_entry_ns = entry.time_ns
         return oldest.last_time_ns or self._first_entry_ns
 
-    def discard_before(self, index: int) -> int:
-        """Remove the segments that have only entries before `index`. Return their number."""
-        released = self.release_before(index)
-        self._remove(released)
-        return len(released)
-
     def restart_after(self, snapshot: SnapshotHeader) -> None:
         """Drop all entries, and continue the log after a snapshot that was received.
 

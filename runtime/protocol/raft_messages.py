@@ -210,11 +210,6 @@ def decode(slot: bytes | memoryview) -> PeerMessage:
     return message
 
 
-def entries_run(slot: bytes | memoryview) -> memoryview:
-    """Return the ENTRY slots of an AppendEntries that has passed `check`."""
-    return memoryview(slot)[_BY_KIND[AppendEntries].struct.size :]
-
-
 def _numbers(slot: bytes | memoryview) -> tuple[Layout, tuple[int, ...]]:
     if len(slot) < slots.HEADER_BYTES:
         raise Malformed(f"a message of {len(slot)} bytes")

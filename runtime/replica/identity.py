@@ -24,6 +24,7 @@ from typing import Any
 import attrs
 from attrs import field, frozen
 
+from ...actors.limits import SECOND_NS
 from ..errors import DirectoryInUse, LostJournal, NewerFormat, NotAReplica, OperatorError
 from .clock import Clock
 from .durable_files import (
@@ -44,7 +45,6 @@ FRESH_NAME = "fresh"
 """This file exists until the journal has been created."""
 LOCK_WAIT_S = 3.0
 LOCK_POLL_S = 0.02
-NS_PER_S = 1_000_000_000
 
 
 @frozen(kw_only=True)
@@ -301,7 +301,7 @@ def lock_directory(directory: Path, wait_s: float = LOCK_WAIT_S) -> int:
     except OSError as error:
         raise _unusable(directory, error) from error
     clock = Clock()
-    deadline_ns = clock.monotonic_ns() + int(wait_s * NS_PER_S)
+    deadline_ns = clock.monotonic_ns() + int(wait_s * SECOND_NS)
     while True:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -23,6 +23,7 @@ from ..metrics.slow_events import CORE_WAIT, SlowEvent, slow_events
 from ..replica.config import NS_PER_MS, NS_PER_S
 from ..replica.cpu_time import core_wait_ns, cpu_time_ns
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC
+from ..serving.token_bucket import Bucket
 from .slow_requests import SlowRequests
 
 KEPT_MAX = 50
@@ -73,23 +74,20 @@ class Starvation:
 class RateLimit:
     """A token bucket. An event that is twice as long as all since it was last full always passes."""
 
-    _tokens: float = BURST_LINES
-    _filled_s: float = 0.0
+    _bucket: Bucket = field(factory=lambda: Bucket(BURST_LINES, LINES_PER_S))
     _longest_ms: float = 0.0
     _omitted: int = 0
     _last_omitted: SlowEvent | None = None
 
     def admit(self, event: SlowEvent, now_s: float) -> SlowEvent | None:
         """The event with the count of those that were omitted before it, unless it is omitted."""
-        self._tokens = min(BURST_LINES, self._tokens + (now_s - self._filled_s) * LINES_PER_S)
-        self._filled_s = now_s
-        if self._tokens == BURST_LINES:
+        if self._bucket.available(now_s) == BURST_LINES:
             self._longest_ms = 0.0
-        if self._tokens < 1 and event.took_ms < 2 * self._longest_ms:
+        if self._bucket.is_empty(now_s) and event.took_ms < 2 * self._longest_ms:
             self._omitted += 1
             self._last_omitted = event
             return None
-        self._tokens -= 1
+        self._bucket.borrow(1, now_s)
         self._longest_ms = max(self._longest_ms, event.took_ms)
         omitted, self._omitted = self._omitted, 0
         self._last_omitted = None

@@ -23,10 +23,9 @@ from ...actors.machine_state.pending_effects import (
     decode_effect,
 )
 from ...actors.machine_state.timers import Timer
+from ...runtime.replica.config import NS_PER_S
 from .decoding import Line, actor_name
 from .outputs import renamed_output
-
-NS_PER_S = 1e9
 
 
 @define(eq=False)

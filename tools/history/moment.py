@@ -10,10 +10,9 @@ from datetime import UTC, datetime, time, timedelta
 
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.snapshot_file import read_header
+from ...runtime.replica.config import NS_PER_S
 from .log_position import POSITION, parse_position
 from .log_reader import TOO_OLD, History
-
-NS_PER_S = 1_000_000_000
 
 
 def parse_moment(text: str) -> int | datetime:

@@ -18,7 +18,7 @@ from ...actors.machine.recording.activities import ACTIVITY_NAMES
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.recording import DOORBELL
 from ...runtime.protocol.oldest_copy import Keeper
-from ...runtime.replica.config import TransportLimits
+from ...runtime.replica.config import NS_PER_S, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
 from ...shm import HistogramSnapshot
 from ..replicas.backup_record import BackupRecord
@@ -34,7 +34,6 @@ from .sample import Reading, take_reading
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
-NS_PER_S = 1_000_000_000
 NS_BITS = range(10, 35)
 """From a microsecond to seventeen seconds."""
 BYTES_BITS = range(6, 28)

@@ -8,6 +8,9 @@ from collections.abc import Callable
 
 from attrs import define, field
 
+from ...replica.config import NS_PER_S
+from ...serving.token_bucket import Bucket
+
 SUBJECTS_MAX = 64
 REPORTS_BURST = 30
 REPORT_NS = 10_000_000_000
@@ -20,8 +23,7 @@ class ReportLimiter:
     emit: Callable[[str], None]
     suppressed: int = field(default=0, init=False)
     _last_messages: dict[str, str] = field(factory=dict[str, str], init=False)
-    _allowed: int = field(default=REPORTS_BURST, init=False)
-    _counted_ns: int | None = field(default=None, init=False)
+    _bucket: Bucket = field(factory=lambda: Bucket(REPORTS_BURST, NS_PER_S / REPORT_NS), init=False)
 
     def report_problem(
         self, subject: str, message: str, now_ns: int, *, only_first: bool = False
@@ -45,15 +47,9 @@ class ReportLimiter:
             self._emit_limited(message, now_ns)
 
     def _emit_limited(self, message: str, now_ns: int) -> None:
-        if self._counted_ns is None:
-            self._counted_ns = now_ns
-        earned = (now_ns - self._counted_ns) // REPORT_NS
-        self._allowed = min(REPORTS_BURST, self._allowed + earned)
-        self._counted_ns += earned * REPORT_NS
-        if self._allowed == 0:
+        if not self._bucket.take(now_ns / NS_PER_S):
             self.suppressed += 1
             return
-        self._allowed -= 1
         if self.suppressed:
             message += f" ({self.suppressed} other reports were suppressed.)"
             self.suppressed = 0

@@ -20,12 +20,11 @@ from ....actors.schema.resp_commands import RespCommand
 from ....actors.schema.routes import encode_key
 from ..._native import ffi, lib
 from ...errors import OperatorError
-from ...replica.config import GatewayLimits
+from ...replica.config import NS_PER_S, GatewayLimits
 
 if TYPE_CHECKING:
     from ..._native import CData
 
-NS_PER_S = 1_000_000_000
 ANSWER_NS = 30 * NS_PER_S
 """How long a client waits for a reply before it is told that the outcome is unknown."""
 REQUEST_BYTES_MAX = 16 << 20

@@ -121,7 +121,7 @@ def test_acknowledged_replies_are_forgotten() -> None:
     client.ask(A, 4, 1)
     kept = session_of(client, A)
 
-    assert len(kept.replies) == 1 and kept.replies_bytes == len(kept.replies[0])
+    assert len(kept.replies) == 1
     assert status_of(client.ask(A, 3)) == Status.ANSWER_FORGOTTEN
     assert client.cents() == 4
 

@@ -122,7 +122,7 @@ SHIPPED_CODE = {
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
     "cache": "93035dcd447840a1",
-    "fix": "52c6fbcbd4747f23",
+    "fix": "a805199fb8ac6d8d",
     "fx": "f01fd2f16d7f7073",
 }
 

@@ -14,6 +14,7 @@ from samples.journal_samples import (
     OWNER,
     SMALL,
     FailingDisk,
+    discard_before,
     entries,
     entry,
     heads,
@@ -455,7 +456,7 @@ def test_old_segments_can_be_deleted_without_losing_term_vote_or_commit(journal)
     while journal.segments < 5:
         write(journal, entries(index, index + 9, term=3, body_bytes=80))
         index += 10
-    removed = journal.discard_before(index - 5)
+    removed = discard_before(journal, index - 5)
     before = journal.recovered
     journal.abandon()
     with pytest.raises(CorruptJournal, match="missing"):

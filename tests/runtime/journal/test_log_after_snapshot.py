@@ -5,7 +5,15 @@ import os
 import shutil
 
 import pytest
-from samples.journal_samples import OWNER, entries, entry, heads, snapshot_of, time_of
+from samples.journal_samples import (
+    OWNER,
+    discard_before,
+    entries,
+    entry,
+    heads,
+    snapshot_of,
+    time_of,
+)
 
 from leftfold.runtime.errors import CorruptJournal, LostJournal
 from leftfold.runtime.journal.journal import Journal
@@ -49,7 +57,7 @@ def test_no_segment_with_a_needed_entry_is_deleted(journal):
     starts = [closed.header.first for closed in journal.closed.values()][1:]
 
     for index in (1, starts[0] - 1, starts[0], starts[2] - 1, last):
-        journal.discard_before(index)
+        discard_before(journal, index)
         assert journal.log_index.first <= index
         assert heads(journal.read(index, last, 1 << 30))[0] == (index, 1)
     assert journal.segments == 1
@@ -74,7 +82,7 @@ def test_released_segments_that_were_not_deleted_are_used_after_a_restart(journa
 
 def test_a_log_that_begins_too_late_is_refused_with_the_missing_range(journal, directory):
     last = grow(journal, 4)
-    journal.discard_before(last)
+    discard_before(journal, last)
     first = journal.log_index.first
     journal.close()
     before = {path.name: path.read_bytes() for path in directory.iterdir()}

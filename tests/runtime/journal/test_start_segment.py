@@ -4,6 +4,7 @@ import errno
 from pathlib import Path
 
 from attrs import evolve
+from samples.journal_samples import discard_before
 from samples.written_log import LEDGER, START_NS, WrittenLog
 
 from leftfold.actors.ledger import app
@@ -24,7 +25,7 @@ def test_the_entries_before_a_new_segment_can_be_removed(tmp_path: Path):
 
     log.journal = Journal.open(tmp_path / "journal", log.identity, segment_bytes=log.segment_bytes)
     assert log.append(EntryKind.TIME) == 3
-    assert log.journal.discard_before(3) > 0
+    assert discard_before(log.journal, 3) > 0
     assert (log.journal.log_index.first, log.journal.begin_ns) == (3, START_NS + 2 * SECOND_NS)
     log.close()
 

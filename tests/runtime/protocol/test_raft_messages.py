@@ -139,7 +139,7 @@ def test_entries_are_sent_in_the_journals_slot_format() -> None:
     message = AppendEntries(1, 2, 3, 7, 3, entries, 7)
 
     slot = encode(message)
-    assert raft_messages.entries_run(slot) == run
+    assert slot[len(encode(attrs.evolve(message, entries=()))) :] == run
     assert slot == raft_messages.encode_entries(attrs.evolve(message, entries=()), run)
     for entry, (kind, tag, piece) in zip(entries, slots.slots_of(memoryview(run)), strict=True):
         assert (kind, tag) == (slots.ENTRY, 0)

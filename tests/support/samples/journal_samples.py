@@ -21,6 +21,13 @@ SMALL = 16 * 1024
 """A small segment size, in bytes."""
 
 
+def discard_before(journal: Journal, index: int) -> int:
+    """Remove the segments that have only entries before `index`. Return their number."""
+    released = journal.release_before(index)
+    journal._remove(released)
+    return len(released)
+
+
 def write(journal: Journal, *runs: bytes) -> None:
     """Write and sync each run."""
     for run in runs:

@@ -22,6 +22,7 @@ from faults.disks import mounted
 from paths import APPS
 from processes.replica import replica, shm_leftovers, wait_until
 from processes.wire_clients import CheckingClient
+from samples.journal_samples import discard_before
 from samples.written_log import LAST, LEDGER, WrittenLog, written_deposits
 
 from leftfold.actors.ledger import Deposit, app
@@ -47,7 +48,7 @@ def log(tmp_path: Path) -> Iterator[WrittenLog]:
     log = written_deposits(tmp_path / "data")
     log.snapshot(20)
     log.snapshot(30)
-    assert log.journal.discard_before(21) > 0
+    assert discard_before(log.journal, 21) > 0
     yield log
     log.close()
 

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from samples.journal_samples import discard_before
 from samples.written_log import WrittenLog
 
 from leftfold.actors import App
@@ -286,7 +287,7 @@ def test_a_log_that_begins_later_is_compared_from_its_snapshot_on(
     log = new_log("a", *([("alice", "Move", 1)] * 40 for _ in range(9)))
     add(log, [("alice", "Move", 500)])
     log.snapshot(8)
-    assert log.journal.discard_before(9) > 0
+    assert discard_before(log.journal, 9) > 0
     assert open_history(log.directory).first > 1
 
     report = diff(capsys, log.directory, "--path-b", charging)

@@ -18,6 +18,7 @@ from processes.cluster import STEADY, Cluster
 from processes.command import leftfold
 from processes.replica import APPS, DEADLINE_S, RunningReplica, replica, shm_leftovers, wait_until
 from processes.wire_clients import ADD, FAIL, connected
+from samples.journal_samples import discard_before
 from samples.written_log import START_NS, WrittenLog
 
 from leftfold import BlockingClient
@@ -82,7 +83,7 @@ def test_a_time_is_in_the_operators_zone_although_the_replay_is_in_utc(log: Writ
 
 def test_a_compacted_log_is_read_from_its_snapshot(log: WrittenLog) -> None:
     log.snapshot(8)
-    assert log.journal.discard_before(9) > 0
+    assert discard_before(log.journal, 9) > 0
     assert open_history(log.directory).first > 1
 
     assert state_json("Ledger", "main", "--dir", log.directory, "--at", "9")["index"] == 9

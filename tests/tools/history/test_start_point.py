@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from processes.command import leftfold
+from samples.journal_samples import discard_before
 from samples.written_log import LAST, LEDGER, WrittenLog, written_deposits
 
 from leftfold.actors.ledger import Deposit, Ledger, app
@@ -35,7 +36,7 @@ def replay(log: WrittenLog, *arguments: str) -> subprocess.CompletedProcess[str]
 
 def cut(log: WrittenLog, index: int) -> int:
     """Discard the log below an index, as retention does, and return the first index left."""
-    assert log.journal.discard_before(index) > 0
+    assert discard_before(log.journal, index) > 0
     return log.journal.log_index.first
 
 

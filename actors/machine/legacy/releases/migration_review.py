@@ -23,6 +23,7 @@ from ....schema.schema import split_type
 from ...upgrade.converting.findings import Instances
 from ...upgrade.inspecting.code_reading import names_used_by
 from ...upgrade.judge_protocol import MigrationRun
+from ...upgrade.report import counted
 from .meanings import Problem
 from .migration_code import (
     has_loop,
@@ -33,7 +34,7 @@ from .migration_code import (
     strings_used_by,
     types_used_by,
 )
-from .obstacles import Obstacle, counted, holding, some_keys
+from .obstacles import Obstacle, holding, some_keys
 
 if TYPE_CHECKING:
     from .version_9 import Handover

@@ -8,6 +8,7 @@ from ....errors import BuildRefused
 from ....protocol.error_texts import DROPS
 from ....schema.routes import ActorType
 from ...upgrade.converting.findings import Instances
+from ...upgrade.report import counted
 from .inventory import Harm
 from .meanings import Problem
 
@@ -35,11 +36,6 @@ def refusal_for(obstacles: list[Obstacle], *, is_rollback: bool) -> BuildRefused
     if is_rollback and not firm:
         remedy = ROLLBACK_REMEDY
     return BuildRefused(f"{verdict}: {problems}. {remedy[0].upper()}{remedy[1:]}")
-
-
-def counted(count: int, noun: str) -> str:
-    """A number with its noun, in the singular or the plural."""
-    return f"{count:,} {noun}{'s' * (count != 1)}"
 
 
 def holding(problem: Problem, count: int, noun: str) -> str:

@@ -22,11 +22,12 @@ from ....schema.routes import reply_types
 from ...upgrade.converting.findings import Instances
 from ...upgrade.converting.stored_messages import timers_with
 from ...upgrade.judge_protocol import Plan
+from ...upgrade.report import counted
 from .findings import Check, Findings
 from .lost_values import Losses, Lost
 from .meanings import Problem
 from .migration_history import MigrationHistory
-from .obstacles import Obstacle, counted, holding
+from .obstacles import Obstacle, holding
 from .version_9 import Handover, not_cancelled
 
 

@@ -43,7 +43,7 @@ from ...upgrade.inspecting.upcaster_trials import (
     invented_fields,
 )
 from ...upgrade.judge_protocol import GiveUp, MigrationRun, Plan, Records, Verdict
-from ...upgrade.report import ReleaseReport
+from ...upgrade.report import ReleaseReport, counted
 from .actor_check import ActorCheck
 from .auditing import GuardedAudit
 from .event_keys import events_with_harmed_keys, key_types_to_remember
@@ -57,7 +57,7 @@ from .message_check import Harmed, MessageCheck
 from .migration_code import intent_of, is_read
 from .migration_history import DroppedPart, MigrationHistory
 from .migration_review import MigrationReview
-from .obstacles import Obstacle, counted, holding, refusal_for, remedy_for, some_keys
+from .obstacles import Obstacle, holding, refusal_for, remedy_for, some_keys
 from .stored_classes import StoredClasses, changed_classes
 
 
