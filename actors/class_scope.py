@@ -46,7 +46,7 @@ def replace_annotation(cls: type, name: str, hint: Any) -> None:
 
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
-    """The same for the parameters and the result of a function."""
+    """A function's signature, with the annotations of its parameters and its result."""
     if sys.version_info >= (3, 14):
         _uncover_types(inspect.unwrap(function))
         return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)

@@ -53,7 +53,8 @@ def near_limit(what: str, used: int, limit: int, remedy: str, *, at: object = No
 
 
 def near_size_limit(what: str, used: int, limit: int, remedy: str, method: Any) -> None:
-    """The same for a method's arguments or reply, unless leftfold fills those on purpose."""
+    """Warn that a method's arguments or reply are near their limit, unless leftfold fills them on
+    purpose."""
     if not str(method.__module__).startswith(BATCHING):
         near_limit(what, used, limit, remedy, at=method)
 

@@ -258,7 +258,7 @@ def _members(node: ast.AST) -> dict[str, tuple[str, str]]:
 
 
 def _instance_attributes(init: Function) -> dict[str, tuple[str, str]]:
-    """Those that `__init__` annotates and documents."""
+    """The attributes that `__init__` annotates and documents."""
     return {
         name.removeprefix("self."): (signature.removeprefix("self."), docstring)
         for name, (signature, docstring) in _members(init).items()
@@ -285,7 +285,8 @@ def _definitions(value: Any) -> list[Any]:
 
 
 def _signature(definitions: list[Function], *, is_method: bool = False) -> str:
-    """That of the implementation. Where it says only `Any`, the first overload gives the type."""
+    """The signature of the implementation. Where it says only `Any`, the first overload gives the
+    type."""
     first, function = definitions[0], definitions[-1]
     decorators = {*map(ast.unparse, function.decorator_list)}
     returns = _type_text(function.returns, first.returns)

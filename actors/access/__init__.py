@@ -69,7 +69,7 @@ class Guard:
         return _as_collection(self.allow(actor) if self.takes_actor else self.allow())
 
     def listed(self, actor: object) -> Container[object]:
-        """The same, for several lookups."""
+        """The callers that the guard admits, in a container that suits several lookups."""
         return _as_container(self.names(actor))
 
     def lists(self, actor: object, caller: str) -> bool:

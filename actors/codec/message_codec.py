@@ -275,7 +275,7 @@ def state_codec(cls: type) -> _native.MessageCodec | None:
 
 
 def state_fields(cls: type) -> tuple[tuple[str, int], ...]:
-    """These fields, each with the kinds of values that it may hold."""
+    """An actor's plain fields, each with the kinds of values that it may hold."""
     hints = get_type_hints(cls, include_extras=True)
     names = [field.name for field in attrs.fields(cls) if _has_own_slot(cls, field.name)]
     # The cluster versions that use this check have never applied it to a `type` statement's alias.

@@ -23,7 +23,7 @@ def field_names(cls: type) -> list[str]:
 
 
 def slots_of(cls: type) -> list[str]:
-    """Those of a class and of its bases."""
+    """The names of the slots of a class and of its bases."""
     return [name for base in cls.__mro__ for name in vars(base).get("__slots__", ())]
 
 

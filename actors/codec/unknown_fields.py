@@ -46,14 +46,14 @@ class UnknownField(NamedTuple):
 
 
 def unknown_field(data: object, cls: type) -> UnknownField | None:
-    """The first one in a message's plain values."""
+    """The first field in a message's plain values that its class does not declare."""
     return next(unknown_fields(data, cls), None)
 
 
 def unknown_fields(
     data: object, cls: type, containers_max: int | None = None
 ) -> Iterator[UnknownField]:
-    """Those in plain values from JSON or msgpack. It looks into at most so many objects and arrays."""
+    """The undeclared fields in plain values from JSON or msgpack. The search is bounded."""
     containers = _containers(with_current_names(data, cls), type_info(cls), ())
     for path, fields, record in islice(containers, containers_max):
         if record is None:

@@ -92,9 +92,8 @@ def check_method(cls: type, function: Callable[..., object], where: str) -> None
 
 
 def check_factories(cls: type) -> None:
-    """The same for default factories, which run when a handler creates a nested state object or a
-    command creates its actor.
-    """
+    """Refuse nondeterministic default factories, which run when a handler creates a nested state
+    object or a command creates its actor."""
     for field in attrs.fields(cls) if Definitions.are_checked else ():
         factory = getattr(field.default, "factory", None)
         where = f"{cls.__qualname__}.{field.name}"

@@ -110,7 +110,7 @@ class Constraint(NamedTuple):
 
 @attrs.frozen(eq=False)
 class Constraints:
-    """Those of one annotation."""
+    """The constraints of one annotation."""
 
     tests: tuple[Constraint, ...]
     ignored: tuple[str, ...]
@@ -157,7 +157,7 @@ def _nested(constraints: Constraints) -> msgspec.Meta:
 
 
 def constraints_in(note: Any) -> dict[str, Constraints]:
-    """Those that a note, or msgspec's description of a type, holds. By their keys."""
+    """The constraints in a note or in msgspec's description of a type, by their keys."""
     extra = extra_of(note) if isinstance(note, msgspec.Meta | inspect.Metadata) else {}
     return {key: each for key, each in extra.items() if isinstance(each, Constraints)}
 
@@ -238,7 +238,7 @@ def _parts(info: inspect.Type) -> list[inspect.Type]:
 def all_members(
     info: inspect.Type, is_opaque: Callable[[inspect.Type], bool] = lambda _: False
 ) -> Iterator[Member]:
-    """Those of a type, and of every type inside it, except inside those that are opaque."""
+    """The members of a type and of every type inside it. Opaque types are not searched."""
     waiting, seen = [info], set[object]()
     while waiting:
         for member in members(waiting.pop()):

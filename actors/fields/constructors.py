@@ -29,7 +29,7 @@ VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
 @attrs.frozen
 class Constructor:
-    """That of a record or a NamedTuple."""
+    """The constructor of a record or a NamedTuple."""
 
     cls: type
     parameters: dict[str, str]

@@ -14,7 +14,7 @@ from ..errors import DefinitionError
 
 
 class Refusals:
-    """Those of the open block, each with its class statement; None outside of a block."""
+    """The refusals of the open block, each with its class statement; None outside of a block."""
 
     found: ClassVar[dict[str, Place] | None] = None
 

@@ -105,7 +105,7 @@ def text_key_for(hint: Any, actor: str) -> TextKey | None:
 
 
 def text_key_of(actor: object) -> TextKey | None:
-    """That of an actor class, if it has one."""
+    """An actor class's type of keys, if that is a tuple or an enum."""
     key = getattr(actor, "__key_type__", None)
     return key if isinstance(key, TextKey) else None
 

@@ -140,7 +140,7 @@ class Order(NamedTuple):
     rank_key: Callable[[Any], Any] = text_of_key
 
     def sorted(self, actors: list[Any], after: Cursor | None = None) -> list[Any]:
-        """Those that follow the cursor, in order."""
+        """The actors that follow the cursor, in order."""
         columns = [[*map(operator.attrgetter(field), actors)] for field in self.fields]
         if _have_uuid_keys(actors) and (after is None or type(after.key) is UUID):
             # A UUID is made and compared in Python, and its bytes have the same order.

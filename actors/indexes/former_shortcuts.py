@@ -18,7 +18,7 @@ from .sortable import END, prefix_end
 
 @frozen
 class FormerShortcuts:
-    """Those of one actor type."""
+    """The former shortcuts of one actor type."""
 
     declared: dict[str, DeclaredIndex]
     indexes: dict[str, _native.Index]

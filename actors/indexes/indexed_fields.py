@@ -119,7 +119,8 @@ class IndexedField:
         return encoded, prefix_end(encoded)
 
     def prefix_bounds(self, prefix: Any) -> tuple[bytes, bytes]:
-        """The same for the values that begin with this text, or with these parts."""
+        """Where the entries start and end whose values begin with this text, or with these
+        parts."""
         if self.parts:
             return self._bounds_of_parts(prefix)
         if self.kind not in (str, bytes) or not isinstance(prefix := comparable(prefix), self.kind):

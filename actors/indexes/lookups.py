@@ -517,7 +517,7 @@ class Lookup:
 
 
 def _form_of(order_by: Any, filters: dict[str, Any]) -> Form | None:
-    """For an order by several fields; None if those are not given as text."""
+    """The form of a lookup that orders by several fields; None if they are not given as text."""
     is_text = type(order_by) in (tuple, list) and set(map(type, order_by)) <= {str}
     return (tuple(order_by), *filters) if is_text else None
 

@@ -175,7 +175,7 @@ class Route:
 
     @property
     def guard(self) -> Guard | None:
-        """The same, unless it admits every client."""
+        """The method's guard; None if it admits every client."""
         guard = self.allow
         return None if guard is None or guard.allow == ANYONE else guard
 

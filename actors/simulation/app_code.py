@@ -135,7 +135,7 @@ class Code:
 
     @classmethod
     def of(cls, *apps: App | None) -> "Code":
-        """That of all handlers."""
+        """The code of all handlers of these apps."""
         return cls(function for app in apps if app for function in _handlers_of(app))
 
     def of_route(self, route: Route) -> "Code":

@@ -54,8 +54,8 @@ class CachedLookup(Lookup):
 
 
 def cached_lookups(machine: Machine) -> dict[type, Lookup]:
-    """Those of the indexed classes, for the machine's current context. A scan has no limit, as in
-    `Machine.read`."""
+    """The lookups of the indexed classes, for the machine's current context. A scan has no limit,
+    as in `Machine.read`."""
     state, rules = machine.state, machine.active_rules
     transaction: Any = machine._executor.transaction  # pyright: ignore[reportPrivateUsage]
     actors = ((machine.app.actor_types[id], of) for id, of in (machine.indexes or {}).items())

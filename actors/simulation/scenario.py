@@ -39,7 +39,7 @@ IMPORTED = "imported"
 def pending_timers(
     app: App, timers: Iterable[Timer], now_ns: int
 ) -> list[tuple[Key, Any, timedelta]]:
-    """Those that are not effects, as `Scenario.timers` lists them."""
+    """The timers that are not effects, as `Scenario.timers` lists them."""
     return [
         (
             app.decode_key(timer.actor_type, timer.key),

@@ -197,7 +197,7 @@ class ListEffects(Command[EffectRows]):
 
 @attrs.frozen
 class ParkedRow:
-    """One of them as an operator sees it."""
+    """A parked timer or effect, as an operator sees it."""
 
     id: int
     kind: str
@@ -288,7 +288,7 @@ class DiscardDroppedTimers(Command[Affected]):
 
 @attrs.frozen
 class QuarantinedRow:
-    """One of them as an operator sees it."""
+    """A quarantined actor, as an operator sees it."""
 
     actor_type: int
     key: bytes

@@ -147,7 +147,7 @@ def dict_hint(hint: Any) -> Any:
 
 
 def table_hint(info: msgspec.inspect.Type) -> Any:
-    """The same for msgspec's description of a type."""
+    """`dict[K, V]` if msgspec describes a `Table[K, V]`; None for any other type."""
     if isinstance(info, msgspec.inspect.Metadata):
         return dict[str, Any](cast(Any, info).extra or ()).get("table")
     return dict_hint(info.cls) if isinstance(info, msgspec.inspect.CustomType) else None

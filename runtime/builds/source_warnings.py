@@ -141,8 +141,8 @@ class UnusedFunction:
 
 
 def unused_functions(app: App, code: Code) -> Iterator[UnusedFunction]:
-    """Those in the app's packages, and beside its top-level modules. Tests and other apps are left
-    out, and so are the migrations that the App itself reports."""
+    """The unused functions in the app's packages, and beside its top-level modules. Tests and other
+    apps are left out, and so are the migrations that the App itself reports."""
     homes = (sys.modules.get(actor.cls.__module__) for actor in app.actor_types.values())
     used = {
         "migration": {*app.migrations, *app.past_migrations},

@@ -258,8 +258,8 @@ class ClusterClient:
 
     @property
     def _may_close_session_unasked(self) -> bool:
-        """The same for a client that is never closed, whose session would otherwise take up room
-        for an hour. Its process may be crashing, so a session that can be resumed stays."""
+        """Whether to close the session of a client that is never closed, which would otherwise take
+        up room for an hour. Its process may be crashing, so a session that can be resumed stays."""
         return self._may_close_session and not self._is_resumable
 
     def _check(self, now_s: float) -> tuple[Departure | None, bool, float]:

@@ -13,7 +13,7 @@ RESEND_PATIENCE_S = 10.0
 
 @define(eq=False)
 class Gaps:
-    """For one numbering of one connection."""
+    """The gaps in one connection's sequence numbers, until the numbering is reset."""
 
     expected: int = 0
     """The session's next number; 0 until the logon is accepted."""

@@ -90,7 +90,7 @@ class Acceptor:
             self._report("warning", sentence)
 
     def logged_on_members(self) -> list[str]:
-        """Their CompIDs."""
+        """The CompIDs of the members that are logged on."""
         return sorted(id for id, each in self.by_member.items() if each.conversation.is_logged_on)
 
     # For the connections

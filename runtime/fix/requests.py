@@ -93,7 +93,8 @@ def session_class(app: App) -> type[Session]:
 
 @define(eq=False)
 class Translator:
-    """For one class of sessions. Raises DefinitionError if its handlers conflict."""
+    """Translates the messages of one class of sessions. Raises DefinitionError if its handlers
+    conflict."""
 
     session: Any
     comp_id: str

@@ -224,7 +224,7 @@ class Journal:
 
     @property
     def written_bytes(self) -> int:
-        """The same without the space that is only allocated."""
+        """The size of the segments, without the space that is only allocated."""
         return self.file_bytes - self.current.free_bytes
 
     # Writing

@@ -146,7 +146,7 @@ class KeptHistory:
         return files
 
     def _close_snapshots(self) -> list[int]:
-        """Their places among the starts, first that of the one which would be missed least."""
+        """The positions of the snapshots that lie close to others, the least useful first."""
         starts = self._files.starts
         spans = [
             (after.time_ns - before.time_ns, at)

@@ -17,7 +17,7 @@ SILENCE_NS = 3_000_000_000
 
 @define(eq=False)
 class WebServers:
-    """Those that have reported recently."""
+    """The web servers that have reported recently."""
 
     counters: Counters
     clock_ns: Callable[[], int]

@@ -17,7 +17,7 @@ class HistogramTail:
     _sum_ns: int = field(default=0, init=False)
 
     def take(self) -> Counter[int]:
-        """Those since the last call, with their counts."""
+        """The slow values since the last call, with their counts."""
         if self.histogram.sum - self._sum_ns < self.slow_ns:
             return Counter()  # This saves a copy of the buckets.
         snapshot, before = self.histogram.snapshot(), self._counts

@@ -126,8 +126,8 @@ def slow_events(status: Mapping[str, Any]) -> list[SlowEvent]:
 
 
 def latest_events(status: Mapping[str, Any], count: int) -> list[SlowEvent]:
-    """Those for a short display, with only the last slow request and each process's last wait for a
-    core: on a busy machine, these would hide all else."""
+    """The slow events for a short display, with only the last slow request and each process's last
+    wait for a core: on a busy machine, these would hide all else."""
     events = slow_events(status)
     last = {(event.kind, event.process): event for event in events}
     shown = [

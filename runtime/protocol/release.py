@@ -27,7 +27,7 @@ class Release:
 
     @classmethod
     def running(cls) -> "Release":
-        """Those of this process."""
+        """The versions of leftfold and Python that this process runs."""
         return cls(VERSION, "{}.{}.{}".format(*sys.version_info))
 
     @classmethod

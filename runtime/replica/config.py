@@ -315,7 +315,7 @@ class ReplicaConfig:
 
     @property
     def all_tokens(self) -> tuple[Token, ...]:
-        """Those that were given outside a file, and then the file's."""
+        """The tokens that were given outside a file, and then the file's."""
         return *unnamed(self.tokens), *self.file_tokens
 
     def token_for(self, role: str) -> str:

@@ -13,7 +13,7 @@ from ..protocol.release import Installation, Release
 
 
 def installation() -> Installation:
-    """That of this process."""
+    """The installation that this process runs from."""
     names = {
         folder.stem.lower() for entry in sys.path for folder in Path(entry).glob("*.dist-info")
     }

@@ -87,7 +87,7 @@ class JsonLines:
             self._file.close()
 
     def _size_now(self) -> int:
-        """Its size; -1 if the path names another file by now."""
+        """The file's size; -1 if the path names another file by now."""
         info = os.fstat(self._file.fileno())
         is_same = self._path.exists() and os.path.samestat(info, self._path.stat())
         return info.st_size if is_same else -1

@@ -103,7 +103,7 @@ class RateLimit:
 
 @define(eq=False)
 class SlowLog:
-    """That of one replica."""
+    """The slow log of one replica."""
 
     directory: Path
     slow_ms: int

@@ -45,7 +45,7 @@ class Spike(NamedTuple):
 
 
 class SlowRequests:
-    """Those of one replica."""
+    """Watches the latency of one replica's requests."""
 
     def __init__(self, counters_path: Path, slow_ns: int, now_s: float) -> None:
         self._journal = Counters.attach(counters_path, JOURNAL)

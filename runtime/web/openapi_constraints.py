@@ -68,7 +68,8 @@ def _fields_of(cls: object) -> list[Any]:
 
 
 def field_constraints(cls: object, name: str) -> tuple[Constraints, ...]:
-    """Those of a pydantic dataclass's field, which may also be in a `Field()` that is its default."""
+    """The constraints of a pydantic dataclass's field, which may also be in a `Field()` that is its
+    default."""
     field = getattr(cls, "__pydantic_fields__", {}).get(name)
     return (*constraints_in(note_for((field,))).values(),)
 

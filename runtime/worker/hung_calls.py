@@ -45,7 +45,7 @@ class HungCall:
 
 @define(eq=False)
 class HungCalls:
-    """Those of one worker, each under the task that waits for it."""
+    """The hung calls of one worker, each under the task that waits for it."""
 
     calls_max: int
     by_task: dict[Task[Any], HungCall] = field(factory=dict[Task[Any], HungCall], init=False)

@@ -53,7 +53,7 @@ class _Probe:
 
 @define(eq=False)
 class Watchdog:
-    """For the worker that has the main thread of its process."""
+    """Watches the worker that has the main thread of its process."""
 
     functions: Collection[object]
     lease_s: float

@@ -110,7 +110,7 @@ class Release(Line, tag="release", kw_only=True):
 
 
 class RetryPeriod(Struct, kw_only=True):
-    """That of an effect which was pending before the replay's first entry."""
+    """The retry period of an effect which was pending before the replay's first entry."""
 
     started_ns: int
     give_up_ns: int

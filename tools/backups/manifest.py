@@ -165,7 +165,7 @@ def verify_member(path: Path, name: str, member: Member) -> None:
 
 
 def verify_bytes(file: BinaryIO, name: str, member: Member) -> None:
-    """The same for an open file."""
+    """Compare an open file with its manifest entry. Raises OperatorError."""
     for number, crc in enumerate(member.block_crcs):
         offset = number * BLOCK_BYTES
         wanted = min(BLOCK_BYTES, member.size - offset)

@@ -28,7 +28,7 @@ def split_keys(texts: Sequence[str]) -> tuple[str, ...]:
 
 
 def remembered_keys(directory: Path) -> tuple[str, ...]:
-    """Those of the replica's last start that had any. Raises OperatorError."""
+    """The keys of the replica's last start that had any. Raises OperatorError."""
     try:
         return tuple(filter(None, (directory / KEYS_NAME).read_text().splitlines()))
     except (FileNotFoundError, NotADirectoryError):

@@ -21,7 +21,8 @@ class _Placeholder:
 
 
 def build_at(history: History, index: int) -> str | None:
-    """Its name; None if the log is too old to name builds. Raises OperatorError."""
+    """The name of the build that is active at this entry; None if the log is too old to name
+    builds. Raises OperatorError."""
     stored = stored_build(history, index) if index in history.snapshots else None
     if stored is not None:
         return stored.name

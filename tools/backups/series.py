@@ -51,7 +51,7 @@ class StoredBackup:
 
     @property
     def lineage(self) -> Lineage:
-        """That of the log in it."""
+        """The lineage of the log in this backup."""
         return Lineage(self.last, self.history)
 
     @property

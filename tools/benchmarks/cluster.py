@@ -94,7 +94,7 @@ class Cluster:
 
     @property
     def layout(self) -> Layout:
-        """Their directories and addresses."""
+        """The members' directories and addresses."""
         return self.members.layout
 
     def leader(self) -> int:

@@ -31,7 +31,7 @@ INDEXES = "member", "book", "branch", "status", "due", "branch, due"
 
 
 class Values(NamedTuple):
-    """Those of a loan, or of a lookup."""
+    """The field values of a loan, or of a lookup."""
 
     member: str
     book: str

@@ -119,7 +119,8 @@ class BulkCorrection:
                 advance(self.values_set + self.values_failed)
 
     def rows_that_are(self, fate: Fate) -> dict[int, list[int]]:
-        """Their numbers, each with the positions of the cells that were not to be set."""
+        """The numbers of the rows with this fate, each with the positions of the cells that were
+        not to be set."""
         fates = self._fates + [Fate.NOT_APPLIED] * (len(self._corrections) - len(self._fates))
         found = (each for each, its in zip(self._corrections, fates, strict=True) if its is fate)
         return {each.number: each.skipped for each in map(_decode_correction, found)}

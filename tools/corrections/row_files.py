@@ -212,7 +212,7 @@ class _Header:
     unnamed: list[int]
 
     def places_in(self, fields: Sequence[str | None]) -> list[tuple[str, int, int | None]]:
-        """Those that this row does not skip."""
+        """The places that this row does not skip."""
         return [each for each in self.places if not self._is_skipped(each[0], fields)]
 
     def _is_skipped(self, place: str, fields: Sequence[str | None]) -> bool:

@@ -83,7 +83,8 @@ class LaterWork(Witness):
         return crc
 
     def take(self, *, with_raw: bool = False) -> dict[int, list[Line]]:
-        """The same as plain values, by ordinal. `raw` holds what the checksum covers."""
+        """What the last entry started and cancelled, as plain values, by ordinal. `raw` holds what
+        the checksum covers."""
         lines: dict[int, list[Line]] = {}
         for ordinal, timer, is_cancelled in self._seen:
             raw = {"raw": _raw(timer, is_cancelled).hex()} if with_raw else {}

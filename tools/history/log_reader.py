@@ -133,7 +133,7 @@ class History:
                 index += 1
 
     def runs(self, first: int, last: int) -> Iterator[bytearray]:
-        """The same slots in chunks of about a megabyte, as they are in the journal."""
+        """The ENTRY slots in chunks of about a megabyte, as they are in the journal."""
         index, last = max(first, self.first), min(last, self.last)
         reader = Reader(self.log_index, self.extents.__getitem__)
         try:

@@ -24,7 +24,7 @@ FAST_GROWTH_MIB_PER_S = 2
 
 
 def longest_request_ns(window: Window) -> int:
-    """Of the commands and queries that were answered."""
+    """The longest latency of a command or a query that was answered in this window."""
     return max(window.histogram(GATEWAY, name).max for name in LATENCIES.values())
 
 

@@ -86,7 +86,7 @@ class Reading:
 
     @property
     def last_members(self) -> list[MemberRow]:
-        """The same as last published, even if the replica has stopped."""
+        """The last published measurements of each member, even if the replica has stopped."""
         consensus = self.roles.get(CONSENSUS)
         if consensus is None:
             return []

@@ -69,7 +69,7 @@ def backup_status(directory: Path, now_s: float) -> dict[str, Any] | None:
 
 
 def backup_lines(status: dict[str, Any] | None) -> Iterator[str]:
-    """The same status in human-readable form."""
+    """The status of the backups in human-readable form."""
     if status is None:
         return
     age_s = status["age_s"]

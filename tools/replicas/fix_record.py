@@ -62,7 +62,7 @@ def fix_status(directory: Path, now_s: float) -> dict[str, Any] | None:
 
 
 def fix_lines(status: dict[str, Any] | None) -> Iterator[str]:
-    """The same status in human-readable form."""
+    """The status of the FIX acceptor in human-readable form."""
     if status is None:
         return
     members: list[str] = status["members"]

@@ -88,7 +88,8 @@ def health_of(directory: Path) -> Health:
 
 
 def health_for_clients(directory: Path) -> Health:
-    """The same, for a client that has yet to connect. Backups need no valid certificate."""
+    """The replica's health for a client that has yet to connect. Backups need no valid
+    certificate."""
     health = health_of(directory)
     gateway = take_sample(directory).roles.get(GATEWAY) if health.is_running else None
     if gateway is not None and gateway.counters.get("certificate_expired"):

@@ -34,7 +34,7 @@ def kept_states(replica: Path) -> list[KeptState]:
 
 
 def kept_status(replica: Path) -> list[dict[str, Any]]:
-    """The same as plain values."""
+    """The kept states as plain values."""
     return [
         {
             "build": kept.release.build,

@@ -79,7 +79,8 @@ def fill_in(arguments: ArgumentCollection) -> None:
 
 
 def fill_in_server(table: str, arguments: ArgumentCollection) -> None:
-    """The same for `leftfold web` or `fix`. It reads no variables: LEFTFOLD_PORT is the replica's."""
+    """Fill in the options of `leftfold web` or `fix`. It reads no variables: LEFTFOLD_PORT is the
+    replica's."""
     from .sidecar_code import sidecar_code
 
     flags = {argument.name: argument.tokens[-1].value for argument in arguments if argument.tokens}
@@ -110,7 +111,7 @@ def configured_location(file: SettingsFile) -> dict[str, Setting]:
 
 
 def configured_access(file: SettingsFile) -> dict[str, str]:
-    """Likewise, the values of `dir`, `tls-authority` and `token-file`."""
+    """The file's values of `dir`, `tls-authority` and `token-file`."""
 
     def access(*, dir: str = "", tls_authority: str = "", token_file: str = "") -> None: ...
 

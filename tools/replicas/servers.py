@@ -74,7 +74,7 @@ def listening_servers(directory: Path) -> dict[str, bool]:
 
 
 def server_lines(servers: Mapping[str, bool]) -> Iterator[str]:
-    """Those that do not listen, for `status`."""
+    """A line for each server that does not listen, for `status`."""
     for command, listens in servers.items():
         if not listens:
             yield f"{NAMES[command]} is DOWN or still starting: see the replica's output"

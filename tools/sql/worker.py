@@ -135,8 +135,8 @@ def execute(job: Job) -> Result:
 
 
 def _log_tables(needs: Needs) -> list[str]:
-    """Those that the statement may read. Which of their names an actor type takes is known only after
-    the replay."""
+    """The log's tables that the statement may read. Which of their names an actor type takes is
+    known only after the replay."""
     read = None if needs.tables is None else {name.lstrip("_") for name in needs.tables}
     return [name for name in LOG_TABLES if read is None or name in read]
 

@@ -18,7 +18,8 @@ Watch = Callable[[int], None]
 
 
 class Observers:
-    """Those of one machine. The methods of `Machine` that attach them say what each is told."""
+    """The observers of one machine. The methods of `Machine` that attach them say what each is
+    told."""
 
     def __init__(
         self,

@@ -43,7 +43,7 @@ def row_of(app: App, names: Mapping[int, str], timer: Timer) -> EffectRow:
 
 
 def count_effects(app: App, state: State) -> list[EffectCount]:
-    """One for each effect class of the app, and for each former one that has effects left."""
+    """A count for each effect class of the app, and for each former one that has effects left."""
     names = class_names(app)
     ids = {id for id in names if is_effect(app.messages[id])} | state.timers.given_up.keys()
     return [_count(app, state, id, _name(names, id)) for id in sorted(ids)]

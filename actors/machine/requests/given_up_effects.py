@@ -37,7 +37,8 @@ class GivenUpEffects:
         return requests.EffectRows(rows, len(items))
 
     def retry(self, request: effect_requests.RetryGivenUp) -> requests.Affected:
-        """Those that cannot run stay. If only one was asked for, that is rejected."""
+        """Retry abandoned effects. Those that cannot run stay, and a request for only such an
+        effect is rejected."""
         count = 0
         for key in request.keys:
             if (item := self.state.timers.find_given_up(key)) is None:

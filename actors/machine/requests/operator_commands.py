@@ -52,7 +52,7 @@ class OperatorCommands:
         )
 
     def query_as(self, request: requests.QueryAs) -> Answer:
-        """The same for a query."""
+        """Run a query as this caller, if a client may send it and its guard admits the caller."""
         query = by_id(request.command, self.state.ids)
         return _refusal(self.app.queries.get(query.message_id), query) or self.executor.run_query(
             query.message_id, query.version, query.key, query.body, request.caller

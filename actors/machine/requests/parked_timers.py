@@ -53,7 +53,7 @@ class ParkedTimers:
     def dropped_rows(
         self, request: requests.ListDropped | requests.ListDroppedTimers
     ) -> requests.ParkedRows:
-        """The same for dropped results, or dropped timers."""
+        """A page of dropped results or dropped timers."""
         dropped = self._dropped(request)
         page = page_of(dropped.values(), request.skip)
         items = ((item.timer, item.failure) for item in page)

@@ -61,7 +61,7 @@ class HiddenState:
 
     @staticmethod
     def of(app: App) -> "HiddenState":
-        """That of this App, which is searched once."""
+        """The hidden state of an App. Each App is searched only once."""
         known = vars(app.written)
         return known.get("_hidden") or known.setdefault("_hidden", HiddenState(app))
 

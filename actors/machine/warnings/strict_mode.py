@@ -56,7 +56,7 @@ def check_command(
 def check_committed(
     app: App, state: State, touched: Iterable[Touched], reply_id: int, reply: bytes
 ) -> None:
-    """The same after a transaction, which has checked all writes but those that bypass its log."""
+    """Check the touched actors after a transaction, for the writes that bypass its log."""
     for actor, key in touched:
         if key in state.actors[actor.id]:
             check_instance(actor, key, state.actors[actor.id][key])

@@ -77,7 +77,7 @@ class Thresholds(NamedTuple):
 
     @classmethod
     def of(cls, limit: int) -> "Thresholds":
-        """Those for a limit."""
+        """The thresholds for a memory limit."""
         reserve = min(limit // RESERVE_SHARE, RESERVE_BYTES_MAX)
         return cls(
             full=limit - reserve,

@@ -96,7 +96,7 @@ class OpenLoop:
 
     @classmethod
     def connect_resp(cls, host: str, port: int, per_second: float, seconds: int) -> "OpenLoop":
-        """The same with INCR, for servers that speak Redis's protocol."""
+        """Connect to a server that speaks Redis's protocol, and encode enough INCR commands."""
         schedule = Schedule.of(per_second, seconds)
         connections, replies = connect_resp(host, port, schedule.connections)
         for connection in connections:

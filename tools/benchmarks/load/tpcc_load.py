@@ -66,7 +66,7 @@ class Dice(Random):
         return f"{text[:at]}ORIGINAL{text[at + 8 :]}" if self.random() < 0.1 else text
 
     def address(self) -> Address:
-        """That of a warehouse, a district or a customer."""
+        """A random address for a warehouse, a district or a customer."""
         street_1, street_2, city = (self.text(10, 20) for _ in range(3))
         return Address(
             street_1, street_2, city, self.text(2, 2), f"{self.randrange(10_000):04}11111"
@@ -125,7 +125,7 @@ def _customer(dice: Dice, scale: Scale, key: tuple[int, int, int]) -> Row:
 
 
 def _orders(dice: Dice, scale: Scale, district: tuple[int, int]) -> Tables:
-    """One for each customer. The first seven in ten have been delivered."""
+    """One order for each customer. The first seven in ten have been delivered."""
     orders, waiting, lines = list[Row](), list[Row](), list[Row]()
     customers = dice.sample(range(1, scale.customers + 1), scale.customers)
     for number, customer in enumerate(customers, 1):

@@ -103,7 +103,7 @@ async def empty_database(directory: Path | None) -> AsyncGenerator[tuple[str, An
 
 @asynccontextmanager
 async def database(names: list[str], directory: Path | None) -> AsyncGenerator[tuple[str, Any]]:
-    """The same with the accounts."""
+    """A new server with these accounts. Yields its URL and a connection."""
     async with empty_database(directory) as (url, connection):
         await connection.execute(SCHEMA)
         opening = "INSERT INTO accounts SELECT unnest(%s::text[]), %s"

@@ -56,7 +56,7 @@ class EndlessCommand(Exception):
 
 
 def unfinished(directory: Path, positions: Sequence[str]) -> list[str]:
-    """Those of these commands that the replica has still not finished."""
+    """The positions of the commands that the replica has still not finished."""
     if not positions:
         return []
     history = open_history(directory)

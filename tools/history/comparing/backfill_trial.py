@@ -87,7 +87,7 @@ class BackfillTrial:
 
     @property
     def visits_left(self) -> int:
-        """Of the jobs that have been started so far."""
+        """How many actors the jobs that have started so far have yet to visit."""
         return sum(each.job.left for each in self._running.values())
 
     @property

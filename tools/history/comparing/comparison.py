@@ -83,7 +83,8 @@ class Side:
     def checked_commands(
         self, index: int, *, with_later: bool = False
     ) -> tuple[dict[int, Line], str]:
-        """The same, and where the replay up to there differs from what clients received."""
+        """The commands of one entry, and where the replay up to there differs from what clients
+        received."""
         with self.trace("entry", index, int(with_later)) as trace:
             *lines, verdict = map(decode, trace.lines())
         return {line["ordinal"]: line for line in lines}, verdict["difference"]

@@ -168,8 +168,9 @@ def answers(history: History, builds: Builds, first: int, last: int) -> Iterator
 def answers_of(
     machine: Machine, history: History, first: int, last: int, renamed: App | None = None
 ) -> Iterator[bytes]:
-    """The same, for a machine at the entry before `first`. The effects and timers that a command
-    starts or cancels follow its reply. Messages and actors get the names that they have in `renamed`."""
+    """The commands of several entries with their outputs, for a machine at the entry before
+    `first`. The effects and timers that a command starts or cancels follow its reply. Messages and
+    actors get the names that they have in `renamed`."""
     outcomes = Outcomes(machine, renamed)
     for entry, body, egress in _applied(machine, history, first, last):
         later = outcomes.take()
@@ -303,7 +304,7 @@ def actors_of(
     *,
     names_members: bool = False,
 ) -> Iterator[bytes]:
-    """Those of these actors that exist, sorted by type and key. The type is its name, or with `by_id`
+    """The named actors that exist, sorted by type and key. The type is its name, or with `by_id`
     its id."""
     actors = machine.state.actors
     for name, id in sorted((type_name(machine, id, by_id), id) for id in actors):
@@ -453,7 +454,8 @@ def _take_over(machine: Machine, history: History, app: App) -> Machine:
 
 
 def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, Transfer]:
-    """The same, and what its migrations need. It drops whatever the app has no place for."""
+    """A machine of this app that continues from another one's state, and what its migrations need.
+    It drops whatever the app has no place for."""
     limits, seed, state = machine.limits, machine.seed, machine.state
     indexes = machine.indexes if rules_of(state.build).version == machine.rules else None
     try:

@@ -25,7 +25,7 @@ class Outcomes(LaterWork):
             self._reasons.setdefault(position, reason)
 
     def outputs(self, command: Line, slots: list[memoryview]) -> list[Line]:
-        """One for each slot of a command in the last entry."""
+        """One line for each slot of a command in the last entry."""
         outputs = outputs_of(command, slots, self.machine.app, self.renamed)
         reason = self._reasons.get((command["index"], command["ordinal"]))
         if "imported" in command and reason is not None:

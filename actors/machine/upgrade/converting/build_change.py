@@ -214,8 +214,8 @@ def keep_indexes(
 def still_valid(
     built: dict[str, _native.Index], old: ActorType, new: ActorType, state: State, rules: Rules
 ) -> dict[str, _native.Index]:
-    """Those of the old class's indexes that the new one would fill in the same way under `rules`,
-    given that the fields keep their values."""
+    """The old class's indexes that the new one would fill in the same way under `rules`, given that
+    the fields keep their values."""
     former = rules_of(state.build)
     if (order_of(old, former).parts is None) != (order_of(new, rules).parts is None):
         return {}

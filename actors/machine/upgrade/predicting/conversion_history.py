@@ -63,7 +63,8 @@ def conversions_of(app: App) -> Conversions:
 
 
 def saved_conversions(schema: Schema) -> Conversions:
-    """Those that a saved schema lists. Raises ValueError if that part of it is damaged."""
+    """The conversions that a saved schema lists. Raises ValueError if that part of it is
+    damaged."""
     return {
         Step(kind, int(id), record.from_version): record
         for kind in KINDS
