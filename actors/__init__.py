@@ -1,4 +1,4 @@
-"""The application API: actors, messages, and the App that combines them.
+"""The application API, in the modules at this level, and the engine that runs apps, in the folders.
 
 Actor, @command, @query, @timer, @event, @returned, index  actors as plain classes (plain/)
 App        the actors of one application              @actor     a class with one instance for each key
@@ -19,7 +19,6 @@ Table      a dict for large state (table/)
 Returned, @on_returned  commands for other clusters (post.py)
 
 testing.py (`Folded`) runs an App in a test, without a replica. The example apps are in examples/.
-ledger.py, tickets.py, box_office/, cache/, cards/, exchange/, fx/ and game/ only lead type checkers there.
 
 runtime/public/names.py says which names are public. The modules at this level never move, since the
 sources that logs store may import them: limits.py, errors.py, base_error.py and float_functions.py,
@@ -29,6 +28,7 @@ annotations, app_warnings.py and limit_warnings.py warn its author, and rejectio
 to clients. The rest of the implementation is in the folders:
 
 fix/            FIX messages as classes, and the session as an actor
+cache/          Redis's commands, as the actor behind the gateway's Redis protocol
 access/         who may call a method (`allow=`), and who may receive an event
 plain/          turns plain methods into messages
 indexes/        indexes and lookups

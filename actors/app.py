@@ -304,7 +304,7 @@ class App:
         )
 
     def sorts_sets(self, rules: Rules) -> bool:
-        """The same, for the entries of one cluster version."""
+        """Whether the app holds sets that these rules read in sorted order."""
         classes = [*self.messages.values(), *self._types]
         return holds_sets(classes, in_aliases=rules.aliased_sets_sorted)
 
@@ -317,7 +317,7 @@ class App:
 
     @cached_property
     def web_rejections(self) -> dict[str, type[Rejected]]:
-        """Those, and the ones that the constructors of a page's arguments may raise."""
+        """The app's rejections, and those that the constructors of a page's arguments may raise."""
         requests = [cls for cls in self.web if cls in self._routes]
         records = {each for cls in requests for each in vars(cls).get("__record_types__", ())}
         return dict(sorted((_rejections_named_by([*requests, *records]) | self.rejections).items()))

@@ -130,6 +130,6 @@ class Committer:
             timers.park(timer, failure.replicated)
 
     def park_effect(self, timer: Timer, effect: PendingEffect, failure: Failure | None) -> None:
-        """The same for an effect that has ended, and is due from now on."""
+        """Park an effect that has ended. It is due from now on."""
         due = attrs.evolve(timer, deadline_ns=self._state.time_ns, body=encode_body(effect))
         self.park(due, failure)

@@ -128,7 +128,8 @@ class RunningCommand:
 
 
 def fingerprint(query: memoryview) -> str:
-    """The same for all queries with one message, key and body, whichever session sends them."""
+    """A digest that is equal for all queries with one message, key and body, whichever session
+    sends them."""
     length, _, message, _, _, _, key_bytes, _ = COMMAND.unpack_from(query)
     digest = blake2b(query[COMMAND.size : length], digest_size=16).hexdigest()
     return f"{message} {key_bytes} {digest}"

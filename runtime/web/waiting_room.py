@@ -63,8 +63,8 @@ class WaitingRoom:
         return self._are_many(min(self.waiting, turns * len(self._lines)), is_hurried)
 
     def will_be_crowded_for(self, sender: Hashable, *, is_hurried: bool) -> bool:
-        """The same, once the expected requests have arrived. Thousands may be read before the first of
-        them gets here."""
+        """Whether this user's next request would wait long, once the expected requests have
+        arrived. Thousands may be read before the first of them gets here."""
         turns = 1 + len(self._lines.get(sender, ()))
         waiting = min(self.waiting, turns * len(self._lines))
         turns += self._expected.get(sender, 0)

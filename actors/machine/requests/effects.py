@@ -235,7 +235,7 @@ class Effects:
         return self._page(self.state.timers.effects.by_key, request.skip, request.count or ROWS_MAX)
 
     def rows_of_class(self, request: effect_requests.ListEffectsOf) -> requests.EffectRows:
-        """The same for one class, without the finished effects."""
+        """A page of one class's unfinished effects."""
         keys = self.state.timers.effects.by_class.get(request.message_id, ())
         return self._page(keys, request.skip, request.count)
 

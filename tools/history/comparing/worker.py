@@ -153,7 +153,8 @@ def start_forks(
 
 
 def start_own_forks(main: Callable[["Forker"], int], errors: Sequence[int]) -> list[Fork]:
-    """The same with a fork of this process as the worker. This process must be a worker itself."""
+    """Like `start_forks`, but with a fork of this process as the worker. This process must be a
+    worker itself."""
     channels = Channels.open(errors)
 
     def run() -> int:
