@@ -20,7 +20,7 @@ from .. import _native
 from ..app import App
 from ..app_warnings import UNKNOWN, warn
 from ..codec.message_codec import codec_for
-from ..codec.subclasses import may_hold_subclasses
+from ..codec.subclasses import may_hold_subclasses, subclasses_in
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, JobSteps, Lifetime, Output, SetTimer, hash_of
 from ..determinism.secure_random import secret_uuid
@@ -49,7 +49,7 @@ from ..plain.missing_actor import MissingActor
 from ..protocol.error_texts import is_nested_too_deeply
 from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
 from ..protocol.plain_text import shown
-from ..schema.declared_values import may_gain_fields
+from ..schema.declared_values import may_gain_fields, without_subclasses
 from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
 from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
@@ -603,6 +603,10 @@ def _encode_and_warn(message: object) -> bytes:
     if may_hold_subclasses(type(message)):
         with suppress(RecursionError):  # A warning changes no result.
             warn_of_subclasses(message)
+        reduced = without_subclasses(message)
+        # Unlike the classes that a process has loaded, the instances are the same on each replica.
+        if reduced is not message and any(subclasses_in(message)):
+            return encode_body(reduced)
     return body
 
 

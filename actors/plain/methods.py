@@ -42,6 +42,7 @@ from ..message import Command, former_names, is_boxed, make_message, note_key
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import WrongReply
+from ..schema.declared_values import without_subclasses
 from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
 from .pickling import make_picklable
@@ -429,6 +430,11 @@ def _boxing(box: type, shape: _native.Shape) -> Callable[[object], object]:
         try:
             shape.check(boxed)
         except TypeError as error:
+            reduced: Any = without_subclasses(boxed)
+            if reduced is not boxed:
+                with suppress(TypeError):
+                    shape.check(reduced)
+                    return reduced
             raise WrongReply(wordings.WRONG_REPLY.text(RUNNING_ENTRY.rules, error=error)) from None
         return boxed
 

@@ -401,6 +401,9 @@ class Rules:
     key_sessions_owned = Rule(13)
     """A session stands in for an idempotency key only if it has the same caller. Before, a guest who
     guessed a user's key could supply the reply."""
+    union_subclasses_accepted = Rule(13)
+    """In a handler's reply or message, an instance of a subclass in a union of classes arrives as the
+    nearest declared class, as it does elsewhere. Before, it failed the handler."""
     session_callers_checked = Rule(13)
     """A command that is marked WITHOUT_CALLER does not find a session that has a caller. Before, any
     token that could send commands could go on using such a session."""

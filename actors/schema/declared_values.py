@@ -25,6 +25,7 @@ from ..codec.unions import UNTOUCHED
 from ..fields.constraints import all_members
 from ..fields.constructors import EMPTY_FACTORIES, needs_constructors
 from ..message import is_boxed
+from ..protocol.entry_rules import RUNNING_ENTRY
 
 
 def as_declared(value: object, message: type) -> Any:
@@ -33,6 +34,20 @@ def as_declared(value: object, message: type) -> Any:
         return value
     info: Any = type_info(message)
     return _reduced(value, info.fields[0].type if is_boxed(message) else info)
+
+
+def without_subclasses(message: object) -> object:
+    """A message in which each instance of a subclass has become its declared class. One with a union
+    of classes needs that before it is encoded, since only declared classes are written with tags.
+
+    Any other message is returned as it is, and so is one with a wrong value, for its encoder to name."""
+    cls = type(message)
+    if not RUNNING_ENTRY.rules.union_subclasses_accepted or "__union_fields__" not in vars(cls):
+        return message
+    try:
+        return _reduced(message, type_info(cls))
+    except (AttributeError, TypeError, RecursionError):
+        return message
 
 
 @lru_cache(CLASSES_MAX)
