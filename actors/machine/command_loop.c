@@ -33,9 +33,10 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
     const struct command *command = execution->command;
     struct session *session = execution->session = sessions_find(&self->sessions->table, command->session);
     self->sessions->table.current = session;
-    if (!session)
+    uint32_t mark = self->checks_callers ? command->unanswered & WITHOUT_CALLER : 0;
+    if (!session || (mark && session->caller_bytes))
         return refuse(self, execution, STATUS_SESSION_EXPIRED);
-    enum verdict verdict = session_admit(session, command->request, command->unanswered, self->window,
+    enum verdict verdict = session_admit(session, command->request, command->unanswered - mark, self->window,
                                          self->replies_bytes_max);
     if (verdict == VERDICT_AGAIN) {
         const uint8_t *reply = session_reply(session, command->request);
@@ -360,6 +361,7 @@ static int add_sessions(struct command_loop *self, PyObject *sessions)
            (self->control = PyObject_GetAttrString(sessions, "take")) && read_limit(sessions, "window", &self->window) &&
            read_limit(sessions, "replies_bytes_max", &self->replies_bytes_max) &&
            read_limit(sessions, "large_replies_bytes_max", &self->large_replies_bytes_max) &&
+           read_limit(sessions, "checks_callers", &self->checks_callers) &&
            add_dict(self, sessions, "refusals", add_refusals);
 }
 

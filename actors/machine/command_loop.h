@@ -74,6 +74,7 @@ struct command_loop {
     uint8_t *versions;            /* by message id; NULL: every message is of version 0 */
     Py_buffer position;           /* index, ordinal, message id: three words, which others read */
     uint64_t window, replies_bytes_max, large_replies_bytes_max, reply_bytes_max;
+    uint64_t checks_callers;      /* the rule session_callers_checked */
     Py_ssize_t timers_max, holds_max, reason_bytes_max;
     int slow;                    /* every command in Python, for strict mode and for watchers */
     int has_failures;            /* a reply of this entry says FAILED */

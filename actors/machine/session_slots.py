@@ -37,6 +37,7 @@ class SessionSlots:
         self.replies_bytes_max = program.limits.session_replies_bytes_max
         is_bounded = program.rules.messages_enlarged
         self.large_replies_bytes_max = LARGE_REPLIES_BYTES_MAX if is_bounded else sys.maxsize
+        self.checks_callers = program.rules.session_callers_checked
         self.refusals = REFUSALS
         self._state = state
         self._slots = cursor.slots

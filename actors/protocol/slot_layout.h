@@ -21,6 +21,7 @@ enum {
 };
 
 #define CALLER_FOLLOWS 0x80000000u
+#define WITHOUT_CALLER 0x80000000u
 
 enum status {
     STATUS_OK = 0,

@@ -144,6 +144,9 @@ SUBSCRIBE_ALL_PRIVATE: Final = 2
 """The subscriber wants every private event, not only those addressed to its caller."""
 AUDIENCE_SHIFT: Final = 16
 
+# The gateway adds this to the `unanswered` of a COMMAND whose token may not name callers. Before cluster
+# version 13, such a command just confirms no answers.
+WITHOUT_CALLER = 1 << 31
 # A QUERY has this in place of `unanswered`, plus the length of the caller, who follows the body.
 CALLER_FOLLOWS: Final = 1 << 31
 

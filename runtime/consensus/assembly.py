@@ -124,7 +124,11 @@ class Assembly:
             watchdog=self.watchdog,
             network_fit=self._network_fit(),
             member_addresses=self.member_addresses,
-            frame_limit=AnnouncedFrameLimit(self.peers.send, self.config.limits.frame_bytes_max),
+            frame_limit=AnnouncedFrameLimit(
+                self.peers.send,
+                self.config.limits.frame_bytes_max,
+                bool(self.config.token_file or self.config.file_tokens),
+            ),
             admin_requests=self._admin_requests(),
             skips=self.skips,
             repair=self.peers.repair,

@@ -213,7 +213,7 @@ class Consensus:
         interval_ns = self.tick_ns if self.divergence.urgent else HOUSEKEEPING_NS
         self.next_housekeeping_ns = now_ns + interval_ns
         self.build_entries.poll(now_ns)
-        self.frame_limit.follow(self.upgrades.active.rules)
+        self.frame_limit.follow(self.upgrades.active.rules, is_serving=lifecycle.serving)
         covered = self.snapshots.taken if lifecycle.is_alone else 0  # A peer may lack the snapshot.
         self.time_entries.record_last_digest(now_ns, covered)
         self._forget(now_ns)
@@ -331,7 +331,7 @@ class Consensus:
             elif kind == slots.BUILD:
                 self.upgrades.active = unpack_active_build(slot)
                 self.divergence.rules = self.upgrades.active.rules
-                self.frame_limit.follow(self.upgrades.active.rules)
+                self.frame_limit.follow(self.divergence.rules, is_serving=self.lifecycle.serving)
                 self._update_link_policy()
                 active = self.upgrades.active
                 # A snapshot ends the dependence on the code that applied the entries before.

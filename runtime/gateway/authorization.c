@@ -149,3 +149,11 @@ enum verdict authorize(struct gateway *gateway, struct connection *connection, c
         answer(gateway, connection, frame, token);
     return VERDICT_ANSWERED;
 }
+
+void restrict_to_role(const struct gateway *gateway, const struct connection *connection, uint8_t *slot)
+{
+    if (gateway->omits_marks || !(connection_lacks(gateway, connection) & RIGHT_CALLERS))
+        return;
+    uint32_t marked = wire_u32(slot + WIRE_UNANSWERED_AT) | WIRE_WITHOUT_CALLER;
+    memcpy(slot + WIRE_UNANSWERED_AT, &marked, sizeof marked);
+}

@@ -29,4 +29,8 @@ enum { DENIAL_BYTES_MAX = WIRE_COMMAND_BYTES + sizeof((struct client_token *)0)-
 /* Authorize a complete, valid frame. The connection must have presented a token. */
 enum verdict authorize(struct gateway *gateway, struct connection *connection, const uint8_t *frame,
                        uint8_t denial[DENIAL_BYTES_MAX]);
+
+/* Mark a command's slot if the token may not name callers, so that it cannot use a session that has one.
+ * Only the machine knows a session's caller, since a client resumes without another OPEN. */
+void restrict_to_role(const struct gateway *gateway, const struct connection *connection, uint8_t *slot);
 #endif

@@ -274,6 +274,7 @@ struct gateway {
     uint64_t scratch_bytes;   /* its capacity */
     uint64_t read_ahead_bytes;  /* of all connections */
     uint64_t reserved_bytes;    /* likewise */
+    uint16_t omits_marks;     /* the cluster version is known to be too old for WIRE_WITHOUT_CALLER */
     uint64_t event_serial;
     struct event_position progress;  /* all events up to here have been delivered */
     uint64_t progress_ns;     /* when the subscribers were last told */

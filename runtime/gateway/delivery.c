@@ -238,6 +238,7 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
         case WIRE_FRAME_LIMIT:
             if (wire_length(slot) != WIRE_FRAME_LIMIT_BYTES)
                 return -1;
+            gateway->omits_marks = wire_u16(slot + WIRE_TAG_AT);
             gateway_announce_frame_limit(gateway, wire_u32(slot + WIRE_HEADER_BYTES));
             break;
         case WIRE_DRAIN:

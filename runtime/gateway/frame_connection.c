@@ -123,7 +123,10 @@ static int forward(struct gateway *gateway, struct connection *connection, const
         return WIRE_TOO_MANY_SUBSCRIPTIONS;
     else if (type == WIRE_OPEN || type == WIRE_CLOSE)
         route->closing = type == WIRE_CLOSE;
-    to->bytes += wire_copy_padded(to->at + to->bytes, frame, wire_length(frame));
+    uint8_t *slot = to->at + to->bytes;
+    to->bytes += wire_copy_padded(slot, frame, wire_length(frame));
+    if (type == WIRE_COMMAND && connection->token)
+        restrict_to_role(gateway, connection, slot);
     return WIRE_FINE;
 }
 

@@ -1,8 +1,8 @@
 """Gives authorization.c the tokens and their rights, and reloads their file when it changes.
 
-A changed file takes effect within two seconds, on open connections too: they get the new role of their
-token, or are closed if it is gone. A file that cannot be used changes nothing, and is reported until it
-is repaired. That includes a missing file: a lost mount must not lock out all clients and operators.
+A changed file takes effect within two seconds, on open connections too: they are closed if their token
+is gone or has lost a right. A file that cannot be used changes nothing, and is reported until it is
+repaired. That includes a missing file: a lost mount must not lock out all clients and operators.
 The supervisor keeps the last good tokens, so that a crash cannot bring back one that was removed.
 What authorization.c has noted becomes records for the audit log, which the supervisor writes.
 """

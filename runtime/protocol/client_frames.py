@@ -135,9 +135,9 @@ class FrameLimit:
 
     frame_bytes_max: int
 
-    def encode(self) -> bytes:
+    def encode(self, tag: int = 0) -> bytes:
         """The frame, which is also the slot in which consensus tells the gateway."""
-        return FRAME_LIMIT.pack(FRAME_LIMIT.size, SlotType.FRAME_LIMIT, 0, self.frame_bytes_max)
+        return FRAME_LIMIT.pack(FRAME_LIMIT.size, SlotType.FRAME_LIMIT, tag, self.frame_bytes_max)
 
 
 @define

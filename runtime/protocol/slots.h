@@ -199,6 +199,8 @@ enum {
     WIRE_SUBSCRIBE_ALL_PRIVATE = 2
 };
 #define WIRE_CALLER_FOLLOWS 0x80000000
+/* In the same field of a COMMAND: its token may not act for a caller. */
+#define WIRE_WITHOUT_CALLER 0x80000000
 
 /* An upper bound on what an entry needs in the rings `persist` and `apply` besides its body: its
  * header, its padding and the slots that go with it. */

@@ -11,6 +11,7 @@ from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, ClientError, Forbidden
 from leftfold.actors.ledger import Balance, Held, PayIn
+from leftfold.actors.limits import Limits
 from leftfold.actors.protocol.slot_layout import COMMAND, SUBSCRIBE, SessionKind, SlotType, Status
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.runtime._native import lib
@@ -262,3 +263,40 @@ def test_a_redis_client_loses_its_access_and_its_queued_writes_and_no_token_is_s
         assert running.stop() == 0
     stored = [file.read_bytes() for file in (tmp_path / "data").rglob("*") if file.is_file()]
     assert not any(f"{role}!".encode() in text for role in ROLES for text in (shown, *stored))
+
+
+@pytest.mark.parametrize("role", ROLES)
+def test_only_a_role_that_may_name_callers_can_use_a_session_that_has_one(port, role):
+    session = f"ann's {role}".encode().ljust(16)
+    first, second = (frames.command(0, session, number, 1, b"", b"") for number in (1, 2))
+    opener, user = Connection(port, "gateway!"), Connection(port, f"{role}!")
+    with opener.socket, user.socket:
+        assert opener.ask(frames.open_session(session, b"ann")).status == Status.OK
+        status = opener.ask(first).status
+        assert status != Status.SESSION_EXPIRED
+
+        expected = status if role in GATEWAYS else Status.SESSION_EXPIRED
+        assert [user.ask(first).status, user.ask(second).status] == [expected] * 2
+
+
+def test_the_commands_of_other_roles_still_confirm_their_answers(port):
+    with BlockingClient(port=port, token="client!") as client:
+        count = 2 * Limits().session_window
+        assert client.ask_many([("many", PayIn(1))] * count)[-1] == Balance(count)
+
+
+@pytest.mark.campaign
+def test_a_client_stops_acting_for_its_caller_when_its_role_is_narrowed(tmp_path):
+    with (
+        with_tokens(tmp_path) as running,
+        BlockingClient(port=running.port, token="gateway!", caller="ann") as client,
+        BlockingClient(port=running.port, token="operator!") as operator,
+    ):
+        client.ask("a", PayIn(1))
+        narrow(running, tmp_path, "gateway!", "client")
+
+        with pytest.raises(ClientError):  # It may be in doubt, because the connection has closed.
+            client.ask("a", PayIn(1))
+        with pytest.raises(Forbidden):
+            client.ask("a", PayIn(1))
+        assert operator.query("a", Held()) == Balance(1)

@@ -194,3 +194,4 @@ def test_c_finds_the_fields_of_a_clients_slots_where_python_puts_them() -> None:
     assert lib.WIRE_SUBSCRIBE_FROM_NOW == slot_layout.SUBSCRIBE_FROM_NOW
     assert lib.WIRE_SUBSCRIBE_ALL_PRIVATE == slot_layout.SUBSCRIBE_ALL_PRIVATE
     assert lib.WIRE_CALLER_FOLLOWS == slot_layout.CALLER_FOLLOWS
+    assert lib.WIRE_WITHOUT_CALLER == slot_layout.WITHOUT_CALLER
