@@ -86,7 +86,7 @@ class Identity:
     cluster_id: bytes
     replica_id: int
     window: int
-    tokens: tuple[str, ...] = ()
+    tokens: tuple[str, ...] = field(default=(), repr=False)
     """A client must send one of these tokens; if there are none, every client is accepted."""
 
     def __attrs_post_init__(self) -> None:

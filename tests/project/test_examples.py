@@ -583,6 +583,22 @@ def test_access_control(reader: Reader):
 
 
 @pytest.mark.campaign
+@follows("tenants")
+def test_tenants(reader: Reader):
+    reader.follow()
+    name_for, fold = reader.names["name_for"], reader.names["fold"]
+    with reader.names["backend"]:
+        for role, issued_s in ("admin", 1), ("member", 3), ("admin", 2):
+            name_for({"sub": "cy", "org": "acme", "role": role, "iat": issued_s})
+    acme = state(reader, "Org", "acme")
+    assert "user:cy" in acme["members"] and acme["admins"] == ["user:ann"]
+
+    reader.names["acme"].set_webhook("https://hooks.example")
+    doc = reader.names["acme"].write("More")
+    assert json.loads(fold.effects[0].body) == {"doc": str(doc)}
+
+
+@pytest.mark.campaign
 @follows("debugging")
 def test_debugging(reader: Reader):
     reader.follow(until="Tab.pay_share failed")
