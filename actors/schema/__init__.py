@@ -2,7 +2,6 @@
 
 routes.py                which method handles a message, and how keys are encoded
 access_rules.py          what `deny_by_default` refuses
-web_rules.py             the rules of access, as web servers need them
 resp_commands.py         the commands that an app offers to Redis clients
 declared_values.py       removes the undeclared fields that hooks and defaults add
 schema.py                builds the schema

@@ -19,8 +19,8 @@ from ...actors.access.private_events import (
     is_from_class,
     may_receive,
 )
+from ...actors.machine.requests.web_rules import access_rules
 from ...actors.protocol.slot_layout import Status
-from ...actors.schema.web_rules import access_rules
 from ...actors.system_messages.access_requests import AccessRules
 from ..protocol.client_frames import EventFrame
 from .exposure import Exposure

@@ -9,6 +9,7 @@ web_requests.py   idempotency keys, presence and recent changes, for web servers
 tracked_queries.py  runs a live query, and reports what it has read
 pages.py          pages of an operator's lists
 access_verdicts.py  whether a page's user may call an actor, or receive its events
+web_rules.py        the rules of access, as web servers need them
 parked_timers.py  lists, retries and discards timers and results that have failed
 jobs.py           lists, starts, cancels and retries jobs
 quarantined_actors.py  lists and releases quarantined actors

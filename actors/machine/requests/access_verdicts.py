@@ -18,12 +18,12 @@ from ...app import App
 from ...machine_state.state import State
 from ...protocol.slot_layout import Status
 from ...schema.routes import ActorType
-from ...schema.web_rules import access_rules
 from ...system_messages import access_requests as requests
 from ...system_messages.web_requests import FindActor
 from ..answers import Answer
 from ..execution import Executor
 from ..recording.read_log import noting_reads
+from .web_rules import access_rules
 
 _decode = msgspec.msgpack.Decoder(FindActor).decode
 

@@ -1,10 +1,10 @@
 """Summarizes an app's rules of access for web servers (runtime/web/policy.py)."""
 
-from ..access import admitted_by
-from ..access.private_events import readers_of
-from ..app import App
-from ..message import needs_key
-from ..system_messages.access_requests import AccessRules
+from ...access import admitted_by
+from ...access.private_events import readers_of
+from ...app import App
+from ...message import needs_key
+from ...system_messages.access_requests import AccessRules
 
 
 def access_rules(app: App) -> AccessRules:
