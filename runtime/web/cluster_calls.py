@@ -270,14 +270,15 @@ class ClusterCalls:
 
     def take(self, kind: int, frame: bytes) -> None:
         """Handle a REPLY, an ANSWER or a REFUSED. Number 0 is the opening of a command's session."""
-        if kind == SlotType.REFUSED:
+        if kind in ANSWERS:
+            self._take_response(frame)
+        elif kind == SlotType.REFUSED:
             refusal = frames.decode(frame)
             assert isinstance(refusal, frames.Refused)
             if call := self._unanswered(refusal.session, refusal.request):
                 self._take_refused(call, refusal)
-            return
-        if kind not in ANSWERS:
-            return
+
+    def _take_response(self, frame: bytes) -> None:
         _, _, id, session, number, index, ordinal, status, version = REPLY.unpack_from(frame)
         call = self._unanswered(session, number)
         if call is None:

@@ -37,7 +37,7 @@ from .cluster_calls import (
     system_reply,
 )
 from .exposure import Unreadable
-from .extreme_numbers import extreme_number
+from .extreme_numbers import extreme_number, may_be_extreme
 from .http_messages import JSON, Problem, Request, Response, bad_request, busy, too_large, too_many
 from .idempotency_keys import IdempotencyKeys
 from .json_requests import (
@@ -283,7 +283,7 @@ class HttpApi:
         return route
 
     def _encoded(self, route: Route, key: bytes, message: object) -> EncodedCommand:
-        if reason := extreme_number(message):
+        if may_be_extreme(route.message) and (reason := extreme_number(message)):
             raise bad_request(reason)
         try:
             id, body = self._server.exposure.app.encode(message)

@@ -217,7 +217,7 @@ def _describe(error: BaseException) -> str:
 
 
 def _principal_of(result: object) -> Principal | None:
-    name, expires = cast(tuple[Any, Any], result) if isinstance(result, tuple) else (result, None)
+    name, expires = cast("tuple[Any, Any]", result) if isinstance(result, tuple) else (result, None)
     if name is None or name is False or name == "":
         return None
     if isinstance(expires, datetime):

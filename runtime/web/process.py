@@ -526,6 +526,7 @@ class WebServer:
                 finally:
                     self._disconnect_all("The web server is stopping.")
         finally:
+            self.calls.sessions.close_idle()
             for task in tasks:
                 task.cancel()
 

@@ -11,6 +11,7 @@ Pages of the origins that the operator names get CORS headers, with credentials.
 
 import asyncio
 import traceback
+from collections.abc import Awaitable
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
@@ -184,11 +185,16 @@ class Routes:
         }
         return Response(HTTPStatus.NO_CONTENT, headers=headers)
 
-    async def _call_api(self, request: Request, verb: str, names: list[str]) -> Response | None:
+    def _call_api(
+        self, request: Request, verb: str, names: list[str]
+    ) -> Awaitable[Response | None]:
         _check_method(request, API_METHODS[verb])
         self._check_origin(request)
-        if verb != "events":
-            return await self._api.call(request, verb, names)
+        if verb == "events":
+            return self._stream_events(request, names)
+        return self._api.call(request, verb, names)
+
+    async def _stream_events(self, request: Request, names: list[str]) -> Response | None:
         if self._connections >= self._server.limits.connections_max:
             raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", FULL, {"Retry-After": "5"})
         self._connections += 1
