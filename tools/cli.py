@@ -238,6 +238,9 @@ def call(arguments: Sequence[str]) -> int:
     except BrokenPipeError:
         discard_stdout()
     except OSError as error:
+        if str(error.strerror).startswith("No usable temporary directory"):
+            message = f"{error.strerror}: set TMPDIR to a writable directory with free space."
+            return _report_error(message, EXIT_OPERATOR)
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise
         discard_stdout()

@@ -175,6 +175,8 @@ class EffectRow:
     started_ns: int
     attempts: int
     last_error: str
+    obstacle: str = ""
+    """Why an effect that was given up cannot be retried now; empty if it can."""
 
 
 @system_message()
@@ -369,6 +371,9 @@ class FormerClasses:
 @system_message(113, since=9)
 class ReadFormerClasses(Command[FormerClasses]):
     """A query: the classes of earlier builds whose events can be exported without their code."""
+
+    with_active: bool = False
+    """Also those of the active build, for its events so far. Older replicas ignore this."""
 
 
 @system_message()

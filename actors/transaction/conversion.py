@@ -82,6 +82,8 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
         if type(decoded) is moment:
             if decoded.tzinfo is None:
                 raise TypeError(f"{shown(value)} has no time zone: use context.now, or add tzinfo")
+            if is_state and _has_changing_offset(value) and running_handler():
+                _warn_of_dropped_zone(value)
             return value if is_settled(value) else decoded.astimezone(UTC)
         if type(value) in KINDS and not _is_float_as_decimal(value, decoded):
             return value if type(decoded) is type(value) else decoded
@@ -90,6 +92,21 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
         return decoded
 
     return convert
+
+
+def _has_changing_offset(value: Any) -> bool:
+    """Only a `ZoneInfo` is asked, since another class's method could raise and change the reply."""
+    zone: Any = getattr(value, "tzinfo", None)
+    return zone.__class__.__module__ == "zoneinfo" and zone.utcoffset(None) is None
+
+
+def _warn_of_dropped_zone(value: datetime) -> None:
+    warn(
+        "W112",
+        f"A datetime in {value.tzinfo} is stored in UTC, so adding days to it moves its local time "
+        "when the clocks change",
+        "Convert it back to its zone before such arithmetic, and store `value.astimezone(UTC)`",
+    )
 
 
 def _judge(value: Any, decoded: Any) -> None:

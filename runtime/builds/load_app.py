@@ -29,6 +29,7 @@ from ...actors.fields.refusals import Refused, all_at_once
 from ...actors.lazy_imports import import_own_modules
 from ...actors.settings import AppSettings, use_settings
 from ..errors import OperatorError
+from ..missing_packages import how_to_install
 from ..replica.settings_file import SettingsFile
 from .data_files import files_read
 from .source_finder import without_bytecode
@@ -208,8 +209,8 @@ def _missing_import(name: str, error: ModuleNotFoundError, directory: str) -> st
         )
     return (
         f"Module {name} needs {error.name}, which is not installed, and is not in {directory}. If it "
-        "is a library, install it with pip. Otherwise restore its file, or correct the "
-        f"import{_line_of_the_app(error)}."
+        f"is a library, install its package: {how_to_install('NAME')}. Otherwise restore its file, "
+        f"or correct the import{_line_of_the_app(error)}."
     )
 
 

@@ -5,6 +5,7 @@ from reproducible archives. And it reads a module that a function imports only w
 first called, when the next release may be on disk. There is a finder against each.
 """
 
+import os
 import sys
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager
@@ -18,6 +19,8 @@ from attrs import frozen
 from ...actors.protocol.file_paths import is_installed
 
 OWN = __name__.partition(".")[0]
+STANDARD_LIBRARY = Path(os.__file__).parent
+"""It has modules that `sys.stdlib_module_names` lacks, such as `_sysconfigdata_*` and `test`."""
 
 
 class SourceLoader(SourceFileLoader):
@@ -53,7 +56,8 @@ class UncachedFinder:
         for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
             if hasattr(finder, "find_spec") and (spec := finder.find_spec(name, path, target)):
                 file = spec.origin or ""
-                is_own = top == self.package or not is_installed(file)
+                is_library = is_installed(file) or Path(file).is_relative_to(STANDARD_LIBRARY)
+                is_own = top == self.package or not is_library
                 if is_own and type(spec.loader) is SourceFileLoader:
                     spec.loader = SourceLoader(name, file)
                 return spec

@@ -149,9 +149,10 @@ class Exporter:
             try:
                 record = self.record_of(event)
             except OperatorError:
-                if not records and not await self._learn_former_classes():
-                    raise
-                break  # Write all earlier events first, so that --after skips only this one.
+                if records:
+                    break  # Write all earlier events first, so that --after skips only this one.
+                await self._learn_missing_classes()
+                record = self.record_of(event)
             position = event.position
             if record is not None:
                 records.append(record)
@@ -199,14 +200,12 @@ class Exporter:
             await self.record_of.ids.refresh(self.cluster)
         return events
 
-    async def _learn_former_classes(self) -> bool:
-        """Ask for the classes that only earlier builds had, and return whether they have changed."""
-        if not isinstance(self.record_of, EventRecords):
-            return False
-        known = self.record_of.former
-        with suppress(NotUnderstood):  # Before cluster version 9, the state does not keep them.
-            self.record_of.former = await self.cluster.query(ReadFormerClasses())
-        return self.record_of.former != known
+    async def _learn_missing_classes(self) -> None:
+        """Ask the cluster to describe the classes that this code may lack."""
+        if isinstance(self.record_of, EventRecords):
+            request = ReadFormerClasses(with_active=True)
+            with suppress(NotUnderstood):  # Before cluster version 9, the state does not keep them.
+                self.record_of.former = await self.cluster.query(request)
 
     async def _append(self, records: list[Record]) -> None:
         """If the sink rejects one of the records permanently, write all those before it."""

@@ -102,8 +102,8 @@ class _WrongValue(Exception):
 class EventRecords:
     """Makes records of the application's events.
 
-    If a release or a rollback has removed an event's class or version, the event is written as it
-    is stored. That is the record which the build that emitted it would have made.
+    If the App lacks an event's class or version, the event is written as it is stored. That is the
+    record which the build that emitted it would have made.
     """
 
     app: App
@@ -125,7 +125,8 @@ class EventRecords:
                 f"{event.version}) of actor type {event.actor_type}, which App {self.app.name!r} "
                 "lacks here: start the exporter with the cluster's code. If a release or a rollback "
                 "has removed that class or version, first export its events with the code that "
-                f"emitted them, or leave this one out with --after {position}."
+                f"emitted them. Only if that code is lost, use --after {position}: the sink then "
+                "never gets this event."
             ) from None
         except _WrongValue as error:
             position = position_text(event.position)

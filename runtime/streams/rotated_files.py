@@ -73,7 +73,10 @@ def _rotated_files(path: Path) -> dict[Path, int]:
     """Each with its inode."""
     stem, suffix = re.escape(path.stem), re.escape(path.suffix)
     compressions = "|".join(map(re.escape, COMPRESSED))
-    pattern = re.compile(rf"({stem}{suffix}[-._]\d[-\d_T]*|{stem}\.\d+{suffix})({compressions})?")
+    appended = rf"{stem}{suffix}[-._]\d[-\d_T]*"
+    # With logrotate's `extension`. A short number, as in events-2.jsonl, may be another export's.
+    inserted = rf"{stem}(\.\d+|[-._]\d{{4}}[-_]?\d\d[-\d_T]*){suffix}"
+    pattern = re.compile(rf"({appended}|{inserted})({compressions})?")
     rotated = (other for other in path.parent.iterdir() if pattern.fullmatch(other.name))
     return {other: other.stat().st_ino for other in rotated}
 

@@ -36,7 +36,7 @@ class HandlerScopes:
     """Identifies the running command or query. It returns None between them."""
     _call: Hashable = field(default=None, init=False)
     """The call that owns the present scopes."""
-    _initial: tuple[Any, Any] = field(default=(None, None), init=False)
+    _initial: tuple[Any, Any] | None = field(default=None, init=False)
     """The isolation scope and the current scope that apply between calls."""
     _recent: OrderedDict[Hashable, Context] = field(
         factory=OrderedDict[Hashable, Context], init=False
@@ -64,7 +64,7 @@ class HandlerScopes:
             return
         scopes = sys.modules["sentry_sdk.scope"].Scope
         previous, self._call = self._call, call
-        if previous is None:
+        if previous is None or self._initial is None:
             self._initial = scopes.get_isolation_scope(), scopes.get_current_scope()
         isolation, current = self._initial
         if call is not None:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from ...runtime.errors import OperatorError
+from ...runtime.missing_packages import how_to_install
 from ...runtime.replica.durable_files import create_private
 from .manifest import UnusableBackup
 from .remembered_keys import split_keys
@@ -30,7 +31,7 @@ def _pyrage() -> Any:
         return import_module("pyrage")
     except ImportError:
         raise OperatorError(
-            "Encrypted backups need pyrage, which is not installed: pip install pyrage."
+            f"Encrypted backups need pyrage, which is not installed: {how_to_install('pyrage')}."
         ) from None
 
 

@@ -20,6 +20,7 @@ from typing import Any, BinaryIO, NamedTuple, Protocol
 from attrs import frozen
 
 from ...runtime.errors import OperatorError
+from ...runtime.missing_packages import how_to_install
 from ...runtime.redaction import redact
 from ...runtime.replica.durable_files import PRIVATE_FILE, create_directory, sync_directory
 from ..replicas.lasting_path import lasting_path
@@ -97,7 +98,7 @@ def require_store(location: str) -> None:
             )
         if find_spec("boto3") is None:
             raise OperatorError(
-                "Backups in S3 need boto3, which is not installed: pip install boto3."
+                f"Backups in S3 need boto3, which is not installed: {how_to_install('boto3')}."
             )
     elif "://" in location or location in ("", "-") or location.endswith((".tar", ".tar.age")):
         raise OperatorError(

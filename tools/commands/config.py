@@ -55,8 +55,7 @@ def config(
         Print one JSON object.
     """
     file = SettingsFile.find(config)
-    options = _options(file, directory)
-    servers = {name: _server_options(name, file) for name in SERVERS if name in file.tables}
+    options, servers = checked_options(file, directory)
     warnings = list(misspelled_variables(list(options)))
     app_settings = {
         name: Setting(value, file.place("app", name)) for name, value in file.table("app").items()
@@ -68,12 +67,6 @@ def config(
             name: Setting(value, DEFAULT) for name, value in defaults.items()
         } | app_settings
         warnings += app_warnings
-    parse_forget_after(options["forget-after"].value)
-    parse_period_or_never(options["keep-before-release"].value)
-    parse_keep_history(options["keep-history"].value)
-    if options["backup"].value:
-        names = ("", "-every", "-keep", "-max-age", "-encrypt-to")
-        backup_arguments(options["dir"].value, *(options[f"backup{name}"].value for name in names))
     for warning in warnings:
         print(f"leftfold: {warning}", file=sys.stderr)
     tables = {"run": options, "app": app_settings, **servers}
@@ -90,6 +83,21 @@ def config(
             value = json_module.dumps(setting.value, default=str, ensure_ascii=False)
             line = f"# {name} is not set" if setting.value is None else f"{name} = {value}"
             print(f"{line:<44}  # {setting.source}")
+
+
+def checked_options(
+    file: SettingsFile, directory: Path | None
+) -> tuple[dict[str, Setting], dict[str, dict[str, Setting]]]:
+    """The settings of `run`, and those of each of its servers. Raises OperatorError."""
+    options = _options(file, directory)
+    servers = {name: _server_options(name, file) for name in SERVERS if name in file.tables}
+    parse_forget_after(options["forget-after"].value)
+    parse_period_or_never(options["keep-before-release"].value)
+    parse_keep_history(options["keep-history"].value)
+    if options["backup"].value:
+        names = ("", "-every", "-keep", "-max-age", "-encrypt-to")
+        backup_arguments(options["dir"].value, *(options[f"backup{name}"].value for name in names))
+    return options, servers
 
 
 def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:

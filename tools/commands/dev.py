@@ -28,6 +28,7 @@ from rich.console import Console
 from ...actors.protocol import error_texts
 from ...runtime.errors import OperatorError
 from ...runtime.fix.config import DEFAULT_FIX_PORT
+from ...runtime.missing_packages import how_to_install
 from ...runtime.replica.identity import FRESH_NAME, IDENTITY_NAME
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.web.config import DEFAULT_WEB_PORT
@@ -176,7 +177,7 @@ def _watchfiles() -> Any:
         from watchfiles import watch
     except ModuleNotFoundError:
         raise OperatorError(
-            "`leftfold dev` needs the package watchfiles: pip install watchfiles."
+            f"`leftfold dev` needs the package watchfiles: {how_to_install('watchfiles')}."
         ) from None
     return watch
 

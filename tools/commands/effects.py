@@ -155,7 +155,7 @@ def _change_class(
     if changed:
         text += f" Each had been given up, and {MAY_HAVE_RUN}"
     if left := len(keys) - changed:
-        text += f"\n{left:,} cannot be retried: retry one by its key to see why."
+        text += f"\n{left:,} cannot be retried: `leftfold effects --given-up` says why."
     return {"retried": changed, "left": left, "may_have_run": True}, text
 
 
@@ -217,5 +217,7 @@ def _show(rows: list[EffectRow], total: int, state: str) -> None:
         print(f"    since {since}, attempts: {row.attempts}, waits for {WAITS_FOR[row.phase]}")
         if row.last_error:
             print(f"    last error: {one_line(row.last_error)}")
+        if row.obstacle:
+            print(f"    cannot be retried: {row.obstacle}")
     if total > len(rows):
         print(f"{total - len(rows)} more {state}: see --limit.")

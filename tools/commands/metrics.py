@@ -13,6 +13,7 @@ from importlib.resources import files
 from pathlib import Path
 
 from ...runtime.errors import OperatorError
+from ...runtime.missing_packages import require_package
 from ...runtime.replica.host_address import address_text
 from ...shm import die_with_parent
 from ..metrics.prometheus import Collector
@@ -66,12 +67,9 @@ def metrics(
             )
         print_file(ALERTS if alerts else DASHBOARD)
         return
-    try:
-        from prometheus_client import CollectorRegistry, MetricsHandler
-    except ImportError:
-        raise OperatorError(
-            "prometheus-client is not installed: pip install prometheus-client."
-        ) from None
+    require_package("prometheus-client")
+    from prometheus_client import CollectorRegistry, MetricsHandler
+
     directory = lasting_path(find_cluster(directory).replica())
     if not directory.is_dir():
         raise OperatorError(

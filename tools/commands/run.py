@@ -15,6 +15,7 @@ from attrs import evolve
 from cyclopts import Group, Parameter
 
 from ...runtime.errors import OperatorError
+from ...runtime.missing_packages import require_package
 from ...runtime.replica.config import MIB, SNAPSHOT_LOG_BYTES, SNAPSHOT_REPLAY_S, ReplicaConfig
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.identity import BEGUN_NAME, IDENTITY_NAME, load_identity, require_usable
@@ -325,6 +326,8 @@ def run(
         _checked_app(app, config_file, strict)
     shown = [name for name in inspect.signature(run).parameters if name not in HIDDEN_OPTIONS]
     warnings = list(misspelled_variables(["dir", *shown]))
+    if metrics is not None:
+        require_package("prometheus-client")
     if replace is not None and not join:
         raise OperatorError("--replace only applies to --join: pass that too.")
     if old_sources is not None and not accept_build:

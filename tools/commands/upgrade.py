@@ -18,18 +18,17 @@ from ...actors.protocol import error_texts
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
-from ...runtime.replica.settings_file import SettingsFile
 from ..history.cluster_log import replica_in
 from ..history.comparing.upgrade_check import UpgradeCheck, check_upgrade
 from ..history.log_reader import open_history
 from ..replicas.admin_client import Address
-from ..replicas.configured_app import configured_app
 from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import ask, find_leader, statuses
 from ..terminal.option_ranges import between
 from ..terminal.progress_bar import progress, waiting
 from ..terminal.spellings import Connect, Directory
 from .parts.upgrade_report import print_check
+from .parts.upgrade_start import check_start
 from .parts.upgrade_wait import build_named, wait_for_build
 from .schema import DEFAULT_FILE, read_schema
 
@@ -180,8 +179,7 @@ def _check(
     if replica != directory and not json:
         print(f"leftfold: checking against the log in {replica}.", file=sys.stderr)
     with redirect_stdout(sys.stderr):  # The app may print when it is imported.
-        # A replica would not start with a misspelled setting.
-        _, warnings = configured_app(app, SettingsFile.find(), strict=False)
+        warnings = check_start(app, history)
         saved = read_schema(schema) if schema else _default_schema(warnings)
         result = check_upgrade(history, app, Path.cwd(), last, None, sample, saved)
     result.warnings += warnings

@@ -12,6 +12,7 @@ exported with extras, or for a project that cannot be built without its git hist
 """
 
 import os
+import re
 import subprocess
 import sys
 import sysconfig
@@ -59,14 +60,43 @@ def install_code(tools: Path) -> None:
     if not REQUIREMENTS.exists():
         if UV_LOCK.exists():
             _sync(tools)
+            _require_current_lock()
         elif "build-system" in _declared():
             _pip("--editable", ".")
     if Path("src").is_dir():  # A project need not be a package to have this layout.
         Path(sysconfig.get_path("purelib"), "project-src.pth").write_text(f"{Path.cwd() / 'src'}\n")
 
 
-def _declared() -> dict[str, Any]:
-    declared = tomllib.loads(PYPROJECT.read_text("utf-8")) if PYPROJECT.exists() else {}
+def _require_current_lock() -> None:
+    """Fail unless the locked packages satisfy what each member of the workspace declares.
+
+    uv's `--locked` would also need leftfold's source and the developer's settings for indexes, and the
+    image has neither.
+    """
+    overrides = _declared().get("tool", {}).get("uv", {}).get("override-dependencies", [])
+    exempt = {"leftfold", *(_name_in(each) for each in overrides if isinstance(each, str))}
+    requirements: list[str] = []
+    for package in tomllib.loads(UV_LOCK.read_text("utf-8")).get("package", []):
+        if folder := package["source"].get("editable") or package["source"].get("virtual"):
+            exempt.add(package["name"])
+            requirements += _declared(folder / PYPROJECT).get("project", {}).get("dependencies", [])
+    # pip would download what a URL names.
+    wanted = [each for each in requirements if "@" not in each and _name_in(each) not in exempt]
+    try:
+        if wanted:
+            _pip("--quiet", "--dry-run", "--no-index", "--no-deps", *wanted)
+    except SystemExit:
+        raise SystemExit(f"{UV_LOCK} does not match {PYPROJECT}: run `uv lock`.") from None
+
+
+def _name_in(requirement: str) -> str:
+    """The package's name, as a lock file spells it."""
+    name = re.split(r"[^\w.-]", requirement.strip())[0]
+    return re.sub(r"[-_.]+", "-", name).lower()
+
+
+def _declared(file: Path = PYPROJECT) -> dict[str, Any]:
+    declared = tomllib.loads(file.read_text("utf-8")) if file.exists() else {}
     is_leftfold = declared.get("project", {}).get("name") == "leftfold"
     return {} if is_leftfold else declared
 

@@ -27,8 +27,12 @@ EXIT_TIMEOUT_S = 10.0
 
 def remove_abandoned(*kinds: str) -> None:
     """Remove the temporary directories of these kinds whose owners have died."""
+    try:
+        parent = Path(tempfile.gettempdir())
+    except FileNotFoundError:  # A replica calls this too, and needs no such directory.
+        return
     for kind in kinds:
-        for leftover in Path(tempfile.gettempdir()).glob(f"{kind}-*"):
+        for leftover in parent.glob(f"{kind}-*"):
             _remove_if_abandoned(leftover)
 
 

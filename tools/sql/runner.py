@@ -20,6 +20,7 @@ import msgspec
 from attrs import evolve, frozen
 
 from ...runtime.errors import OperatorError
+from ...runtime.missing_packages import how_to_install
 from ...runtime.replica.identity import load_identity
 from ..history.comparing.worker import command_for
 from ..history.fold import environment_of
@@ -154,7 +155,7 @@ def _absolute(moment: str | None) -> str | None:
 
 def _run(job: Job, output: IO[bytes], limits: SqlLimits, shows_progress: bool) -> Result:
     if not (find_spec("duckdb") and find_spec("pyarrow")):
-        raise OperatorError("SQL needs the extra `sql`: pip install duckdb pyarrow.")
+        raise OperatorError(f"SQL needs the extra `sql`: {how_to_install('duckdb', 'pyarrow')}.")
     environment = environment_of(load_identity(Path(job.directory)))
     reports, write_end = os.pipe()
     job = evolve(job, output=output.fileno(), reports=write_end, parent=os.getpid())

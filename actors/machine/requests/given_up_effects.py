@@ -33,7 +33,12 @@ class GivenUpEffects:
         items = self.state.timers.given_up.get(request.message_id, {}).values()
         names = class_names(self.app)
         page = page_of(items, request.skip, request.count)
-        rows = [evolve(row_of(self.app, names, item.timer), phase="given up") for item in page]
+        rows = [
+            evolve(
+                row_of(self.app, names, item.timer), phase="given up", obstacle=self._obstacle(item)
+            )
+            for item in page
+        ]
         return requests.EffectRows(rows, len(items))
 
     def retry(self, request: effect_requests.RetryGivenUp) -> requests.Affected:
@@ -55,8 +60,16 @@ class GivenUpEffects:
         """Forget them."""
         return requests.Affected(sum(map(self.state.timers.forget_given_up, request.keys)))
 
-    def _revive(self, item: Dropped) -> None:
-        timer, timers, now_ns = item.timer, self.state.timers, self.state.time_ns
+    def _obstacle(self, item: Dropped) -> str:
+        try:
+            self._message_to_retry(item)
+        except Rejected as rejected:
+            return rejected.reason
+        return ""
+
+    def _message_to_retry(self, item: Dropped) -> object:
+        """The effect as the active build reads it. Raises Rejected if it cannot be retried."""
+        timer, timers = item.timer, self.state.timers
         effect = decode_effect(timer.body)
         if item.is_orphaned or timer.key not in self.state.actors.get(timer.actor_type, ()):
             raise Rejected("its actor was deleted")
@@ -70,6 +83,12 @@ class GivenUpEffects:
             raise
         except Exception:  # noqa: BLE001 (a validator may raise anything)
             raise Rejected("the active build cannot read this effect") from None
+        return message
+
+    def _revive(self, item: Dropped) -> None:
+        message = self._message_to_retry(item)
+        timer, timers, now_ns = item.timer, self.state.timers, self.state.time_ns
+        effect = decode_effect(timer.body)
         span_ns = patience_ns(self.app.messages[effect.message_id])
         give_up_ns = NEVER_NS if span_ns is None else now_ns + span_ns
         effect = evolve(

@@ -37,6 +37,7 @@ from ..answers import OK, Answer
 from ..execution import Executor
 from .access_verdicts import AccessRequests
 from .effects import Effects
+from .event_classes import EventClasses
 from .given_up_effects import GivenUpEffects
 from .imports import Imports, check_name
 from .jobs import JobRequests
@@ -195,30 +196,6 @@ def _fence(_: State, request: requests.Fence) -> Refusal:
     return Refusal(Status.UNKNOWN_MESSAGE, request.memo[:OUTSIDE_BYTES_MAX])
 
 
-def _read_former_classes(state: State, _: requests.ReadFormerClasses) -> requests.FormerClasses:
-    events: list[requests.FormerClass] = []
-    for event in state.former_events:
-        schema = msgspec.json.decode(event.schema)
-        message = schema["messages"][str(event.message_id)]
-        records = message, *schema["classes"].values()
-        # A renamed field is stored under its oldest name, and only its class can add the others.
-        if not any(field.get("was") for record in records for field in record["fields"]):
-            events.append(
-                requests.FormerClass(
-                    event.message_id, event.until_index, message["name"], event.version
-                )
-            )
-    actors: list[requests.FormerClass] = []
-    for actor in state.former_keys:
-        schema = msgspec.json.decode(actor.schema)
-        actors.append(
-            requests.FormerClass(
-                actor.actor_type, actor.until_index, schema["name"], key_type=schema["stored_as"]
-            )
-        )
-    return requests.FormerClasses(events, actors)
-
-
 def _read_ids(state: State, request: requests.ReadIds) -> requests.Ids:
     unknown = sorted(set(request.names) - state.ids.keys())
     table = (
@@ -325,7 +302,7 @@ QUERIES: Methods = {
     requests.ListDroppedTimers: (ParkedTimers, ParkedTimers.dropped_rows),
     requests.FindCancelled: (Effects, Effects.find_cancelled),
     requests.ReadEvents: (None, _read_events),
-    requests.ReadFormerClasses: (None, _read_former_classes),
+    requests.ReadFormerClasses: (EventClasses, EventClasses.read),
     requests.ReadSource: (Imports, Imports.read),
     requests.ReadOverview: (None, _overview),
     requests.ReadIds: (None, _read_ids),

@@ -114,7 +114,7 @@ def test_a_mistake_in_a_definition_gets_no_hint(tmp_path, monkeypatch, statement
 @pytest.mark.parametrize(
     ("statement", "advice"),
     [
-        ("import lost_prices", "install it with pip. Otherwise restore its file"),
+        ("import lost_prices", "pip install NAME. Otherwise restore its file"),
         ("from .prices import TAX", "needs kiosk.prices, but kiosk has no such module: restore"),
         ("raise ModuleNotFoundError('install a driver')", "install a driver"),
     ],

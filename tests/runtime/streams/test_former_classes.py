@@ -1,4 +1,4 @@
-"""An exporter gets past the events whose class a release or a rollback has removed."""
+"""An exporter gets past the events whose class a release or a rollback removes."""
 
 import asyncio
 import json
@@ -6,7 +6,7 @@ import json
 import pytest
 from samples.accounts import account, upcaster
 from samples.releases import release  # noqa: F401 (a fixture)
-from services.external_services import FoldedCluster
+from services.external_services import FoldedCluster, until
 
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.streams.exporter import Exporter
@@ -62,9 +62,8 @@ def test_it_writes_what_the_emitting_build_would(release, tmp_path, emitting, la
     fold.at(emitting.Till, 65).sell()
     expected = exported(cluster, emitting, tmp_path / "early")
     assert [(line["key"], line["fields"]) for line in expected] == [(65, {"price": "1.50"})]
+    assert exported(cluster, later, tmp_path / "before the switch") == expected
     if is_rollback:
-        with pytest.raises(OperatorError, match="the cluster's code"):
-            exported(cluster, later, tmp_path / "late")
         fold.roll_back()
     else:
         fold.upgrade(later.app)
@@ -79,8 +78,29 @@ def test_a_record_that_needs_the_class_waits_for_its_code(release, tmp_path, pri
     new = shop(release, emit="")
     cluster = FoldedCluster(old.app)
     cluster.fold.at(old.Till, 65).sell()
+    with pytest.raises(OperatorError, match="the cluster's code"):
+        exported(cluster, new, tmp_path / "events", format)
     cluster.fold.upgrade(new.app)
     with pytest.raises(OperatorError, match="the code that emitted them"):
         exported(cluster, new, tmp_path / "events", format)
     assert len(exported(cluster, old, tmp_path / "events", format)) == 1
     assert len(exported(cluster, new, tmp_path / "events", format)) == 1
+
+
+def test_one_exporter_with_the_next_code_runs_through_the_release(release, tmp_path):
+    old = shop(release)
+    parts = {"options": "", "price": "Decimal", "upcaster": "", "emit": EMIT}
+    new = release(account() + TILL.format(**parts).replace("Sold", "Settled"), "Account, Till")
+    cluster, path = FoldedCluster(old.app), tmp_path / "events"
+    exporter = Exporter(cluster, JsonLines(str(path), ""), EventRecords(new.app), "events")
+
+    async def main():
+        task = asyncio.create_task(exporter.run())
+        for count, build in enumerate([old, old, new], 1):
+            cluster.fold.upgrade(build.app)
+            cluster.fold.at(build.Till, 65).sell()
+            await until(lambda count=count: exporter.written == count, task)
+
+    asyncio.run(main())
+    names = [json.loads(line)["message"] for line in path.read_text().splitlines()]
+    assert names == ["Sold", "Sold", "Settled"]

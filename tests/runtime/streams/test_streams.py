@@ -658,6 +658,18 @@ def test_logrotate_neither_repeats_nor_loses_an_event(link, directives, tmp_path
     assert link.cluster.logged == []
 
 
+@on("file")
+@pytest.mark.parametrize("date", ["-20270101", "-2027-01-01", ".2027010112", "-1798761600"])
+def test_a_rotated_file_may_have_its_date_before_the_extension(link, date):
+    link.emit(2)
+    run(link.exporter())
+    link.path.rename(link.path.with_stem(link.path.stem + date))
+    link.path.with_stem(link.path.stem + "-2").write_text("another export\n")
+    link.emit(1)
+    run(link.exporter())
+    assert json.loads(link.path.read_text())["fields"]["cents"] == 3
+
+
 def rotate_away(path, suffix="", later_s=1):
     """Leave what a quiet week of logrotate leaves: empty files only."""
     path.unlink()

@@ -127,3 +127,6 @@ def test_a_port_in_use_and_a_missing_package_are_reported(
     assert call(["metrics", str(tmp_path), "--port", "0"]) == 1
 
     assert "pip install prometheus-client" in capsys.readouterr().err
+    data = tmp_path / "data"
+    assert call(["run", "leftfold.actors.ledger:app", "--dir", str(data), "--metrics", "0"]) == 1
+    assert "pip install prometheus-client" in capsys.readouterr().err and not data.exists()

@@ -127,6 +127,7 @@ def test_check_names_the_directory_that_it_picked(
     monkeypatch.setattr(
         command, "check_upgrade", lambda *_: UpgradeCheck("new", 1, 2, 0, AnswerGroups(None))
     )
+    monkeypatch.setattr(command, "check_start", lambda *_: [])
 
     command.upgrade(check=NAME)
     assert capsys.readouterr().err == "leftfold: checking against the log in leftfold-data.\n"

@@ -60,3 +60,16 @@ def test_a_src_folder_is_on_the_path(install, tmp_path):
     Path("src").mkdir()
     install({})
     assert Path("project-src.pth").read_text() == f"{tmp_path / 'src'}\n"
+
+
+@pytest.mark.campaign
+def test_a_lock_file_that_misses_a_requirement_is_refused(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(install_project, "_sync", lambda _: None)
+    Path("uv.lock").write_text('[[package]]\nname = "stays"\nsource = {virtual = "."}')
+    project = '[project]\ndependencies = ["Leftfold[web]>99", "absent; os_name == \'nt\'", "{}"]'
+    Path("pyproject.toml").write_text(project.format("attrs>=20"))
+    install_project.install_code(Path("tools"))
+    Path("pyproject.toml").write_text(project.format("attrs>=999"))
+    with pytest.raises(SystemExit, match="uv lock"):
+        install_project.install_code(Path("tools"))

@@ -8,6 +8,8 @@ dev_ports.py           finds its port clashes
 dev_check.py           tries the saved code on a copy of the state
 dev_replica.py         serves the saved code
 upgrade_report.py      prints the result of `leftfold upgrade --check`
+upgrade_start.py       checks that a replica would start with the new code
+upgrade_import.py      imports that code in a replica's environment
 upgrade_wait.py        `leftfold upgrade --wait`
 demo_cluster.py        the demo with three replicas
 demo_web.py, .html     the exchange in a browser

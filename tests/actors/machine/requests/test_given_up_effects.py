@@ -79,6 +79,8 @@ def test_a_retry_never_reaches_a_new_actor_with_the_same_key():
     fold.at(User, "ann").leave()
     fold.at(User, "ann").greet()
 
+    rows = fold.ask_system(effect_requests.ListGivenUp(fold.app.id_of(Mail), 0, 100)).rows
+    assert {row.key: row.obstacle for row in rows} == {key: "its actor was deleted", other: ""}
     with pytest.raises(Rejected, match="its actor was deleted"):
         retry(fold, key)
     assert retry(fold, key, other) == 1 and kept(fold) == [key]

@@ -1,0 +1,25 @@
+"""A program that imports an app as the logic process does, for upgrade_start.py.
+
+It reads the app's settings from stdin. If the import fails, it writes the reason to stdout.
+"""
+
+import json
+import sys
+from contextlib import redirect_stdout
+
+from ....actors.machine.self_test import check_interpreter
+from ....runtime.builds.load_app import load_app
+from ....runtime.errors import OperatorError
+from ....runtime.supervisor.offered_build import NO_ENVIRONMENT
+
+
+def main() -> int:
+    """Return the exit code."""
+    try:
+        with redirect_stdout(sys.stderr):  # The app may print.
+            app = load_app(sys.argv[1], settings=json.load(sys.stdin), failure_hint=NO_ENVIRONMENT)
+        check_interpreter(with_sets=app.has_sets)
+    except (OperatorError, RuntimeError) as error:
+        print(error)
+        return 1
+    return 0
