@@ -100,7 +100,7 @@ def _has_changing_offset(value: Any) -> bool:
     return zone.__class__.__module__ == "zoneinfo" and zone.utcoffset(None) is None
 
 
-def _warn_of_dropped_zone(value: datetime) -> None:
+def _warn_of_dropped_zone(value: Any) -> None:
     warn(
         "W112",
         f"A datetime in {value.tzinfo} is stored in UTC, so adding days to it moves its local time "

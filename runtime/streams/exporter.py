@@ -322,7 +322,7 @@ class Exporter:
         """
         if hold.sink_end is None or self.after > hold.position:
             return None
-        await self._learn_former_classes()
+        await self._learn_missing_classes()
         left, position = end.sequence - hold.sink_end.sequence, hold.position
         while left > 0:
             events = await self._read(position)

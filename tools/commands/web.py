@@ -16,6 +16,7 @@ from cyclopts import Parameter
 
 from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
+from ...runtime.missing_packages import how_to_install
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.reporting import reporting
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
@@ -159,7 +160,9 @@ def web(
     except ModuleNotFoundError as error:
         if error.name not in ("aiohttp", "httptools", "multidict"):
             raise
-        raise OperatorError(f"{error.name} is not installed: pip install {error.name}.") from None
+        raise OperatorError(
+            f"{error.name} is not installed: {how_to_install(error.name)}."
+        ) from None
     code = sidecar_code()
     loaded = code.load_app(app, config)
     plain, named, _ = (
