@@ -22,10 +22,10 @@ testing.py (`Folded`) runs an App in a test, without a replica. The example apps
 
 runtime/public/names.py says which names are public. The modules at this level never move, since the
 sources that logs store may import them: limits.py, errors.py, base_error.py and float_functions.py,
-besides those above. lazy_imports.py carries out an app's lazy imports, own_packages.py marks
-its further packages, class_scope.py reads its
-annotations, app_warnings.py and limit_warnings.py warn its author, and rejections.py carries its errors
-to clients. The rest of the implementation is in the folders:
+besides those above. lazy_imports.py carries out an app's lazy imports, own_packages.py marks its
+further packages, class_scope.py reads its annotations, app_warnings.py and limit_warnings.py warn its
+author, message_sizes.py says which size limit applies, and rejections.py carries its errors to clients.
+The rest of the implementation is in the folders:
 
 fix/            FIX messages as classes, and the session as an actor
 cache/          Redis's commands, as the actor behind the gateway's Redis protocol

@@ -50,7 +50,7 @@ from .limit_warnings import (
     OUTPUTS_REMEDY,
     near_limit,
 )
-from .limits import HOLDS_MAX, MESSAGE_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX, Limits, outside_bytes_max
+from .limits import HOLDS_MAX, MESSAGE_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX, Limits
 from .machine_state.jobs import Job, Origin, StoredJob
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
@@ -58,6 +58,7 @@ from .machine_state.timer_causes import cause_of, inherited_cause
 from .machine_state.timers import Schedule, Timer
 from .machine_state.wills import OnBehalf
 from .message import Command, as_inherited, message_id
+from .message_sizes import outside_bytes_max
 from .post import (
     CLUSTER_NAME,
     CLUSTER_NAME_RULE,

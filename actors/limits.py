@@ -8,8 +8,6 @@ and sockets belong to the runtime.
 import attrs
 from attrs import frozen
 
-from .protocol.rules import Rules
-
 SECOND_NS = 1_000_000_000
 
 # These are the same in all clusters. Changing one requires a new rule (rules.py).
@@ -64,11 +62,6 @@ KEY_LENGTH_MAX = (1 << 16) - 1
 """A key's length has 16 bits on the wire."""
 CHUNK_BYTES_MIN = 4_096
 """A snapshot is written at least a page at a time."""
-
-
-def outside_bytes_max(rules: Rules) -> int:
-    """The limit for an effect, its result, a post or an imported command."""
-    return MESSAGE_BYTES_MAX if rules.messages_enlarged else OUTSIDE_BYTES_MAX
 
 
 @frozen(kw_only=True)

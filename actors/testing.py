@@ -42,7 +42,7 @@ from .errors import ActorsError, StrictViolation
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .fields.text_keys import Key
 from .limit_warnings import KEY_REMEDY, NEAR_LIMIT, REQUEST_REMEDY
-from .limits import SECOND_NS, Limits, outside_bytes_max
+from .limits import SECOND_NS, Limits
 from .machine.failures import traceback_of_the_app
 from .machine.interruptions import Checkpoint, EntryStart, replayed
 from .machine.jobs.waits import Waits
@@ -57,6 +57,7 @@ from .machine_state.jobs import BATCH_STEPS_MAX, Job, encode_batch
 from .machine_state.pending_effects import PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
+from .message_sizes import outside_bytes_max
 from .plain.proxy import ActorType, proxy
 from .post import POST, Post, decode_post
 from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord, dropping_actors, refusing

@@ -19,6 +19,7 @@ from ..limit_warnings import (
 )
 from ..limits import ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
 from ..machine_state.state import State
+from ..message_sizes import arguments_too_large
 from ..protocol import wordings
 from ..protocol.failure import (
     WrongReply,
@@ -26,7 +27,6 @@ from ..protocol.failure import (
     encoded_text,
     reason_of,
 )
-from ..protocol.request_size import arguments_too_large
 from ..protocol.slot_layout import Status
 from ..rejections import encode_rejection
 from ..schema.routes import ActorType, decode_key

@@ -10,8 +10,8 @@ from attrs import define, field
 
 from ...actors.app import App
 from ...actors.errors import DefinitionError
+from ...actors.message_sizes import batch_bytes
 from ...actors.protocol.build_record import BuildRecord
-from ...actors.protocol.request_size import batch_bytes
 from ...actors.protocol.rules import NEWEST
 from ...actors.system_messages.system_requests import ReadIds
 from ...actors.system_messages.web_requests import ReadBuild

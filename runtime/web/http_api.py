@@ -22,6 +22,8 @@ from multidict import CIMultiDictProxy
 
 from ...actors.codec.json_values import encode_json
 from ...actors.errors import Rejected
+from ...actors.limits import MESSAGE_BYTES_MAX
+from ...actors.message_sizes import arguments_too_large
 from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import Route
@@ -289,6 +291,9 @@ class HttpApi:
             id, body = self._server.exposure.app.encode(message)
         except (OverflowError, UnicodeError, RecursionError) as error:
             raise bad_request(str(error)) from None
+        # Before cluster version 13, it is the frame's lower limit that the error must name.
+        if len(body) > MESSAGE_BYTES_MAX and self._server.calls.frame_bytes_max > MESSAGE_BYTES_MAX:
+            raise TooLarge(f"{arguments_too_large(len(body)).capitalize()}.")
         key_type = cast(Any, route.actor.key.__name__)
         return EncodedCommand(key_type, key, id, route.versions.current, body)
 

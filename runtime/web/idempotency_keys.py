@@ -15,6 +15,7 @@ from collections import OrderedDict
 
 from attrs import define, evolve, field
 
+from ...actors.message_sizes import batch_bytes
 from ...actors.protocol.slot_layout import Status
 from ...actors.system_messages.web_requests import DIGEST_BYTES, NO_KEYS_LEFT, FindKeys, RunOnce
 from .cluster_calls import ANSWER_S_MAX, ClusterCalls, NoRoom, Response, system_reply
@@ -82,7 +83,7 @@ class IdempotencyKeys:
     async def may_be_used(self, key: bytes) -> bool:
         """Whether a command may have run with this key. The query is sent after this call begins, so
         it sees every command that was answered before."""
-        keys_max = (self.calls.frame_bytes_max - WRAPPER_BYTES) // DIGEST_BYTES
+        keys_max = (batch_bytes(self.calls.frame_bytes_max) - WRAPPER_BYTES) // DIGEST_BYTES
         if self._batch is None or len(self._batch[0]) >= keys_max:
             keys: list[bytes] = []
             self._batch = keys, asyncio.create_task(self._look_up(keys))

@@ -15,8 +15,8 @@ from math import inf
 
 from attrs import define, field
 
+from ...actors.message_sizes import batch_bytes
 from ...actors.post import EncodedCommand
-from ...actors.protocol.request_size import batch_bytes
 from ...actors.system_messages.web_requests import OWNER_BYTES, KeepPresent, SetWill
 from ..serving.reports import keep_reporting, reported_grace_ns
 from .browser_protocol import CANCEL_WILL, PRESENT, WILL, Violation
@@ -131,9 +131,8 @@ class Presence:
 
     async def _report(self, owners: Collection[bytes]) -> None:
         joined = b"".join(owners if self.has_wills else self._testators.intersection(owners))
-        step = (
-            (batch_bytes(self.calls.frame_bytes_max) - WRAPPER_BYTES) // OWNER_BYTES * OWNER_BYTES
-        )
+        room = batch_bytes(self.calls.frame_bytes_max) - WRAPPER_BYTES
+        step = room // OWNER_BYTES * OWNER_BYTES
         parts = (joined[at : at + step] for at in range(0, len(joined), step))
         await asyncio.gather(
             *(self.calls.system_command(KeepPresent(part, self.grace_ns)) for part in parts)

@@ -16,9 +16,9 @@ from typing import TypeVar
 import msgspec
 
 from ...actors.app import App
+from ...actors.message_sizes import batch_bytes
 from ...actors.protocol.failure import describe_error
 from ...actors.protocol.rejection import without_details
-from ...actors.protocol.request_size import batch_bytes
 from ...actors.protocol.slot_layout import REPLY, SlotType, Status
 from ...actors.system_messages.access_requests import ReadAccessRules
 from ...actors.system_messages.web_requests import Outcome, ReadChanges, WebLoad

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from attrs import define, field
 
-from ...actors.protocol.request_size import batch_bytes
+from ...actors.message_sizes import batch_bytes
 from ...actors.system_messages.access_requests import CheckReaders
 from .cluster_calls import RETRY_S, ClusterCalls
 

@@ -9,6 +9,7 @@ from unittest import mock
 import pytest
 from attrs import evolve
 from simulated_cluster import SECOND, Cluster, build_of
+from simulated_cluster.trials.trial import REAL_LIMITS
 
 from leftfold import Quarantined
 from leftfold.actors.protocol.slot_layout import COMMAND
@@ -255,3 +256,14 @@ def test_a_hidden_difference_is_found_soon_while_the_libraries_differ(cluster):
     cluster.ask("ann", STEP)
     cluster.run_until(lambda: all(r.machine.state.quarantined for r in cluster), "a quarantine", 5)
     assert not cluster.leader().counter("snapshot_index")
+
+
+@pytest.mark.campaign
+def test_replicas_agree_again_on_an_actor_that_holds_the_largest_message():
+    with Cluster(WALKERS, idle_digest_ms=1, limits=REAL_LIMITS) as cluster:
+        cluster.checks.compares_digests = False
+        cluster.ask("a", WALKERS.Walker.carry(bytes((256 << 10) - 16)))
+        cluster.followers()[0].host["stray"] = "a"
+        assert cluster.ask("a", STEP) == 1
+        quarantine_of(cluster, "a")
+        assert len({replica.machine.state_digest() for replica in cluster}) == 1

@@ -6,6 +6,7 @@ import pytest
 from simulated_cluster import Cluster, build_of, tallies
 from simulated_cluster.regions import apart, term_of
 from simulated_cluster.trials.trial import REAL_LIMITS
+from simulated_cluster.web import web_server
 from simulated_cluster.workload import Workload
 
 from leftfold import BadRequest, ReplyTooLarge
@@ -24,7 +25,7 @@ class Blob(Actor[int]):
     def echo(self, data: bytes) -> bytes:
         return data
 
-    @command
+    @command(web=True)
     def keep(self, data: bytes) -> int:
         self.size += len(data)
         return self.size
@@ -80,15 +81,21 @@ def test_a_flood_causes_no_election_at_50_mbit(round_trip_ms):
         assert term_of(cluster) == term
 
 
+def upgrade_all_but_a_follower(cluster, build):
+    """Returns that follower, whose restart activates the version without disconnecting anyone."""
+    *first, last = cluster
+    for replica in first:
+        cluster.restart(replica, build)
+    if cluster.leader() is last:
+        cluster.transfer(first[0])
+    return last
+
+
 def test_a_connected_client_learns_of_the_limit_once_all_replicas_allow_it():
     build = build_of(APP)
     blob = build.Blob
     with Cluster(build.with_rules(12), limits=REAL_LIMITS) as cluster:
-        *first, last = cluster
-        for replica in first:
-            cluster.restart(replica, build)
-        if cluster.leader() is last:
-            cluster.transfer(first[0])
+        last = upgrade_all_but_a_follower(cluster, build)
         client = cluster.open_client(cluster.leader())
         with pytest.raises(BadRequest, match="65536 are allowed"):
             cluster.complete(client.ask(0, blob.echo(LARGE)))
@@ -97,6 +104,20 @@ def test_a_connected_client_learns_of_the_limit_once_all_replicas_allow_it():
         assert cluster.complete(client.ask(0, blob.keep(b""))) == 0
         assert cluster.complete(client.ask(0, blob.echo(LARGE))) == LARGE
         assert cluster.complete(client.query(0, blob.measure(LARGE))) == len(LARGE)
+
+
+def test_an_open_page_is_welcomed_again_when_the_limit_rises():
+    build = build_of(APP)
+    with Cluster(build.with_rules(12), limits=REAL_LIMITS) as cluster:
+        last = upgrade_all_but_a_follower(cluster, build)
+        with web_server(cluster, build.app) as web:
+            [page] = web.pages(1)
+            welcomes = len(page.welcome_indexes)
+            cluster.restart(last, build)
+            cluster.run_until(lambda: len(page.welcome_indexes) > welcomes)
+            page.ask(build.Blob.keep(LARGE))
+            cluster.run_until(lambda: not page.unanswered)
+        assert cluster.ask(0, build.Blob.keep(b"")) == len(LARGE)
 
 
 def test_what_is_pending_outlasts_a_rollback_of_the_cluster_version():

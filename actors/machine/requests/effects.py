@@ -23,7 +23,7 @@ from ...app import App
 from ...effect import Cancelled, GaveUp, options_of
 from ...errors import Rejected
 from ...limit_warnings import RESULT_REMEDY, near_limit
-from ...limits import SECOND_NS, outside_bytes_max
+from ...limits import SECOND_NS
 from ...machine_state.pending_effects import (
     CANCELLED_NS,
     FINISHED,
@@ -36,6 +36,7 @@ from ...machine_state.pending_effects import (
 from ...machine_state.state import State
 from ...machine_state.timers import Dropped, Timer
 from ...message import is_boxed
+from ...message_sizes import outside_bytes_max
 from ...plain.contents import ignore_result
 from ...protocol.failure import describe_error, shortened
 from ...schema.routes import encode_body

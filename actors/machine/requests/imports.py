@@ -25,12 +25,12 @@ from ...limits import (
     SENDERS_MAX,
     SOURCES_MAX,
     STREAM_NAME_BYTES_MAX,
-    outside_bytes_max,
 )
 from ...machine_state.pending_effects import EFFECT, NEVER_NS, Outcome, PendingEffect, Phase
 from ...machine_state.state import State
 from ...machine_state.streams import RETRY_MARK, DeadLetter, Source, Tracking
 from ...machine_state.timers import Timer
+from ...message_sizes import outside_bytes_max
 from ...post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post, by_id
 from ...protocol import wordings
 from ...protocol.failure import Code, describe_error, shortened

@@ -376,7 +376,7 @@ def test_a_caller_over_the_rate_limit_gets_429(directory: Path, running: Running
     [
         (f"/ask/Room/{'k' * 1100}/Say", {"text": "."}, 400, "The key has 1100 bytes"),
         ("/ask/Room/%FF/Say", {"text": "."}, 400, "is not a valid key"),
-        ("/ask/Room/hall/Say", {"text": "x" * 65_500}, 413, "The request takes"),
+        ("/ask/Room/hall/Say", {"text": "x" * 262_144}, 413, "262144 are allowed"),
         ("/ask/Room/hall/Say", {"text": "x" * 2**21}, 413, "at most 2097152 bytes"),
         ("/ask/Room/hall/Say", {"text": ".", "too": []}, 400, "no field `too`"),
         ("/ask/Room/hall/Say", '{"x":' + "[" * 5000 + "]" * 5000 + "}", 400, TOO_DEEP),

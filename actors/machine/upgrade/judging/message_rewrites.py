@@ -18,9 +18,9 @@ from attrs import Factory, define
 
 from ....codec.integers import decode_any, encode
 from ....codec.unions import TAG
-from ....limits import outside_bytes_max
 from ....machine_state.state import State
 from ....message import message_versions
+from ....message_sizes import outside_bytes_max
 from ....schema.field_compatibility import names_of
 from ....versions import Fields
 from ..converting.stored_messages import Message

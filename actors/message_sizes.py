@@ -1,8 +1,14 @@
-"""How large a request may be, in the same words for the machine and for every client."""
+"""Which size limit applies, and the words in which the machine and every client refuse a request."""
 
-from ..limit_warnings import REQUEST_REMEDY
-from ..limits import MESSAGE_BYTES_MAX
-from .slot_layout import FRAME_BYTES_MAX, SMALL_FRAME_BYTES_MAX
+from .limit_warnings import REQUEST_REMEDY
+from .limits import MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
+from .protocol.rules import Rules
+from .protocol.slot_layout import FRAME_BYTES_MAX, SMALL_FRAME_BYTES_MAX
+
+
+def outside_bytes_max(rules: Rules) -> int:
+    """The limit for an effect, its result, a post or an imported command."""
+    return MESSAGE_BYTES_MAX if rules.messages_enlarged else OUTSIDE_BYTES_MAX
 
 
 def arguments_too_large(size: int, limit: int = MESSAGE_BYTES_MAX) -> str:
