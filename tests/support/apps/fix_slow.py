@@ -2,7 +2,7 @@
 
 import ctypes
 
-from leftfold import App, fix
+from leftfold import App, fix, query
 
 usleep = ctypes.CDLL(None).usleep
 
@@ -13,10 +13,17 @@ class Order:
 
 
 class Member(fix.Session):
+    orders: int = 0
+
     @fix.on(Order)
     def order(self, order: Order) -> None:
         usleep(5000)
+        self.orders += 1
         self.send(order)
+
+    @query
+    def orders_at_end(self) -> int | None:
+        return None if self.fix.connection else self.orders
 
 
 app = App(actors=[Member])

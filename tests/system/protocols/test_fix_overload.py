@@ -1,17 +1,20 @@
 """Members who send more than the cluster can run are slowed down, and stay connected."""
 
 import asyncio
+import select
+import signal
 from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
 from fix_engines.acceptors import acceptor
 from fix_engines.peers import SocketPeer
+from fix_slow import Member
 from processes.command import leftfold
 from processes.replica import replica, wait_until
 
-from leftfold import Overloaded
-from leftfold.runtime.fix.connection import Connection, next_batch_max
+from leftfold import BlockingClient, Overloaded
+from leftfold.runtime.fix.connection import FIRST_BATCH, Connection, next_batch_max
 
 APP = "fix_slow:app"
 
@@ -36,6 +39,33 @@ def test_a_backlog_that_outlasts_the_grace_period_hangs_up_on_nobody(tmp_path):
         for member in members:
             assert [member.next(35, 11) for _ in orders] == [("D", id) for id in orders]
         assert server.events("logout") == []
+
+
+@pytest.mark.long
+def test_the_orders_that_a_dead_acceptor_has_passed_on_run_before_its_members_leave(tmp_path):
+    names, count = [f"M{n}" for n in range(70)], FIRST_BATCH
+    with (
+        replica(tmp_path / "data", APP) as running,
+        acceptor(tmp_path, f"127.0.0.1:{running.port}", "--grace-s", 2, app=APP) as server,
+        BlockingClient.connect(f"127.0.0.1:{running.port}") as client,
+        ExitStack() as stack,
+    ):
+        members = [stack.enter_context(SocketPeer(server.port, name=name)) for name in names]
+        for member in members:
+            assert member.log_on()[35] == "A"
+        # Stopped, it gets all orders at once, and passes them on before it is throttled.
+        server.process.send_signal(signal.SIGSTOP)
+        for member in members:
+            member.write(b"".join(member.message("D", f"11={id}|") for id in range(count)))
+        server.process.send_signal(signal.SIGCONT)
+        select.select([member.socket for member in members], [], [], 30)
+        server.kill()
+
+        def taken():
+            return {client.at(Member, name).orders_at_end() for name in names}
+
+        wait_until(lambda: None not in taken(), "all have left")
+        assert taken() == {count}
 
 
 @pytest.mark.parametrize(
