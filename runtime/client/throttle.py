@@ -64,7 +64,7 @@ class Throttle:
         period_s, elapsed_s = self._service_s + QUEUE_S, now_s - self._period_began_s
         if elapsed_s < period_s:
             return
-        # After another session's dear request, this one has a turn of the same length to fill.
+        # After another session's expensive request, this one has a turn of the same length to fill.
         answered = round((replies - self._replies_before) * self.round_s / elapsed_s)
         self._rates.append(max(answered, 1) / self.round_s)
         if now_s - self._noticed_s < QUEUE_S:

@@ -257,7 +257,7 @@ class Queued:
     is_paused: bool
     """Whether nothing is being served, as during a migration."""
     others_ms: int = 0
-    """The part of `service_ms` that only the dearer requests of other sessions need."""
+    """The part of `service_ms` that only the more expensive requests of other sessions need."""
 
 
 @define

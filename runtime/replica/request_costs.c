@@ -5,9 +5,9 @@
 enum {
     UNMEASURED_NS = 10000000,
     /* The cost may depend on the arguments. This margin, divided by the recent samples, keeps a few
-     * cheap calls from letting in thousands of dear ones. */
+     * cheap calls from letting in thousands of expensive ones. */
     DOUBT_NS = 1000000,
-    /* One pause must not make a cheap method look very dear, so a sample may exceed four times its
+    /* One pause must not make a cheap method look very expensive, so a sample may exceed four times its
      * estimate only by this much. */
     SURPRISE_NS_MAX = 100000000,
     CLIENTS_TURN_NS_MAX = 1000000000, /* Nor must it hold up the next timers for long. */
@@ -95,7 +95,7 @@ int64_t request_cost_ns(const struct request_costs *costs, uint32_t kind, int64_
     return mean_ns ? (int64_t)(mean_ns + DOUBT_NS / (1 + recent_samples(cost, now_ns))) : UNMEASURED_NS;
 }
 
-/* The kinds of request in a batch. Any beyond the limit are left out, which makes the rest look dearer. */
+/* The kinds of request in a batch. Any beyond the limit are left out, which makes the rest look more expensive. */
 struct mix {
     struct { uint32_t kind, count; } parts[BATCH_KINDS_MAX];
     uint32_t kinds;

@@ -17,8 +17,8 @@
 #define REQUEST_KINDS 2048
 #define OWN_REQUEST_KINDS 256
 
-/* A request that costs more than this is dear: admission keeps its time apart from that of others. */
-#define DEAR_REQUEST_NS 50000000
+/* A request that costs more than this is expensive: admission keeps its time apart from that of others. */
+#define EXPENSIVE_REQUEST_NS 50000000
 
 /* The system requests that do a client's work (actors/system_messages/). A test compares them. */
 enum wrapper_request {

@@ -171,12 +171,12 @@ def test_neither_reads_nor_writes_starve_the_other(alone, query_share):
 
 
 def test_clients_share_time_rather_than_calls(alone):
-    cheap, dear = alone.open_client(deadline_s=60), alone.open_client(deadline_s=60)
-    alone.spawn(dear.ask_many(sales(200, 50 * MS)))
+    cheap, expensive = alone.open_client(deadline_s=60), alone.open_client(deadline_s=60)
+    alone.spawn(expensive.ask_many(sales(200, 50 * MS)))
     assert time_s(alone, cheap.ask_many([(0, Desk.greet(MS))] * 2000)) == pytest.approx(4, rel=0.25)
 
 
-def test_a_client_with_dear_calls_does_not_shut_out_cheap_ones(alone):
+def test_a_client_with_expensive_calls_does_not_shut_out_cheap_ones(alone):
     crowd, other = Crowd(alone, MS), alone.open_client()
 
     async def keep_busy():

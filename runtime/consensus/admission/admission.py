@@ -80,7 +80,7 @@ class Admission:
     """(index, time of the proposal) of the entry whose commit is being timed."""
     _commits_ns: deque[int] = field(factory=lambda: deque([0], COMMIT_SAMPLES), init=False)
     _services_ns: deque[int] = field(factory=lambda: deque([0], SERVICE_SAMPLES), init=False)
-    _dear_costs_ns: deque[int] = field(factory=lambda: deque([0], SERVICE_SAMPLES), init=False)
+    _expensive_costs_ns: deque[int] = field(factory=lambda: deque([0], SERVICE_SAMPLES), init=False)
 
     def __attrs_post_init__(self) -> None:
         table = ffi.NULL if self.costs is None else self.costs.table
@@ -138,7 +138,7 @@ class Admission:
             self._began_ns = self._served_ns = now_ns
             self.wake_ns = now_ns + POLL_NS_MIN
             # Until now, nobody was watching for the ends of batches.
-            self.ahead.slowest_ns = self.ahead.dearest_ns = 0
+            self.ahead.slowest_ns = self.ahead.costliest_ns = 0
         self._serve_queue(split, now_ns, refuses_all=refuses_all)
 
     def _serve_queue(self, split: "CData", now_ns: int, *, refuses_all: bool) -> None:
@@ -211,12 +211,12 @@ class Admission:
         if now_ns >= self._next_notices_ns:
             self._next_notices_ns = now_ns + NOTICES_NS
             self._services_ns.append(self.ahead.slowest_ns)
-            self._dear_costs_ns.append(self.ahead.dearest_ns)
-            self.ahead.slowest_ns = self.ahead.dearest_ns = 0
-            dear_ms = max(self._dear_costs_ns) // NS_PER_MS
+            self._expensive_costs_ns.append(self.ahead.costliest_ns)
+            self.ahead.slowest_ns = self.ahead.costliest_ns = 0
+            expensive_ms = max(self._expensive_costs_ns) // NS_PER_MS
             service_ms = max(self.ahead.budget_ns, *self._services_ns) // NS_PER_MS
             overloaded_ms = min(self._overloaded_ns // NS_PER_MS, MILLISECONDS_MAX)
-            fields = service_ms, 0 if is_paused else overloaded_ms, is_paused, dear_ms
+            fields = service_ms, 0 if is_paused else overloaded_ms, is_paused, expensive_ms
             notice, rest = ffi.new("struct queue_notice *", fields), self._output + size
             size += lib.fair_queue_notices(self._queue, notice, rest, room - size, now_ns)
         if size:
@@ -230,7 +230,7 @@ class Admission:
         if now_ns - self._served_ns >= CALM_NS:
             self._overloaded_ns = 0
             self._services_ns.clear()
-            self._dear_costs_ns.clear()
+            self._expensive_costs_ns.clear()
         is_overloaded = self._overloaded_ns >= SUSTAINED_NS
         self.headroom.poll(now_ns, self._commit_ns, is_overloaded=is_overloaded)
         counters = self.counters.counters

@@ -35,7 +35,7 @@ struct session_queue {
     struct session_queue *next_in_bucket, *next_in_turn;
     struct request_list requests;
     uint64_t queries;
-    uint32_t dearest_kind; /* of its requests since it began to wait */
+    uint32_t costliest_kind; /* of its requests since it began to wait */
     uint32_t is_express;   /* its credit is borrowed from `express_ns` */
     int64_t credit_ns, next_notice_ns;
 };
@@ -188,8 +188,8 @@ static int64_t mean_ns(const struct fair_queue *queue, uint32_t kind)
 
 static void note_kind(const struct fair_queue *queue, struct session_queue *session, uint32_t kind)
 {
-    if (mean_ns(queue, kind) > mean_ns(queue, session->dearest_kind))
-        session->dearest_kind = kind;
+    if (mean_ns(queue, kind) > mean_ns(queue, session->costliest_kind))
+        session->costliest_kind = kind;
 }
 
 /* What a session must have earned before this request leaves. A guess is not held against it. */
@@ -239,7 +239,7 @@ static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size,
     if (!*link) {
         *link = session;
         memcpy(session->id, slot + WIRE_SESSION_OFFSET, SESSION_BYTES);
-        session->dearest_kind = request->kind;
+        session->costliest_kind = request->kind;
         queue->bytes += sizeof *session;
         line_up_new(queue, session, now_ns);
     }
@@ -328,7 +328,7 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct w
             end_turn(queue, turns);
             continue;
         }
-        int goes_alone = cost_ns > DEAR_REQUEST_NS && cost_ns > room_ns && !joined;
+        int goes_alone = cost_ns > EXPENSIVE_REQUEST_NS && cost_ns > room_ns && !joined;
         if (goes_alone && (split->body_count || split->queries_count))
             return 1;
         if (!wire_split_slot(split, request->slot, wire_padded(wire_length(request->slot))))
@@ -391,9 +391,9 @@ static uint64_t tell_sessions(const struct fair_queue *queue, const struct sessi
             continue;
         session->next_notice_ns = now_ns + NOTICE_EVERY_NS;
         note_kind(queue, session, session->requests.first->kind); /* It may have been measured meanwhile. */
-        int64_t cost_ns = request_cost_ns(queue->costs, session->dearest_kind, now_ns);
-        uint32_t own_ms = cost_ns > DEAR_REQUEST_NS ? (uint32_t)(cost_ns / NS_PER_MS) : 0;
-        uint32_t others_ms = notice->dear_ms > own_ms ? notice->dear_ms - own_ms : 0;
+        int64_t cost_ns = request_cost_ns(queue->costs, session->costliest_kind, now_ns);
+        uint32_t own_ms = cost_ns > EXPENSIVE_REQUEST_NS ? (uint32_t)(cost_ns / NS_PER_MS) : 0;
+        uint32_t others_ms = notice->expensive_ms > own_ms ? notice->expensive_ms - own_ms : 0;
         uint32_t service_ms = notice->service_ms + own_ms + others_ms;
         wire_header(to + bytes, WIRE_QUEUED_BYTES, WIRE_QUEUED, (uint16_t)notice->is_paused);
         memcpy(to + bytes + WIRE_SESSION_OFFSET, session->requests.first->slot + WIRE_SESSION_OFFSET, SESSION_BYTES);

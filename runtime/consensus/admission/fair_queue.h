@@ -42,8 +42,8 @@ struct fair_queue {
 };
 
 /* The fields that all QUEUED slots of one moment share (`Queued` in runtime/protocol/client_frames.py).
- * Here, `service_ms` leaves out the cost of dear requests, which is `dear_ms`. */
-struct queue_notice { uint32_t service_ms, overloaded_ms, is_paused, dear_ms; };
+ * Here, `service_ms` leaves out the cost of expensive requests, which is `expensive_ms`. */
+struct queue_notice { uint32_t service_ms, overloaded_ms, is_paused, expensive_ms; };
 
 /* NULL if there is no memory. */
 struct fair_queue *fair_queue_new(const struct request_costs *costs, uint64_t bytes_max, uint64_t seed);
@@ -52,7 +52,7 @@ void fair_queue_free(struct fair_queue *queue);
 /* Like wire_split_ingress, but queue the clients' requests and act on each RECALL. It stops before a DRAIN. */
 int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t now_ns);
 /* Add requests to the split and to `work` until they have used up `room_ns`. Returns 1 if the next one needs another
- * split: this one is full, or that request is dear, and would hold up the others' replies. */
+ * split: this one is full, or that request is expensive, and would hold up the others' replies. */
 int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct work *work, int64_t room_ns,
                     int64_t now_ns);
 /* How long the oldest request has waited; 0 if there is none. It visits every session that waits. */

@@ -15,8 +15,8 @@ void work_add_request(struct work *work, const uint8_t *slot, int64_t cost_ns)
     if (wire_type(slot) == WIRE_SUBSCRIBE)
         return;
     work->count++;
-    if (cost_ns > DEAR_REQUEST_NS)
-        work->dear_ns += cost_ns;
+    if (cost_ns > EXPENSIVE_REQUEST_NS)
+        work->expensive_ns += cost_ns;
     if (wire_type(slot) == WIRE_QUERY) {
         work->queries_ns += cost_ns;
         work->query_bytes += wire_padded(wire_length(slot));
@@ -62,7 +62,7 @@ static void finish(struct work_ahead *ahead, struct admitted_batches *lane, uint
         int64_t taken_ns = now_ns - batch->since_ns, taken_ns_max = overdue_after_ns(ahead, batch);
         if (taken_ns > taken_ns_max)
             taken_ns = taken_ns_max;
-        taken_ns -= batch->dear_ns;
+        taken_ns -= batch->expensive_ns;
         if (taken_ns > ahead->slowest_ns)
             ahead->slowest_ns = taken_ns;
         ahead->cost_ns -= batch->cost_ns;
@@ -96,12 +96,12 @@ int64_t work_ahead_room_ns(struct work_ahead *ahead, int64_t now_ns)
     const struct admitted_batch *running = oldest(ahead);
     if (!running)
         return ahead->budget_ns;
-    if (running->dear_ns > ahead->dearest_ns)
-        ahead->dearest_ns = running->dear_ns;
+    if (running->expensive_ns > ahead->costliest_ns)
+        ahead->costliest_ns = running->expensive_ns;
     hold_if_surprised(ahead, now_ns);
     if (work_ahead_is_holding(ahead))
         return 0;
-    /* Counting the part that has run lets the next entry commit before a dear handler ends. */
+    /* Counting the part that has run lets the next entry commit before an expensive handler ends. */
     int64_t done_ns = now_ns - ahead->advanced_ns;
     return ahead->budget_ns - ahead->cost_ns + (done_ns < running->cost_ns ? done_ns : running->cost_ns);
 }
@@ -125,7 +125,7 @@ static void append(struct admitted_batches *lane, struct admitted_batch batch, i
     newest->end = batch.end;
     newest->count += batch.count;
     newest->cost_ns += batch.cost_ns;
-    newest->dear_ns += batch.dear_ns;
+    newest->expensive_ns += batch.expensive_ns;
 }
 
 void work_ahead_add(struct work_ahead *ahead, const struct work *work, uint64_t index, int64_t now_ns)
@@ -137,10 +137,10 @@ void work_ahead_add(struct work_ahead *ahead, const struct work *work, uint64_t 
     ahead->admitted_count += work->count;
     struct admitted_batch commands = {
         .end = index, .count = work->count - work->query_count,
-        .cost_ns = work->commands_ns, .dear_ns = work->dear_ns};
+        .cost_ns = work->commands_ns, .expensive_ns = work->expensive_ns};
     struct admitted_batch queries = {
         .end = ahead->query_bytes, .count = work->query_count,
-        .cost_ns = work->queries_ns, .dear_ns = work->dear_ns};
+        .cost_ns = work->queries_ns, .expensive_ns = work->expensive_ns};
     append(&ahead->commands, commands, now_ns);
     append(&ahead->queries, queries, now_ns);
 }

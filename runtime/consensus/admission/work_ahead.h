@@ -14,11 +14,11 @@
 
 #define AHEAD_BATCHES 2048 /* beyond this, a batch joins the newest one */
 
-/* The requests that one iteration takes. `dear_ns` is the part of their cost that dear ones have. */
-struct work { int64_t commands_ns, queries_ns, dear_ns; uint64_t query_bytes, count, query_count; };
+/* The requests that one iteration takes. `expensive_ns` is the part of their cost that expensive ones have. */
+struct work { int64_t commands_ns, queries_ns, expensive_ns; uint64_t query_bytes, count, query_count; };
 
 /* It is finished when logic has reached `end`: an index, or a total size of queries. */
-struct admitted_batch { uint64_t end, count; int64_t cost_ns, dear_ns, since_ns; };
+struct admitted_batch { uint64_t end, count; int64_t cost_ns, expensive_ns, since_ns; };
 
 struct admitted_batches {
     uint64_t first, count;
@@ -31,8 +31,8 @@ struct work_ahead {
     int64_t cost_ns;        /* of all batches */
     int64_t advanced_ns;    /* when logic could begin the oldest batch */
     int64_t slowest_ns;     /* the longest time from a batch's admission to its end, less its
-                             * `dear_ns`; the caller clears it */
-    int64_t dearest_ns;     /* likewise, the greatest `dear_ns` of a running batch */
+                             * `expensive_ns`; the caller clears it */
+    int64_t costliest_ns;   /* likewise, the greatest `expensive_ns` of a running batch */
     uint64_t query_bytes;   /* the size of all the queries ever admitted */
     uint64_t admitted_count, finished_count; /* running totals of requests */
     uint64_t resume_count;  /* admission holds until `finished_count` has reached this */

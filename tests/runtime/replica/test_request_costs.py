@@ -26,7 +26,7 @@ def for_caller(id, body, key=b"k"):
     return command(SYSTEM, encode_body(request), lib.WRAPPER_ASK_AS)
 
 
-CHEAP, DEAR = command(1), command(2)
+CHEAP, EXPENSIVE = command(1), command(2)
 
 
 class Logic:
@@ -44,9 +44,9 @@ class Logic:
 def test_kinds_that_always_come_together_are_told_apart():
     logic, rng = Logic(), random.Random(1)
     for _ in range(300):
-        cheap, dear = rng.randint(1, 20), rng.randint(1, 3)
-        logic.run(cheap * CHEAP + dear * DEAR, cheap * 20 * US + dear * 5 * MS)
-    assert logic.cost_ns(DEAR) == pytest.approx(5 * MS, rel=0.15)
+        cheap, expensive = rng.randint(1, 20), rng.randint(1, 3)
+        logic.run(cheap * CHEAP + expensive * EXPENSIVE, cheap * 20 * US + expensive * 5 * MS)
+    assert logic.cost_ns(EXPENSIVE) == pytest.approx(5 * MS, rel=0.15)
     assert logic.cost_ns(CHEAP) < 200 * US
 
 
@@ -66,13 +66,13 @@ def test_empty_commands_do_not_take_the_blame_for_an_expensive_one():
     assert logic.cost_ns(empty) < 100 * US and logic.cost_ns(CHEAP) > 20 * MS
 
 
-def test_after_an_idle_week_a_cheap_method_is_in_doubt_and_a_dear_one_still_dear():
+def test_after_an_idle_week_a_cheap_method_is_in_doubt_and_an_expensive_one_still_expensive():
     logic = Logic()
-    logic.run(10 * DEAR, 10 * 80 * MS)
+    logic.run(10 * EXPENSIVE, 10 * 80 * MS)
     logic.run(10_000 * CHEAP, 10 * MS)
     assert logic.cost_ns(CHEAP) < 2 * US
     logic.now_ns += 7 * 86_400 * SECOND
-    assert logic.cost_ns(CHEAP) > MS and logic.cost_ns(DEAR) > 80 * MS
+    assert logic.cost_ns(CHEAP) > MS and logic.cost_ns(EXPENSIVE) > 80 * MS
 
 
 def test_a_wrapped_command_has_the_kind_of_its_method_whatever_its_arguments():

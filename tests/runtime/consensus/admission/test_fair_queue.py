@@ -15,8 +15,8 @@ from leftfold.shm.counters import HISTOGRAM_WORDS
 
 MS = 1_000_000
 ROOM_BYTES = 1 << 20
-OWN, CHEAP, DEAR = 0, 1, 2
-COSTS_NS = {OWN: MS, CHEAP: MS // 10, DEAR: 10 * MS}
+OWN, CHEAP, EXPENSIVE = 0, 1, 2
+COSTS_NS = {OWN: MS, CHEAP: MS // 10, EXPENSIVE: 10 * MS}
 
 
 def session(number):
@@ -89,7 +89,7 @@ def test_each_request_leaves_once_and_in_order(seed):
     for number in range(3000):
         kind, who = rng.choice((SlotType.COMMAND, SlotType.QUERY)), rng.randint(1, 9)
         if rng.random() < 0.8:
-            id = rng.choice((OWN, CHEAP, DEAR))
+            id = rng.choice((OWN, CHEAP, EXPENSIVE))
             queue.take(query(who, number) if kind == SlotType.QUERY else command(who, number, id))
             waiting[kind, who].append(number)
         elif rng.random() < 0.5:
@@ -107,7 +107,7 @@ def test_each_request_leaves_once_and_in_order(seed):
 
 
 def test_own_requests_get_half_of_the_time_and_clients_share_the_rest():
-    queue, ids = Queue(), {1: OWN, 2: CHEAP, 3: DEAR, 4: DEAR, 5: CHEAP}
+    queue, ids = Queue(), {1: OWN, 2: CHEAP, 3: EXPENSIVE, 4: EXPENSIVE, 5: CHEAP}
     for who, id in ids.items():
         queue.take(*(command(who, number, id) for number in range(3000)))
     counts = Counter(who for _, who, _ in queue.give(1600 * MS))
@@ -117,7 +117,7 @@ def test_own_requests_get_half_of_the_time_and_clients_share_the_rest():
 
 def test_cheap_newcomers_do_not_wait_for_a_whole_round():
     queue, light = Queue(), range(201, 206)
-    queue.take(*(command(who, 1, DEAR) for who in range(1, 201)))
+    queue.take(*(command(who, 1, EXPENSIVE) for who in range(1, 201)))
     queue.give(100 * MS)
     for number in range(100):
         queue.take(*(command(who, number) for who in light))
@@ -125,16 +125,16 @@ def test_cheap_newcomers_do_not_wait_for_a_whole_round():
 
 
 def test_cheap_newcomers_starve_nobody():
-    queue, idle, dear_count = Queue(), range(101, 256), 0
-    queue.take(*(command(who, number, DEAR) for who in range(1, 101) for number in range(9)))
+    queue, idle, expensive_count = Queue(), range(101, 256), 0
+    queue.take(*(command(who, number, EXPENSIVE) for who in range(1, 101) for number in range(9)))
     spent_ns = 0
     while spent_ns < 3000 * MS:
         queue.take(*(command(who, 1) for who in idle))
         ((_, who, _),) = queue.give(1)
         idle = [who] if who > 100 else []
-        dear_count += not idle
-        spent_ns += COSTS_NS[CHEAP if idle else DEAR]
-    assert dear_count * COSTS_NS[DEAR] > 0.6 * spent_ns
+        expensive_count += not idle
+        spent_ns += COSTS_NS[CHEAP if idle else EXPENSIVE]
+    assert expensive_count * COSTS_NS[EXPENSIVE] > 0.6 * spent_ns
 
 
 def test_a_full_queue_leaves_the_rest_in_the_ring():
