@@ -13,6 +13,7 @@ from typing import Protocol, cast
 from attrs import define, field
 from multidict import CIMultiDict
 
+from ..replica.server_socket import unmapped
 from .config import KIB, MIB, WebLimits
 from .http_messages import WITHOUT_BODY, Problem, Request, Response, busy
 from .proxies import TrustedProxies
@@ -108,7 +109,8 @@ class HttpConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Note the peer."""
         self.transport = cast(asyncio.Transport, transport)
-        self._peer, *_ = transport.get_extra_info("peername") or ("",)
+        host, *_ = transport.get_extra_info("peername") or ("",)
+        self._peer = unmapped(host)
         self._is_from_proxy = self._server.proxies.includes(self._peer)
         self._server.connections.add(self)
         self._check_later()
