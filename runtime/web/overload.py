@@ -48,9 +48,11 @@ LAGS_PER_TRIP = 3
 LAG_TICKS, LAG_S_MAX = 5, 0.25
 """The loop's lag is the mean delay of this many ticks, up to this limit."""
 SATURATED_LAG_S = 0.05
-CEILING_MIN, CEILING_STEP = 100, 4
-"""The requests in flight once the web server itself is the bottleneck, and how many more it tries in
-each tick in which it is not saturated."""
+CEILING_S, CEILING_MIN = 0.4, 100
+"""Once the web server itself is the bottleneck, it keeps as many requests in flight as it can serve in
+this time. With fewer, a large crowd would leave it time for nothing but refusals."""
+CEILING_STEP = 4
+"""How many more it tries in each tick in which it is not saturated."""
 LOST_AFTER_S = 2.0
 """A page's requests stop counting as in flight once none has been answered for this long."""
 
@@ -62,6 +64,7 @@ class Period:
     began_s: float = 0.0
     arrived: int = 0
     ended: int = 0
+    answered: int = 0
     was_queueing: bool = False
     """Whether requests waited at the leader, or here while others were answered."""
     was_paused: bool = False
@@ -110,6 +113,8 @@ class Overload:
     _ticked_s: float = field(default=0.0, init=False)
     _period: Period = field(factory=Period, init=False)
     _overloaded_periods: int = field(default=0, init=False)
+    _capacity_per_s: float = field(default=0.0, init=False)
+    """The highest rate of answers to HTTP requests in a period of this overload."""
     _lags_s: deque[float] = field(factory=lambda: deque(maxlen=LAG_TICKS), init=False)
     _lag_s: float = field(default=0.0, init=False)
     _late_s: dict["BrowserConnection", float] = field(factory=dict, init=False)
@@ -197,6 +202,7 @@ class Overload:
         """A request without an answer, such as an invalid one, says nothing about the leader's pace."""
         self._period.ended += 1
         if is_answered and self.http.is_limited:
+            self._period.answered += 1
             self._period.was_queueing |= self.http.waiting > 0
             self.http.finish(asyncio.get_running_loop().time())
         else:
@@ -235,6 +241,7 @@ class Overload:
         self.pages.lift_limit()
         self.http.lift_limit()
         self._overloaded_periods = 0
+        self._capacity_per_s = 0.0
         self._outdated.clear()
 
     def _adjust_ceiling(self, now_s: float) -> None:
@@ -242,7 +249,7 @@ class Overload:
         if not self._is_sustained or now_s < self._noticed_s + CALM_S:
             self.http.ceiling = inf
         elif self._is_saturated:
-            self.http.ceiling = CEILING_MIN
+            self.http.ceiling = max(CEILING_MIN, CEILING_S * self._capacity_per_s)
         else:
             self.http.ceiling += CEILING_STEP
         self.http.limit(now_s - ANSWER_S_MAX)  # Without notices, nothing else forgets old answers.
@@ -253,6 +260,8 @@ class Overload:
             self._overloaded_periods += 1
         elif not self._is_sustained or now_s >= self._waited_s + CALM_S:
             self._overloaded_periods = 0
+        rate_per_s = self._period.answered / (now_s - self._period.began_s)
+        self._capacity_per_s = max(self._capacity_per_s, rate_per_s)
         self._period = Period(now_s)
 
     # Pages that are behind
