@@ -139,16 +139,16 @@ def _has_own_code(cls: Any) -> bool:
         return True
     if any(map(_is_handwritten, (cls.__init__, cls.__new__, cls.__setattr__, type(cls).__call__))):
         return True
-    fields = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cls)
-    if any(is_pydantic_field(field.default) for field in fields):
-        return True
     if attrs.has(cls):
         return any(
-            field.validator is not None or _may_vary(getattr(field.default, "factory", None))
+            field.validator is not None
+            or is_pydantic_field(field.default)
+            or _may_vary(getattr(field.default, "factory", None))
             for field in attrs.fields(cls)
         )
     return any(
-        not field.init or _may_vary(field.default_factory) for field in dataclasses.fields(cls)
+        not field.init or is_pydantic_field(field.default) or _may_vary(field.default_factory)
+        for field in dataclasses.fields(cls)
     )
 
 

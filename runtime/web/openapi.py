@@ -307,7 +307,7 @@ class _Amendments:
                 add_constraints(described, members(field.type, field_constraints(cls, field.name)))
                 if constructor and field.name not in constructor.parameters:
                     described["readOnly"] = True
-            if cls and cls in self.closed:
+            if isinstance(cls, type) and cls in self.closed:
                 schema["additionalProperties"] = False
                 if tag := tag_of(cls):
                     schema["properties"][TAG] = {"const": tag}
