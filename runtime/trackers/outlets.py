@@ -68,12 +68,13 @@ def _send(send: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
     if not _conditions:
         return send(*arguments, **keywords)
     try:
-        return None if _is_muted() else send(*arguments, **keywords)
+        if not _is_muted():
+            send(*arguments, **keywords)
     except Exception as error:  # noqa: BLE001 (it would fail the command on the leader alone)
         # The error's message may quote a URL or a header with a secret.
         reason = f"{send.__module__} raised {type(error).__name__}"
         print(f"A report of the app was lost, because {reason}.", file=sys.stderr)
-        return None
+    return None  # Only the leader would have a result, such as the id of a Sentry event.
 
 
 # A muted measurement goes to a copy of its metric, so that a wrong amount raises as it does elsewhere.

@@ -50,6 +50,23 @@ def test_an_outlet_that_raises_fails_no_handler(is_muted, capsys):
 
 
 @either_way
+def test_no_handler_sees_the_id_of_a_sentry_event(is_muted):
+    sentry = pytest.importorskip("sentry_sdk")
+    sent = []
+
+    class Recorder(sentry.Transport):
+        def capture_envelope(self, envelope):
+            sent.append(envelope)
+
+    client = sentry.Client("http://key@127.0.0.1/1", transport=Recorder, default_integrations=False)
+    with sentry.isolation_scope() as scope, muted_outlets(lambda: is_muted):
+        scope.set_client(client)
+        assert sentry.capture_message("sold out") is None
+    client.close()
+    assert len(sent) == (0 if is_muted else 1)
+
+
+@either_way
 def test_prometheus_counts_unless_muted_and_always_refuses_a_wrong_amount(is_muted):
     registry = CollectorRegistry()
     sales = Counter("sales", "", registry=registry)
