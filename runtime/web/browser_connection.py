@@ -351,7 +351,7 @@ class BrowserConnection:
         if self._closing is None:
             forwarded = [self._pass_on(frame, denied) for frame in requests]
             await self.requests.forward(forwarded, self._account or self)
-        await self._spend(len(requests))
+        await self._spend(sum(1 + len(frame.body) // BYTES_PER_REQUEST for frame in requests))
 
     def _pass_on(self, frame: Frame, denied: set[Sent]) -> bytes:
         """The frame to forward to the cluster. The caller is set here, whatever the browser claims."""
@@ -552,7 +552,7 @@ class BrowserConnection:
 
     def charge_answer(self, size: int) -> float:
         """Count a large answer against the caller's rate. Returns the seconds until it is paid for."""
-        return self._quota.charge_answer(size, asyncio.get_running_loop().time())
+        return self._quota.charge_bytes(size, asyncio.get_running_loop().time())
 
     def send_answers(self, answers: dict[int, tuple[int, Outcome] | bytes]) -> None:
         """Send answers of live queries in one message, unless newer ones come before the flush."""

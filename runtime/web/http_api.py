@@ -238,7 +238,7 @@ class HttpApi:
             if found is None or not found.used[0]:
                 return None
             return 0, Outcome(Status.ANSWER_FORGOTTEN, 0, 0, NO_LONGER_EXPOSED)
-        body = body_of(request, self._server.limits.body_bytes_max)
+        body = self._charged_body(client, request)
         return await self._stored_outcome(
             client, route, _key_in(names, route), body, idempotency_key
         )
@@ -306,16 +306,23 @@ class HttpApi:
         command, caller = self._encoded(route, key, message), client.principal.caller.encode()
         arguments = command.message_id, command.version, key, command.body
         answer = await self._server.calls.query(*arguments, caller, client.user)
-        if client.account and len(answer.body) >= BYTES_PER_REQUEST:
-            quota = self._server.quotas.of(client.account)
-            quota.charge_answer(len(answer.body), self._clock())
+        self._charge_bytes(client, len(answer.body))
         return _outcome(answer)
+
+    def _charged_body(self, client: Client, request: Request) -> bytes:
+        body = body_of(request, self._server.limits.body_bytes_max)
+        self._charge_bytes(client, len(body))
+        return body
+
+    def _charge_bytes(self, client: Client, size: int) -> None:
+        if size >= BYTES_PER_REQUEST and client.account:
+            self._server.quotas.of(client.account).charge_bytes(size, self._clock())
 
     async def _ask(
         self, client: Client, route: Route, key: bytes, request: Request
     ) -> tuple[int, Outcome]:
         server, caller = self._server, client.principal.caller.encode()
-        body = body_of(request, server.limits.body_bytes_max)
+        body = self._charged_body(client, request)
         idempotency_key = _idempotency_key(request)
         try:
             message, fields = message_of_body(route.message, body)

@@ -15,7 +15,7 @@ from multidict import CIMultiDict
 
 from ..replica.server_socket import unmapped
 from .config import KIB, MIB, WebLimits
-from .http_messages import WITHOUT_BODY, Problem, Request, Response, busy
+from .http_messages import WITHOUT_BODY, Problem, Request, Response, no_room_for_body
 from .proxies import TrustedProxies
 from .request_reader import SLICE_BYTES, RequestReader
 
@@ -26,8 +26,8 @@ LINGER_S = 10.0
 and a client that is still sending would not see the response."""
 STOP_S = 2.0
 """How long a server that stops waits for its last responses."""
-UPLOADS_BYTES_MAX = 128 * MIB
-"""For all incomplete bodies together, whose senders have not been logged in yet."""
+BODIES_BYTES_MAX = 128 * MIB
+"""For all bodies together, from their first byte until their requests are answered."""
 SMALL_BODY_BYTES = 64 * KIB
 """Up to this size, a body is accepted even if others have used up that room."""
 
@@ -58,7 +58,7 @@ class HttpServer:
     loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
     context: contextvars.Context = field(factory=contextvars.copy_context, init=False)
     connections: set["HttpConnection"] = field(factory=set, init=False)
-    uploads_bytes: int = field(default=0, init=False)
+    bodies_bytes: int = field(default=0, init=False)
     is_stopping: bool = field(default=False, init=False)
 
     async def stop(self) -> None:
@@ -98,7 +98,7 @@ class HttpConnection(asyncio.Protocol):
         self._is_reading = True
         self._is_lingering = False
         self._is_chunked = False
-        self._upload_bytes = 0
+        self._reserved_bytes = 0
         # What `_check_progress` has seen since the last response.
         self._idle_s = 0.0
         self._was_within_request = False
@@ -126,7 +126,7 @@ class HttpConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Cancel the current request."""
         self._server.connections.remove(self)
-        self._server.uploads_bytes -= self._upload_bytes
+        self.reserve_body(0)
         self._timer.cancel()
         self._reader.close()
         self.closed.set_result(None)
@@ -165,8 +165,8 @@ class HttpConnection(asyncio.Protocol):
         server, reader = self._server, self._reader
         while self._task is None and self._drained is None and not self.transport.is_closing():
             request = reader.next_request()
-            if reader.body or self._upload_bytes:
-                self._count_upload()
+            if reader.body or self._reserved_bytes:
+                self._reserve_arriving_body()
                 request = request or reader.next_request()
             if request is None:
                 if reader.awaits_continue and not reader.has_ended:
@@ -177,19 +177,28 @@ class HttpConnection(asyncio.Protocol):
                 self._respond(request, request.problem.response())
             elif refusal := server.handler.early_refusal(request):
                 self._respond(request, refusal)
+            elif len(request.body) > SMALL_BODY_BYTES and not self.reserve_body(len(request.body)):
+                self._respond(request, no_room_for_body().response())
             else:
                 context = server.context.copy()
                 self._task = server.loop.create_task(self._answer(request), context=context)
         if reader.unread or not self._is_reading:
             self._set_reading(len(reader.unread) < SLICE_BYTES)
 
-    def _count_upload(self) -> None:
-        server, reader = self._server, self._reader
-        others_bytes = server.uploads_bytes - self._upload_bytes
-        if len(reader.body) > max(SMALL_BODY_BYTES, UPLOADS_BYTES_MAX - others_bytes):
-            reader.refuse(busy("Too many large requests are arriving."))
-        self._upload_bytes = len(reader.body)
-        server.uploads_bytes = others_bytes + self._upload_bytes
+    def _reserve_arriving_body(self) -> None:
+        if not self.reserve_body(len(self._reader.body)):
+            self._reader.refuse(no_room_for_body())
+            self.reserve_body(0)
+
+    def reserve_body(self, size: int) -> bool:
+        """Set this connection's part of BODIES_BYTES_MAX, until its current request is answered.
+        Returns False if there is no room."""
+        others_bytes = self._server.bodies_bytes - self._reserved_bytes
+        if size > max(SMALL_BODY_BYTES, BODIES_BYTES_MAX - others_bytes):
+            return False
+        self._reserved_bytes = size
+        self._server.bodies_bytes = others_bytes + size
+        return True
 
     def _set_reading(self, should_read: bool) -> None:
         if should_read == self._is_reading or self.transport.is_closing():
@@ -211,6 +220,8 @@ class HttpConnection(asyncio.Protocol):
             self.transport.abort()
             raise
         self._task = None
+        if self._reserved_bytes:  # `_advance` would not free it while the client does not read.
+            self.reserve_body(0)
         self._advance()
 
     # Responses
@@ -297,7 +308,7 @@ class HttpConnection(asyncio.Protocol):
         self._timer = server.loop.call_later(server.limits.slow_s_max, self._check_progress)
 
     def _check_progress(self) -> None:
-        """It compares with its last call, so that a request needs no timer of its own."""
+        """Drop a client that has stalled since the last check. So requests need no timers."""
         self._check_later()
         if self._task is not None:  # Handlers have their own time limits.
             return

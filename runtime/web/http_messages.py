@@ -1,11 +1,11 @@
 """HTTP requests as the routes see them, and responses as they go on the wire. No I/O."""
 
+import re
 import time
 from collections.abc import Mapping
 from email.utils import formatdate
 from functools import lru_cache
 from http import HTTPStatus
-from http.cookies import SimpleCookie
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"
 WITHOUT_BODY = frozenset((HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED))
-_decode_cookie = SimpleCookie().value_decode
+COOKIE_ESCAPE = re.compile(r"\\(?P<octal>[0-3][0-7]{2})|\\(?P<character>.)")
 
 
 @define(eq=False, repr=False)
@@ -38,6 +38,7 @@ class Request:
     is_last: bool = False
     """Whether the connection ends after the response."""
     body: bytes = b""
+    """Only a POST keeps its body: no other route reads one, and a stream would hold it for hours."""
     problem: "Problem | None" = None
     """Why it could not be read. Such a request reaches no route."""
 
@@ -50,8 +51,19 @@ class Request:
         for pair in self.headers["Cookie"].split(";"):
             name, _, value = pair.partition("=")
             if name := name.strip():
-                cookies[name], _ = _decode_cookie(value.strip())
+                cookies[name] = _unquoted(value.strip())
         return cookies
+
+
+def _unquoted(cookie: str) -> str:
+    """Undo `SimpleCookie`'s quoting. Its own decoder takes quadratic time before Python 3.11.10 and
+    3.12.6, so one request could stall the server."""
+    is_quoted = len(cookie) > 1 and cookie[0] == cookie[-1] == '"'
+    return COOKIE_ESCAPE.sub(_unescaped, cookie[1:-1]) if is_quoted else cookie
+
+
+def _unescaped(escape: re.Match[str]) -> str:
+    return escape["character"] or chr(int(escape["octal"], 8))
 
 
 @define(eq=False)
@@ -132,3 +144,8 @@ def too_many(detail: str, retry_s: int) -> Problem:
 def busy(detail: str) -> Problem:
     """A Problem with status 503."""
     return Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", detail, {"Retry-After": "1"})
+
+
+def no_room_for_body() -> Problem:
+    """The Problem of a large body, while others take up the memory that they all share."""
+    return busy("Too many large requests are in progress.")

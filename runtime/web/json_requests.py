@@ -30,7 +30,7 @@ from ...actors.fields.constructors import needs_constructors
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import encode_key
 from ..protocol.client_frames import KEY_BYTES_MAX
-from .http_messages import Problem, Request, bad_request, body_too_large
+from .http_messages import Problem, Request, bad_request, body_too_large, no_room_for_body
 from .policy import Refusal
 
 NESTED = (
@@ -67,6 +67,8 @@ def body_of(request: Request, bytes_max: int) -> bytes:
             continue
         if len(body) > bytes_max:
             raise body_too_large(bytes_max)
+        if not request.connection.reserve_body(len(request.body) + len(body)):
+            raise no_room_for_body()
         if inflater.eof:
             return body or b"{}"
     raise bad_request(f"The body is not valid {coding}.")

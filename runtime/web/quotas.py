@@ -12,7 +12,7 @@ IDLE_CALLERS_MAX = 50_000
 """How many callers without a connection are remembered, most recent first."""
 RECENT_SESSIONS_MAX = 64
 BYTES_PER_REQUEST = 64 * 1024
-"""An answer counts as one more request for each time that it has this size."""
+"""A large request or answer counts as one more request for each multiple of this size."""
 
 
 @define(eq=False)
@@ -28,8 +28,8 @@ class Quota:
     """The message ids of the commands whose handlers have created actors for this caller."""
     _recent: deque[bytes] = field(factory=lambda: deque(maxlen=RECENT_SESSIONS_MAX), init=False)
 
-    def charge_answer(self, size: int, now_s: float) -> float:
-        """Count a large answer as several requests. Returns the seconds until they are paid for."""
+    def charge_bytes(self, size: int, now_s: float) -> float:
+        """Count a large request or answer against the rate. Returns the seconds until it is paid for."""
         return self.requests.borrow(size // BYTES_PER_REQUEST, now_s)
 
     def take_session(self, session: bytes, now_s: float) -> bool:

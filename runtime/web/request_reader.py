@@ -45,7 +45,7 @@ class RequestReader:
         self._request: Request | None = None
         """The current request, once its head is complete."""
         self._head_bytes = 0
-        """The bytes since the last request or piece of a body, not counting the slice that had it."""
+        """The size of the head or the trailers that are arriving. It may be short by one slice."""
 
     def next_request(self) -> Request | None:
         """Return the next request, if all of it has arrived."""
@@ -113,9 +113,12 @@ class RequestReader:
         self._target += part
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Take a header. A chunked body's trailers are dropped, since no proxy has checked them."""
-        if self._request is None:
-            self._headers.add(name.decode(), value.rstrip().decode("utf-8", "surrogateescape"))
+        """Take a header. Raises Problem."""
+        if self._request is not None:  # It follows a chunked body, so no proxy has checked it.
+            return
+        if len(self._headers) == HEADERS_MAX:
+            raise bad_request(f"A request has at most {HEADERS_MAX} headers.")
+        self._headers.add(name.decode(), value.rstrip().decode("utf-8", "surrogateescape"))
 
     def on_headers_complete(self) -> None:
         """Check the head. Raises Problem."""
@@ -149,7 +152,7 @@ class RequestReader:
         request = self._request
         assert request is not None
         if self.body:
-            request.body = bytes(self.body)
+            request.body = bytes(self.body) if request.method == "POST" else b""
             self.body.clear()
         self._complete.append(request)
         self.has_ended = request.is_last
@@ -172,8 +175,6 @@ def _check_head(version: str, headers: CIMultiDict[str]) -> None:
     """Refuse what llhttp allows, but a proxy might have understood differently."""
     if version not in VERSIONS:
         raise bad_request(f"HTTP/{version} is not supported: use HTTP/1.1.")
-    if len(headers) > HEADERS_MAX:
-        raise bad_request(f"A request has at most {HEADERS_MAX} headers.")
     if len(headers.getall("Host", ())) > 1:
         raise bad_request("A request has only one Host header.")
     if "Transfer-Encoding" in headers:

@@ -18,6 +18,8 @@ from attrs import define, field, frozen
 
 INDEX = "index.html"
 WELL_KNOWN = ".well-known"
+DEPTH_MAX = 256
+"""The time to resolve a path grows with the square of its depth."""
 CACHE_BYTES_MAX = 96 << 20
 COMPRESSED_BYTES_MIN = 512
 SETTLED_NS = 1_000_000_000
@@ -74,7 +76,7 @@ class StaticFiles:
         followed, and names that begin with a dot are not served, except for /.well-known."""
         parts = [part for part in unquote(path).split("/") if part]
         checked = parts[1:] if parts[:1] == [WELL_KNOWN] else parts
-        if any(part.startswith(".") or "\0" in part for part in checked):
+        if len(parts) > DEPTH_MAX or any(part.startswith(".") or "\0" in part for part in checked):
             return not_found("There is no such page.")
         try:
             root = self.directory.resolve()

@@ -3,7 +3,9 @@
 import asyncio
 import contextvars
 import gc
+import gzip
 import random
+import time
 import weakref
 from contextlib import ExitStack, closing
 from functools import partial
@@ -16,7 +18,8 @@ from browsers.raw_http import Connection, request
 from leftfold.runtime.web import http_connection
 from leftfold.runtime.web.config import KIB, MIB, WebLimits
 from leftfold.runtime.web.http_connection import HttpConnection, HttpServer
-from leftfold.runtime.web.http_messages import Response
+from leftfold.runtime.web.http_messages import Problem, Response
+from leftfold.runtime.web.json_requests import body_of
 from leftfold.runtime.web.proxies import TrustedProxies
 
 CHUNKED = "Transfer-Encoding: chunked"
@@ -69,7 +72,7 @@ def serve(request):
         with closing(listener), echo.cleanup:
             await asyncio.wait_for(talk(echo, await echo.connect()), 60)
         await echo.server.stop()
-        assert (errors, echo.server.connections, echo.server.uploads_bytes) == ([], set(), 0)
+        assert (errors, echo.server.connections, echo.server.bodies_bytes) == ([], set(), 0)
 
     return lambda talk, **options: request.param(main(talk, **options))
 
@@ -160,18 +163,66 @@ def test_a_client_is_asked_to_continue_only_if_its_body_fits(serve):
 
 
 def test_unfinished_large_bodies_share_a_limit_that_spares_small_ones(serve, monkeypatch):
-    monkeypatch.setattr(http_connection, "UPLOADS_BYTES_MAX", 100 * KIB)
+    monkeypatch.setattr(http_connection, "BODIES_BYTES_MAX", 100 * KIB)
     large, small = (request("POST /", body="a" * size * KIB) for size in (100, 60))
 
     async def talk(echo, client):
         await client.send(large[:-1])
-        await until(lambda: echo.server.uploads_bytes == 100 * KIB - 1)
+        await until(lambda: echo.server.bodies_bytes == 100 * KIB - 1)
         other = await echo.connect()
         assert await other.status(small[:-1], b"a") == 200
         assert await other.status(large[:-1]) == 503
         assert await client.status(b"a") == 200
 
     serve(talk, body_bytes_max=MIB)
+
+
+def test_a_large_body_counts_until_its_request_is_answered(serve, monkeypatch):
+    monkeypatch.setattr(http_connection, "BODIES_BYTES_MAX", 150 * KIB)
+    body = "a" * 100 * KIB
+
+    async def talk(echo, client):
+        await client.send(request("POST /wait", body=body))
+        await until(lambda: echo.requests)
+        assert await (await echo.connect()).status(request("POST /", body=body)) == 503
+        echo.go_on.set()
+        assert await client.status() == 200
+        assert await (await echo.connect()).status(request("POST /", body=body)) == 200
+
+    serve(talk)
+
+
+def test_a_compressed_body_counts_with_its_full_size(serve, monkeypatch):
+    monkeypatch.setattr(http_connection, "BODIES_BYTES_MAX", 150 * KIB)
+    body = gzip.compress(bytes(100 * KIB))
+    head = request("POST /wait", "Content-Encoding: gzip", f"Content-Length: {len(body)}")
+
+    async def talk(echo, client):
+        for each in (client, await echo.connect()):
+            await each.send(head + body)
+        await until(lambda: len(echo.requests) == 2)
+        first, second = echo.requests
+        assert body_of(first, MIB) == bytes(100 * KIB)
+        with pytest.raises(Problem, match="Too many large requests"):
+            body_of(second, MIB)
+
+    serve(talk)
+
+
+def test_a_request_that_may_become_a_stream_keeps_no_body(serve):
+    async def talk(echo, client):
+        await client.send(request("GET /wait", body="a" * MIB))
+        await until(lambda: echo.requests)
+        assert (len(echo.requests[0].body), echo.server.bodies_bytes) == (0, 0)
+
+    serve(talk)
+
+
+def test_too_many_headers_are_refused_before_the_head_is_complete(serve):
+    async def talk(echo, client):
+        assert await client.status(b"GET / HTTP/1.1\r\n" + b"A: b\r\n" * 200) == 400
+
+    serve(talk, slow_s_max=2)
 
 
 @pytest.mark.parametrize("start", [b"GET /", request("POST /", "Content-Length: 60000")])
@@ -300,5 +351,15 @@ def test_an_odd_cookie_does_not_hide_the_others(serve):
             "q": "1,2",
             "session": "Zoë==",
         }
+
+    serve(talk)
+
+
+def test_a_cookie_full_of_escapes_does_not_stall_the_server(serve):
+    async def talk(echo, client):
+        await client.status(request("GET /", 'Cookie: a="' + r"\"" * 25_000 + '"'))
+        began_s = time.thread_time()
+        assert echo.requests[0].cookies == {"a": '"' * 25_000}
+        assert time.thread_time() - began_s < 1
 
     serve(talk)

@@ -42,5 +42,9 @@ def test_nothing_outside_of_the_directory_is_served(pages: Path, path: str) -> N
     assert page.body == b"There is no such page."
 
 
+def test_an_overlong_path_is_not_looked_up(pages: Path) -> None:
+    assert read_page(pages, "/a" * 30_000, 100).body == b"There is no such page."
+
+
 def test_a_file_that_is_too_large_is_refused(pages: Path) -> None:
     assert read_page(pages, "/app.js", 3).status == HTTPStatus.SERVICE_UNAVAILABLE

@@ -371,6 +371,14 @@ def test_a_caller_over_the_rate_limit_gets_429(directory: Path, running: Running
         assert call(web, "bob", "/query/Room/none/CountOf")[0] == 404
 
 
+@pytest.mark.campaign
+def test_a_large_request_counts_as_several(directory: Path, running: RunningReplica) -> None:
+    options = ("--caller", "whispers:who", "--rate", "1")
+    with web_server(directory, f"127.0.0.1:{running.port}", *options, app=APP) as web:
+        assert call(web, "ann", "/ask/Room/long/Say", '{"text": "."}' + " " * 2**20)[0] == 200
+        assert call(web, "ann", "/query/Room/long/CountOf")[0] == 429
+
+
 @pytest.mark.parametrize(
     ("path", "body", "status", "detail"),
     [
