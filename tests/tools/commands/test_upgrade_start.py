@@ -39,6 +39,7 @@ def data(tmp_path_factory):
         ("", "token-file = 'tokens'", "tokens does not exist"),
         ("", "[web]", "exposes nothing"),
         ("os.environ['DATABASE_URL']", "", "A replica hides the environment"),
+        ("os.sys.modules['leftfold.runtime.web.process'] = None", "[web]", "web server needs"),
         (NO_TEMPORARY_DIRECTORY, "", "set TMPDIR"),
     ],
 )

@@ -6,12 +6,13 @@ key or token file, since the replica is running and may belong to another user.
 
 import json
 import subprocess
+from importlib import import_module
 from pathlib import Path
 
 from ....actors import App
 from ....runtime.builds.load_app import load_function
 from ....runtime.errors import OperatorError
-from ....runtime.missing_packages import require_package
+from ....runtime.missing_packages import how_to_install, require_package
 from ....runtime.replica.environment import clean_environment
 from ....runtime.replica.settings_file import SettingsFile
 from ....runtime.web.web_schema import web_schema
@@ -61,6 +62,11 @@ def _import_as_replica(name: str, file: SettingsFile, hash_seed: int) -> None:
 
 def _check_web_server(app: App, settings: dict[str, Setting]) -> list[str]:
     """A replica is not ready without it. A login may need secrets that this shell lacks."""
+    try:
+        import_module("leftfold.runtime.web.process")
+    except ModuleNotFoundError as error:
+        package = str(error.name)
+        raise OperatorError(f"The web server needs {package}: {how_to_install(package)}.") from None
     web_schema(app)
     try:
         if caller := settings["caller"].value:
