@@ -215,6 +215,9 @@ class HttpConnection(asyncio.Protocol):
             if response is None or self._is_chunked:
                 self._end_stream()
             else:
+                # Python runs slower after a system call. So the other responses of this iteration
+                # are built first, and then all are written in a row.
+                await asyncio.sleep(0)
                 self._respond(request, response)
         except BaseException:
             self.transport.abort()

@@ -175,6 +175,27 @@ def test_a_flood_leaves_other_users_and_other_clients_served(web):
     assert seconds_of_a_command(web.cluster) < 0.5
 
 
+@pytest.mark.parametrize(("users", "share_min"), [(1, 0.4), (50, 0.09)])
+def test_a_crowd_leaves_a_busy_back_end_its_share(web, users, share_min):
+    cluster, served_s = web.cluster, []
+    client = cluster.client()
+
+    async def back_end():
+        while True:
+            await client.ask(0, Show.hold())
+            served_s.append(cluster.now_s)
+
+    for user in range(users):
+        crowd(web, 3 * CAPACITY / users, 12 * CAPACITY // users, remote=f"user {user}")
+    for _ in range(20):
+        cluster.spawn(back_end())
+    cluster.run(2)
+    served_s.clear()
+    cluster.run(2)
+
+    assert len(served_s) > share_min * 2 * CAPACITY
+
+
 def click(web, pages, times):
     """Each page holds seats in ascending order, starting at 100 times its own number."""
     for time in range(times):

@@ -1,7 +1,9 @@
 """Plain HTTP: commands, queries and events for programs without a WebSocket."""
 
+import gzip
 import http.client
 import json
+import zlib
 from collections.abc import Iterator
 from typing import Any
 
@@ -92,6 +94,19 @@ def test_bad_requests_get_an_error_status_and_a_message(server: RunningWebServer
     assert request(server, "GET", "/nowhere")[0] == 404
     assert "/query/App/best" in request(server, "GET", "/query/best")[1]["detail"]
     assert [cross_origin[0], wrong_host[0]] == [403, 403]
+
+
+def test_a_compressed_body_is_read_up_to_the_limit(server: RunningWebServer) -> None:
+    def status(coding: str, body: bytes) -> int:
+        return request(server, "POST", "/ask/OrderBook/BTC/Cancel", body, Content_Encoding=coding)[
+            0
+        ]
+
+    unknown_order = b'{"order_id": 1}'
+    assert status("gzip", gzip.compress(unknown_order)) == 409
+    assert status("deflate", zlib.compress(unknown_order)) == 409
+    assert status("gzip", gzip.compress(unknown_order)[:-4]) == 400
+    assert status("gzip", gzip.compress(unknown_order + b" " * 3_000_000)) == 413
 
 
 def test_the_openapi_document_names_every_command_and_query(server: RunningWebServer) -> None:
