@@ -5,7 +5,7 @@ indexed_fields.py  the types that an index takes: scalars, tuples, and collectio
 sortable.py      the order-preserving encoding of values; reducers.c has decimals, times and tuples
 keys.py          the order of keys, and conditions on them; tuple_keys.c has the common case
 index.h, index.c  an index, and its class; the entries are in the tree of sorted_entries.c
-index_entries.c  encodes a value and a key as an entry
+index_entries.c  encodes a value and a key as an entry, and finds duplicates in a unique index
 index_updates.c  follows a transaction's writes, and checks uniqueness before its commit
 index_moves.c    moves an actor's entries, at once or through a queue
 index_filling.c  indexes a whole table of actors

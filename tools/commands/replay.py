@@ -93,7 +93,7 @@ def replay(
         fields (such as enums, Decimal and datetime), and the command's index, ordinal, time_ns,
         actor, key, message, status, reply and reason.
     invariants
-        Stop after a command that breaks an @invariant of the app; with --exact, after the first.
+        Stop after a command that breaks an @invariant. Add --exact to find the first such command.
     exact
         Check after every command. Without it, invariants and expressions that scan the state are
         checked at intervals first, which can miss a brief violation or match.

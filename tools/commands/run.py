@@ -199,7 +199,7 @@ def run(
     snapshot_log_mib
         Take a snapshot when the log has grown by this much since the last one.
     snapshot_replay_s
-        Also take a snapshot when a replay would exceed both this many seconds and five times a
+        Also take a snapshot when a replay would exceed both this many seconds and ten times a
         snapshot's cost. 0 turns that off.
     snapshot_at_stop
         Take a snapshot when the replica stops, so that the next start replays nothing.
