@@ -74,6 +74,9 @@ class Hello(msgspec.Struct, tag="hello", forbid_unknown_fields=True):
     session: str
     token: str = ""
 
+    def __repr__(self) -> str:
+        return "Hello(...)"  # Error trackers report the values of local variables.
+
 
 class UseSession(msgspec.Struct, tag="session", forbid_unknown_fields=True):
     """The frames that follow are in this session, and requests of the former one get no more answers.
@@ -115,6 +118,9 @@ class Token(msgspec.Struct, tag="token", forbid_unknown_fields=True):
     """The answer to Renew."""
 
     token: str
+
+    def __repr__(self) -> str:
+        return "Token(...)"
 
 
 class FollowBuilds(msgspec.Struct, tag="builds", forbid_unknown_fields=True):
