@@ -417,7 +417,9 @@ class HttpApi:
     async def events(self, request: Request, names: list[str]) -> Response | None:
         """Server-sent events, from now on or after the last one that the client has."""
         client = await self._client(request)
-        await self._wait_for_cluster()
+        while not self._server.caught_up.is_set():
+            await self._wait_for_cluster()
+            client = await self._client(request)  # The login may have ended meanwhile.
         return await ServerSentEvents(self._server).serve(request, names, client)
 
 
