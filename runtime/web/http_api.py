@@ -27,7 +27,7 @@ from ...actors.message_sizes import arguments_too_large
 from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import Route
-from ...actors.system_messages.web_requests import KEY_REUSED, FindKeys, Outcome, RunOnce
+from ...actors.system_messages.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
 from ..client import tracing
 from ..protocol import client_frames as frames
 from .cluster_calls import (
@@ -232,16 +232,22 @@ class HttpApi:
         try:
             route = self._route("ask", names)
         except Problem:
-            _, found = await self._server.calls.system_query(
-                FindKeys(_stored_key(client.principal, idempotency_key))
-            )
-            if found is None or not found.used[0]:
+            if not await self._has_used(client.principal, idempotency_key):
                 return None
             return 0, Outcome(Status.ANSWER_FORGOTTEN, 0, 0, NO_LONGER_EXPOSED)
         body = self._charged_body(client, request)
         return await self._stored_outcome(
             client, route, _key_in(names, route), body, idempotency_key
         )
+
+    async def _has_used(self, principal: Principal, idempotency_key: str) -> bool:
+        """Whether a command of this principal has run with the key. A lookup alone would also find
+        a session to which a guest has given that id."""
+        key = _stored_key(principal, idempotency_key)
+        probe = RunOnce(key, digest(b""), 0, EncodedCommand("bytes", b"", 0, 0, b""))
+        reply = await self._keys.recall(probe, principal.caller.encode())
+        outcome = system_reply(RunOnce, reply) if reply else None
+        return outcome is not None and outcome.status != NO_KEYS_LEFT
 
     async def _stored_outcome(
         self, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
