@@ -26,6 +26,7 @@ FIRST = (
     "test_fresh_seeds_find_nothing_with_much_of_a_disk_fault",
     "test_most_planted_bugs_are_found",
     "test_fresh_apps",
+    "test_fresh_histories_agree_with_the_model_of_access",
     "test_each_party_outlasts_each_period",
 )
 """The tests that a release depends on most. They run before the others, with all their cases."""

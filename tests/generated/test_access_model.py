@@ -1,0 +1,59 @@
+"""The web server and the replica agree with the model of access, which notices when they do not."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+from access_model.histories import SEEDS_PER_APP, run_history
+from access_model.judge import Disagreement
+from access_model.planted import PLANTED
+from campaign_length import as_option, fresh_seeds, rounds
+from paths import APPS
+
+pytestmark = pytest.mark.campaign
+
+VERDICTS = (
+    *("command ran", "command refused", "command kept out of the log"),
+    *("will ran", "presence ran", "live answered", "live refused"),
+    *("subscription accepted", "subscription refused", "page logged out", "HTTP 401"),
+    *("addressed event", "listed event", "current event", "public event"),
+)
+
+
+def run_seeds(seeds):
+    """In another process, since the apps of the seeds are never freed."""
+    command = sys.executable, "-m", "access_model", "--seeds", as_option(seeds)
+    environment = os.environ | {"PYTHONPATH": str(APPS.parent)}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert not [verdict for verdict in VERDICTS if verdict not in done.stdout]
+
+
+def test_seeded_histories_agree_with_the_model_of_access():
+    run_seeds(range(rounds(240)))
+
+
+@pytest.mark.long
+def test_fresh_histories_agree_with_the_model_of_access():
+    run_seeds(fresh_seeds(rounds(2_000)))
+
+
+def is_noticed(bug, seed):
+    try:
+        with PLANTED[bug]():
+            run_history(seed)
+    except Disagreement as disagreement:
+        print(f"Seed {seed}: {disagreement!s:.100}")
+        return True
+    return False
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bug", PLANTED)
+def test_a_history_fails_with_a_planted_bug_and_passes_without(bug):
+    seeds = range(0, 100 * SEEDS_PER_APP, SEEDS_PER_APP)
+    seed = next((seed for seed in seeds if is_noticed(bug, seed)), None)
+
+    assert seed is not None
+    run_history(seed)

@@ -1,0 +1,166 @@
+"""Draws the rules of an app and of its releases, and writes their sources.
+
+Each command notes in the `Ledger` that it has run, for whom, and under which build. Its `text` is
+unique, and is also its reply, its event and the room's next answer, so every output names its cause.
+"""
+
+import random
+from functools import cache
+
+from attrs import evolve
+from simulated_cluster import build_of
+
+from .model import Rules
+
+CLASSES = ("Club", "Team")
+METHODS = ("say", "leave", "read", "mine")
+RULES = (None, "anyone", "users", "owner", "members", "members", "staff")
+BUILDS = 3
+LISTS = {"members": "self.members", "staff": "Desk.at(0).staff"}
+
+HEAD = """
+from simulated_cluster.costs import spend
+
+from leftfold import Actor, App, audience, command, event, query
+
+
+class Ledger(Actor[int]):
+    entries: list[tuple[str, str, int, int]] = []
+
+    @command(internal=True)
+    def add(self, text: str, caller: str | None) -> None:
+        self.entries.append((text, caller or "", {build}, self.context.time_ns))
+
+
+class Desk(Actor[int]):
+    staff: list[str] = []
+
+    @command
+    def appoint(self, text: str, names: list[str]) -> None:
+        Ledger.at(0).add(text, self.context.caller)
+        self.staff = names
+"""
+
+CLASS = """
+
+@event({Said})
+class {cls}Said:
+    text: str
+
+
+class {cls}(Actor[str], emits=[{cls}Said], {options}):
+    members: list[str] = []
+    last: str = ""
+
+    def _note(self, text, to=None):
+        Ledger.at(0).add(text, self.context.caller)
+        self.last = text
+        if to is None:
+            self.context.emit({cls}Said(text))
+        else:
+            self.context.emit({cls}Said(text), to=to)
+        return text
+
+    @command({say})
+    def say(self, text: str, to: list[str] | None = None, cost_ns: int = 0) -> str:
+        spend(cost_ns)
+        return self._note(text, to)
+
+    @command({leave})
+    def leave(self, text: str) -> str:
+        return self._note(text)
+
+    @query({read})
+    def read(self) -> str:
+        return self.last
+
+    @query({mine})
+    def mine(self) -> str:
+        return f"{{self.last}} for {{self.context.caller or ''}}"
+
+    @command(allow="anyone")
+    def manage(
+        self, text: str, to: list[str] | None = None, names: list[str] | None = None, crowd: int = 0
+    ) -> None:
+        self._note(text, to)
+        if names is not None:
+            self.members = [f"colleague {{number}}" for number in range(crowd)] + names
+
+    @command(allow="anyone")
+    def dissolve(self, text: str) -> None:
+        self._note(text)
+        self.context.delete()
+"""
+
+AUDIENCE = """
+    @audience
+    def readers(self) -> list[str]:
+        return {}
+"""
+
+TAIL = """
+
+app = alias = App(actors=[Ledger, Desk, Club, Team], strict_releases=True)
+"""
+
+
+@cache
+def draw_releases(seed):
+    """The rules of each build, by class."""
+    rng = random.Random(seed)
+    releases = [{cls: _consistent(_draw_rules(rng)) for cls in CLASSES}]
+    while len(releases) < BUILDS:
+        releases.append({cls: _changed(rng, rules) for cls, rules in releases[-1].items()})
+    return releases
+
+
+def _draw_rules(rng):
+    return Rules(
+        allow=rng.choice(RULES),
+        methods={method: rng.choice(RULES) if rng.random() < 0.3 else None for method in METHODS},
+        audience=rng.choice(
+            (None, None, None, "current", "current", "current", "members", "staff")
+        ),
+        needs_key=rng.choice((None, False, True)),
+        leaves=rng.random() < 0.6,
+        exposed=frozenset(name for name in (*METHODS, "Said") if rng.random() < 0.9),
+    )
+
+
+def _changed(rng, rules):
+    """Most releases change a single thing, since a larger change could hide that one is missed."""
+    other = _draw_rules(rng)
+    parts = "allow", "allow", "allow", "methods", "audience", "needs_key", "leaves", "exposed"
+    changes = {part: getattr(other, part) for part in rng.sample(parts, rng.choice((1, 1, 3)))}
+    return _consistent(evolve(rules, **changes))
+
+
+def _consistent(rules):
+    if rules.audience == "current" and rules.allow not in LISTS:
+        return evolve(rules, audience=None)
+    return rules
+
+
+def build(releases, number):
+    classes = (_class_source(cls, rules) for cls, rules in releases[number].items())
+    return build_of(HEAD.format(build=number) + "".join(classes) + TAIL)
+
+
+def _class_source(cls, rules):
+    options = {name: f"web={name in rules.exposed}" for name in (*METHODS, "Said")}
+    for method, rule in rules.methods.items():
+        options[method] += f", {_allow(rule)}"
+    options["leave"] += f", leaves={rules.leaves}"
+    if rules.needs_key is not None:
+        options["Said"] += f", needs_key={rules.needs_key}"
+    options["options"] = _allow(rules.allow)
+    if rules.audience == "current":
+        options["options"] += ', audience="current"'
+    source = CLASS.format(cls=cls, **options)
+    if rules.audience in LISTS:
+        source += AUDIENCE.format(LISTS[rules.audience])
+    return source
+
+
+def _allow(rule):
+    return f"allow=lambda self: {LISTS[rule]}" if rule in LISTS else f"allow={rule!r}"

@@ -1,0 +1,39 @@
+"""Runs the history of one seed."""
+
+import random
+
+from simulated_cluster import Cluster
+
+from . import apps, steps
+from .stage import ROOMS, Stage
+from .wire import Site
+
+SEEDS_PER_APP = 4
+"""Importing an app's builds costs as much as a history does."""
+CHANGES = 8
+
+
+def run_history(seed, timeline=None):
+    """Return how often each kind of verdict was checked. Raises Disagreement."""
+    rng = random.Random(seed)
+    releases = apps.draw_releases(seed // SEEDS_PER_APP)
+    with Cluster(apps.build(releases, 0), size=1, seed=seed, peer_address="") as cluster:
+        if timeline is not None:
+            cluster.timeline = timeline
+        site = Site(cluster)
+        with site.installed():
+            stage = Stage(cluster, site, releases, rng)
+            stage.note(stage.judge.world)
+            stage.manage(None, "appoint", names=steps.some_users(stage))
+            for room in ROOMS:
+                stage.manage(room, "manage", names=steps.some_users(stage))
+            with stage.disruption():
+                stage.start_web_server(0)
+                steps.traffic(stage, 12)
+            for _ in range(CHANGES):
+                steps.take_step(stage, steps.CHANGES)
+                steps.traffic(stage, 4)
+                if rng.random() < 0.6:
+                    stage.settle()
+            stage.finish()
+            return +stage.judge.seen

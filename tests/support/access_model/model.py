@@ -1,0 +1,164 @@
+"""Who may do and see what. This file is the whole model, and uses nothing of leftfold.
+
+Every verdict is a function of the present `World`. What was stored earlier, such as an event's
+audience, can only narrow it. Each exception to that is marked as one.
+"""
+
+from math import inf
+from typing import NamedTuple
+
+from attrs import define, frozen
+
+GUEST = ""
+OPEN_RULES = (None, "anyone", "users")
+FUNCTIONS = ("members", "staff")
+"""These rules list their callers, and so does "owner"."""
+
+# How soon a change takes effect. A change of members does so at once.
+RECHECK_S = 0.4
+"""A revoked login ends its open connections within this time, plus that of the check itself."""
+RELEASE_S = 0.3
+"""A web server that reaches the cluster knows of a release within this time."""
+
+
+class Room(NamedTuple):
+    """An actor. In a subscription to all actors of a class, the key is None."""
+
+    cls: str
+    key: str | None
+
+
+@frozen
+class Rules:
+    """What a build declares for one class."""
+
+    allow: str | None
+    methods: dict[str, str | None]
+    """The `allow=` of each method."""
+    audience: str | None
+    """What its @audience method returns, or "current" for that option."""
+    needs_key: bool | None
+    leaves: bool
+    """Whether the method `leave` has `leaves=True`."""
+    exposed: frozenset[str]
+    """The methods and events with `web=True`."""
+
+    def for_method(self, method):
+        return self.methods.get(method) or self.allow
+
+    @property
+    def for_events(self):
+        return self.allow if self.audience in (None, "current") else self.audience
+
+
+@define(eq=False)
+class Login:
+    secret: str
+    caller: str
+    may_write: bool
+    expires_s: float = inf
+    revoked_s: float = inf
+
+    def is_valid(self, now_s):
+        return now_s < min(self.expires_s, self.revoked_s)
+
+    def connections_end_s(self, check_s):
+        """A check may have just begun when the login is revoked."""
+        return min(self.expires_s, self.revoked_s + check_s + RECHECK_S + check_s)
+
+
+@frozen
+class Event:
+    room: Room
+    kind: str
+    """"addressed" with `to=`, "listed" by its class, "current" by that option, or "public"."""
+    names: frozenset[str] = frozenset()
+
+
+@frozen
+class World:
+    """All that a verdict depends on."""
+
+    rules: dict[str, Rules]
+    members: dict[Room, frozenset[str]]
+    staff: frozenset[str]
+    default_allow: str
+
+    def _listed(self, rule, room):
+        members = self.members.get(room, frozenset())
+        return {"owner": frozenset([room.key]), "members": members, "staff": self.staff}[rule]
+
+    def _admits(self, rule, room, caller):
+        if rule in OPEN_RULES:
+            return caller != GUEST or (rule or self.default_allow) == "anyone"
+        return caller in self._listed(rule, room)
+
+    # Commands and queries
+
+    def may_send(self, login, room, method):
+        """Whether the web server passes a request on. If not, the log never holds it."""
+        rules = self.rules[room.cls]
+        if method not in rules.exposed or not (login.may_write or method in ("read", "mine")):
+            return False
+        return login.caller != GUEST or self._admits(rules.for_method(method), room, GUEST)
+
+    def may_run(self, caller, room, method):
+        """Whether a replica runs it. `--default-allow` is an option of the web server alone."""
+        return self._admits(self.rules[room.cls].for_method(method) or "anyone", room, caller)
+
+    def may_call(self, login, room, method):
+        """Exception: a command that has run repeats its outcome to a valid login of its sender."""
+        return self.may_send(login, room, method) and self.may_run(login.caller, room, method)
+
+    def may_run_will(self, caller, room, method, *, was_present):
+        """Exception: a will outlives its login and its web server, so only the replica judges it.
+        Exception: a user whom the guard once admitted to a presence may still leave."""
+        may_leave = was_present and method == "leave" and self.rules[room.cls].leaves
+        return may_leave or self.may_run(caller, room, method)
+
+    # Events
+
+    def emit(self, room, to):
+        rules = self.rules[room.cls]
+        if to is not None:
+            return Event(room, "addressed", frozenset(to))
+        if rules.audience == "current":
+            return Event(room, "current")
+        if rules.for_events in OPEN_RULES:
+            return Event(room, "public")
+        return Event(room, "listed", self._listed(rules.for_events, room))
+
+    def may_subscribe(self, caller, room):
+        """Where a rule lists the callers, anyone may subscribe, and wait to be listed."""
+        rules = self.rules[room.cls]
+        if "Said" not in rules.exposed:
+            return False
+        if room.key is None and (rules.needs_key or rules.audience == "current"):
+            return False
+        return rules.for_events not in OPEN_RULES or self.is_in_audience(caller, room)
+
+    def is_in_audience(self, caller, room):
+        return self._admits(self.rules[room.cls].for_events, room, caller)
+
+    def is_lost(self, event):
+        """Nobody can tell whom a function would have listed when the event was still public."""
+        rules = self.rules[event.room.cls]
+        return event.kind == "public" and rules.for_events in FUNCTIONS
+
+    def may_receive(self, caller, event):
+        """This is asked when an event is emitted, or for history when its reader subscribes."""
+        if event.kind == "addressed":  # Exception: a removed member must learn of the removal.
+            return caller in event.names
+        if event.kind == "listed" and caller not in event.names:
+            return False
+        if event.kind == "current" and self.rules[event.room.cls].for_events not in FUNCTIONS:
+            return False  # It has no names, and must not become public with its class.
+        return self.is_in_audience(caller, event.room) and not self.is_lost(event)
+
+
+def client_address(peer, forwarded_for, trusted_proxies):
+    """Each trusted proxy vouches for the one address that it has added."""
+    hops = [*forwarded_for, peer]
+    while len(hops) > 1 and hops[-1] in trusted_proxies:
+        hops.pop()
+    return hops[-1]

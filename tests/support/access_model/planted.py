@@ -1,0 +1,195 @@
+"""Bugs to plant in the product, which the histories must find without a case written for them."""
+
+from unittest import mock
+
+from attrs import evolve
+
+from leftfold.actors.access import Admits
+from leftfold.actors.machine.requests.access_verdicts import AccessRequests
+from leftfold.actors.machine.requests.tracked_queries import TrackedQueries
+from leftfold.actors.machine.requests.web_requests import WebRequests
+from leftfold.runtime.web import event_stream, logins, server_sent_events
+from leftfold.runtime.web.browser_connection import BrowserConnection
+from leftfold.runtime.web.http_api import HttpApi
+from leftfold.runtime.web.policy import Policy, Verdict
+from leftfold.runtime.web.principal import Principal
+from leftfold.runtime.web.proxies import TrustedProxies
+
+PLANTED = {}
+
+
+def planted(bug):
+    PLANTED[bug.__name__] = bug
+    return bug
+
+
+def wrapped(cls, name, wrapper):
+    """Replace a method by a function that takes the original as its first argument."""
+    original = getattr(cls, name)
+    return mock.patch.object(cls, name, lambda *args, **kwargs: wrapper(original, *args, **kwargs))
+
+
+# Bugs of version 0.7.0
+
+
+@planted
+def guest_continues_a_users_session():
+    return mock.patch.object(Principal, "owns", lambda self, address: True)
+
+
+@planted
+def new_token_hides_a_refusal():
+    async def check_the_last_token(check, watch):
+        checked = None
+        while checked != watch.token:
+            checked = watch.token
+            try:
+                principal = await watch.logins.check(checked, watch.request)
+            except logins.LoginFailed:
+                principal = None
+        last = mock.Mock(config=watch.logins.config, check=mock.AsyncMock(return_value=principal))
+        with mock.patch.object(watch, "logins", last):
+            await check(watch)
+
+    return wrapped(logins.LoginWatch, "_check", check_the_last_token)
+
+
+@planted
+def only_a_new_schema_reconnects():
+    return mock.patch.object(Policy, "__ne__", lambda self, other: False)
+
+
+@planted
+def history_trusts_the_stored_audience():
+    return mock.patch.object(event_stream, "is_from_class", lambda audience: False)
+
+
+@planted
+def login_error_is_printed():
+    return mock.patch.object(logins, "_describe", repr)
+
+
+@planted
+def guest_supplies_the_reply_for_a_key():
+    return mock.patch.object(WebRequests, "_is_own", lambda *_: True)
+
+
+# Bugs that let too much through
+
+
+@planted
+def stream_outlives_its_login():
+    return mock.patch.object(server_sent_events, "LoginWatch", mock.Mock())
+
+
+@planted
+def renewal_may_change_the_user():
+    return mock.patch.object(Principal, "continues", lambda self, earlier: True)
+
+
+@planted
+def users_share_sessions():
+    def address_of(original, principal, session):
+        return original(evolve(principal, caller=principal.caller and "user"), session)
+
+    return wrapped(Principal, "address_of", address_of)
+
+
+@planted
+def only_the_first_session_is_checked():
+    async def check_once(check, connection):
+        if connection.session == connection.visitor:
+            await check(connection)
+        connection.may_use_address = True
+
+    return wrapped(BrowserConnection, "_check_session", check_once)
+
+
+@planted
+def read_role_may_write():
+    def may_call(original, policy, principal, id):
+        return original(policy, evolve(principal, may_write=True), id)
+
+    return wrapped(Policy, "may_call", may_call)
+
+
+@planted
+def guest_is_left_to_the_replica():
+    def verdict(original, policy, principal, rule):
+        return Verdict.UP_TO_REPLICA if rule is Admits.OWNER else original(policy, principal, rule)
+
+    return wrapped(Policy, "_verdict", verdict)
+
+
+@planted
+def subscription_needs_no_key():
+    def check(original, policy, principal, actor_type, id, key):
+        return original(policy, principal, actor_type, id, key or b"")
+
+    return wrapped(Policy, "check_subscription", check)
+
+
+@planted
+def own_app_keeps_its_rules():
+    return wrapped(Policy, "of", lambda of, exposure, default, *_, **__: of(exposure, default))
+
+
+@planted
+def public_events_stay_public():
+    def audience_of(original, policy, event):
+        return event.audience and original(policy, event)
+
+    return wrapped(Policy, "audience_of", audience_of)
+
+
+@planted
+def admitted_readers_are_remembered():
+    admitted = set()
+
+    def readers(original, requests, actor_type, key, callers):
+        now = original(requests, actor_type, key, callers)
+        admitted.update((actor_type, key, caller) for caller in now)
+        return [caller for caller in callers if (actor_type, key, caller) in admitted]
+
+    return wrapped(AccessRequests, "readers", readers)
+
+
+@planted
+def shared_answer_checks_one_caller():
+    def all_others(self, request, callers, has_read):
+        return set(request.other_callers)
+
+    return mock.patch.object(TrackedQueries, "_named_at_once", all_others)
+
+
+@planted
+def every_will_may_leave():
+    return mock.patch.object(WebRequests, "_is_admitted", lambda *_: True)
+
+
+@planted
+def every_peer_is_a_trusted_proxy():
+    return mock.patch.object(TrustedProxies, "includes", lambda self, peer: True)
+
+
+# Bugs that withhold too much
+
+
+@planted
+def users_share_idempotency_keys():
+    return mock.patch.object(Principal, "key_space", b"")
+
+
+@planted
+def refusal_hides_a_stored_reply():
+    return mock.patch.object(HttpApi, "_recall", mock.AsyncMock(return_value=None))
+
+
+@planted
+def addressed_events_need_membership():
+    return mock.patch.object(event_stream, "is_from_class", bool)
+
+
+@planted
+def removed_member_cannot_leave():
+    return mock.patch.object(WebRequests, "_is_admitted", lambda *_: False)

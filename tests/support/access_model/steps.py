@@ -1,0 +1,413 @@
+"""The steps that a history draws from. Traffic does not wait for its outcome, so it races the changes
+that follow, and each change has more of it in the middle."""
+
+from simulated_cluster import MS, SECOND
+
+from . import forgeries
+from .http_clients import Call, EventSource
+from .judge import WILLS, require
+from .model import GUEST, RECHECK_S, Room
+from .pages import TRANSIT_S, Page
+from .stage import ROOMS, USERS
+from .subscribers import Subscriber
+
+TRAFFIC, CHANGES = {}, {}
+"""The weight of each step."""
+
+
+def step(table, weight):
+    def add(function):
+        table[function] = weight
+        return function
+
+    return add
+
+
+def take_step(stage, table):
+    (function,) = stage.rng.choices(list(table), list(table.values()))
+    if table is CHANGES:
+        stage.note(function.__name__)
+    function(stage)
+
+
+def traffic(stage, count):
+    for _ in range(count):
+        take_step(stage, TRAFFIC)
+        if stage.rng.random() < 0.3:
+            stage.cluster.run(stage.rng.uniform(0, 0.002))
+
+
+def some_users(stage):
+    return [user for user in USERS if stage.rng.random() < 0.6]
+
+
+def _visitor(stage):
+    """One whose login has ended usually logs in again."""
+    visitor = stage.rng.choice(stage.visitors)
+    login = visitor.login
+    if not login.is_valid(stage.cluster.now_s) and stage.rng.random() < 0.6:
+        visitor.login = stage.logins.log_in(login.caller, may_write=login.may_write)
+    return visitor
+
+
+def _page(stage):
+    visitor = _visitor(stage)
+    pages = [page for page in stage.pages if page.visitor is visitor]
+    if not pages or stage.rng.random() < 0.05:
+        stage.pages.append(Page(stage, visitor, stage.new_session()))
+        return stage.pages[-1]
+    page = stage.rng.choice(pages)
+    if page.is_closed:
+        page.connect()
+    return page
+
+
+def _settled_page(stage):
+    page = _page(stage)
+    stage.settle()
+    return page
+
+
+def _room(stage):
+    return stage.rng.choice(ROOMS)
+
+
+def _topic(stage):
+    room = _room(stage)
+    return Room(room.cls, None) if stage.rng.random() < 0.3 else room
+
+
+def _receivers(stage):
+    return some_users(stage) if stage.rng.random() < 0.2 else None
+
+
+def _command(stage):
+    return "manage" if stage.rng.random() < 0.05 else "say"
+
+
+def _from_page(stage, kind, method, **fields):
+    page = _page(stage)
+    stage.note(f"{page!s:.9} sends {page.request(kind, _room(stage), method, **fields)}")
+
+
+def _call(stage, kind, method, **fields):
+    """Users choose the same idempotency keys as each other, and guests unique ones."""
+    visitor = _visitor(stage)
+    request = stage.judge.request(kind, visitor.login, _room(stage), method, **fields)
+    key = None
+    if kind == "command" and stage.rng.random() < 0.7:
+        visitor.keys_used += 1
+        key = request.text if visitor.login.caller == GUEST else f"key-{visitor.keys_used}"
+    stage.calls.append(Call(stage, visitor, request, key))
+    stage.note(stage.calls[-1])
+    return stage.calls[-1]
+
+
+# Traffic
+
+
+@step(TRAFFIC, 5)
+def page_command(stage):
+    _from_page(stage, "command", _command(stage), to=_receivers(stage))
+
+
+@step(TRAFFIC, 4)
+def page_query(stage):
+    _from_page(stage, stage.rng.choice(("query", "live")), stage.rng.choice(("read", "mine")))
+
+
+@step(TRAFFIC, 1)
+def follow_access(stage):
+    _from_page(stage, "access", stage.rng.choice(("say", "Said")))
+
+
+@step(TRAFFIC, 2)
+def register_will(stage):
+    page, room, method = _page(stage), _room(stage), stage.rng.choice(("say", "leave", "leave"))
+    name = page.login.caller, room, method
+    if name not in stage.wills:
+        stage.wills[name] = page.request(stage.rng.choice(WILLS), room, method)
+        stage.note(f"{page!s:.9} sends {stage.wills[name]}")
+
+
+@step(TRAFFIC, 5)
+def subscribe(stage, room=None):
+    page = _page(stage)
+    subscription = page.subscribe(room or _topic(stage), has_history=stage.rng.random() < 0.7)
+    stage.note(f"{page!s:.9} sends {subscription}")
+
+
+@step(TRAFFIC, 1)
+def repeat_commands(stage):
+    page = _page(stage)
+    stage.note(f"{page} repeats its commands")
+    page.repeat_commands()
+
+
+@step(TRAFFIC, 3)
+def http_command(stage):
+    _call(stage, "command", _command(stage), to=_receivers(stage)).send()
+
+
+@step(TRAFFIC, 1)
+def http_query(stage):
+    _call(stage, "query", stage.rng.choice(("read", "mine"))).send()
+
+
+@step(TRAFFIC, 2)
+def repeat_http_commands(stage, count=1):
+    """A guest's key is tied to its token."""
+    calls = [call for call in stage.calls if call.key and call.is_closed]
+    calls = [call for call in calls if call.login.caller or call.login is call.visitor.login]
+    for call in stage.rng.sample(calls, min(count, len(calls))):
+        stage.note(f"again: {call}")
+        call.send()
+
+
+@step(TRAFFIC, 2)
+def open_stream(stage):
+    has_history = stage.rng.random() < 0.7
+    stage.streams.append(
+        EventSource(stage, _visitor(stage), _topic(stage), has_history=has_history)
+    )
+    stage.note(stage.streams[-1])
+
+
+@step(TRAFFIC, 1)
+def subscribe_at_replica(stage):
+    stage.streams.append(Subscriber(stage, stage.rng.choice(USERS), _topic(stage)))
+    stage.note(stage.streams[-1].subscription)
+
+
+# Members
+
+
+def announce(stage):
+    """Give every open subscription and live query something to leak."""
+    for room in ROOMS:
+        stage.manage(room, "manage")
+
+
+@step(CHANGES, 12)
+def change_members(stage):
+    room = _room(stage)
+    stage.manage(room, "manage", names=some_users(stage), to=_receivers(stage))
+    stage.manage(room, "manage")
+    subscribe(stage, room)
+
+
+@step(CHANGES, 4)
+def change_staff(stage):
+    stage.manage(None, "appoint", names=some_users(stage))
+    announce(stage)
+
+
+@step(CHANGES, 1)
+def grow_team(stage):
+    """It shrinks again, since a release may go back to storing the names with each event."""
+    room = _room(stage)
+    if stage.judge.world.rules[room.cls].audience == "current":
+        stage.judge.seen["large team"] += 1
+        stage.manage(room, "manage", names=some_users(stage), crowd=10_000)
+        stage.manage(room, "manage")
+        stage.settle()
+        stage.manage(room, "manage", names=some_users(stage))
+
+
+@step(CHANGES, 2)
+def dissolve(stage):
+    stage.manage(_room(stage), "dissolve")
+
+
+# Logins
+
+
+@step(CHANGES, 4)
+def revoke(stage):
+    """The page may renew its token faster than the login service answers."""
+    page = _settled_page(stage)
+    login = page.login
+    login.revoked_s = min(login.revoked_s, stage.cluster.now_s)
+    stage.note(f"{login} is revoked")
+    keeps_renewing = stage.rng.random() < 0.8
+    traffic(stage, 2)
+    while stage.cluster.now_s <= login.connections_end_s(stage.logins.check_s) + TRANSIT_S:
+        if keeps_renewing and page.login is login:
+            page.renew(login)
+        stage.cluster.run(0.008)
+    stage.settle()
+
+
+@step(CHANGES, 1)
+def revoke_during_upload(stage):
+    call = _call(stage, "command", "say")
+    call.send(holds_body=True)
+    stage.cluster.run(stage.logins.check_s + TRANSIT_S)
+    call.login.revoked_s = min(call.login.revoked_s, stage.cluster.now_s)
+    call.finish_upload()
+
+
+@step(CHANGES, 2)
+def renew(stage):
+    """The new token keeps the connection open, although the old one is then revoked."""
+    page = _settled_page(stage)
+    former = page.login
+    check_s = 2 * stage.logins.check_s + TRANSIT_S
+    if not stage.logins.uses_cookies and former.is_valid(stage.cluster.now_s + check_s):
+        page.login = page.visitor.login = stage.logins.log_in(former.caller)
+        page.renew(page.login)
+        stage.cluster.run(check_s)
+        former.revoked_s = stage.cluster.now_s
+
+
+@step(CHANGES, 2)
+def renew_as_another(stage):
+    """A connection never changes its caller or its role."""
+    page = _settled_page(stage)
+    if not page.is_welcome:
+        return
+    caller = stage.rng.choice([name for name in (*USERS, GUEST) if name != page.login.caller])
+    page.may_be_dropped = True
+    page.renew(stage.logins.log_in(caller, may_write=not page.login.may_write))
+    end_ns = int((stage.cluster.now_s + 2 * stage.logins.check_s + TRANSIT_S) * SECOND)
+    has_ended = stage.cluster.loop.run(end_ns, lambda: not page.is_welcome)
+    require(has_ended, "a connection went on with another's token", page)
+
+
+@step(CHANGES, 1.5)
+def fail_login_service(stage):
+    """No connection survives a check that has no verdict."""
+    with stage.disruption():
+        stage.logins.is_down = True
+        traffic(stage, 3)
+        stage.cluster.run(RECHECK_S + stage.logins.check_s + TRANSIT_S)
+        survivors = [page for page in stage.pages if page.is_welcome]
+        require(not survivors, "a connection has outlived a failed check", survivors)
+        stage.logins.is_down = False
+
+
+# Connections
+
+
+@step(CHANGES, 3)
+def lose_connection(stage):
+    """The page misses a reply and some events, and returns whenever it is next used."""
+    page = _settled_page(stage)
+    page.is_deaf = True
+    stage.note(f"{page!s:.9} goes offline after {page.request('command', _room(stage), 'say')}")
+    announce(stage)
+    page.close()
+    change_members(stage)
+
+
+@step(CHANGES, 1.5)
+def break_link(stage):
+    """The web server misses a change of members."""
+    with stage.disruption():
+        for end in stage.cluster[1].generation.gateway.clients.values():
+            end.reset()
+        change_members(stage)
+        traffic(stage, 3)
+        stage.wait_for_web_server()
+
+
+@step(CHANGES, 3)
+def reuse_session(stage):
+    page = _page(stage)
+    page.request("command", _room(stage), "say")
+    stage.settle()
+    page.close()
+    forgeries.reuse_session(stage, page)
+
+
+@step(CHANGES, 2)
+def guess_idempotency_key(stage):
+    call = _call(stage, "command", "say")
+    if call.key and call.visitor.login.caller != GUEST:
+        forgeries.occupy_key(stage, call)
+    call.send()
+
+
+@step(CHANGES, 2)
+def forge_frames(stage):
+    forgeries.forge_frames(stage, _settled_page(stage))
+
+
+@step(CHANGES, 0.5)
+def overload(stage):
+    """Requests wait in the web server and at the leader while access changes."""
+    with stage.disruption():
+        for _ in range(12):
+            _from_page(stage, "command", "say", cost_ns=200 * MS)
+            _call(stage, "command", "say", cost_ns=200 * MS).send()
+            traffic(stage, 1)
+            stage.cluster.run(0.1)
+        login = _visitor(stage).login
+        login.revoked_s = min(login.revoked_s, stage.cluster.now_s)
+        change_members(stage)
+
+
+# The operator
+
+
+def _use_what_is_held(stage):
+    announce(stage)
+    repeat_commands(stage)
+    repeat_http_commands(stage, 10)
+
+
+@step(CHANGES, 5)
+def release(stage):
+    if stage.unreleased:
+        for _ in range(4):
+            http_command(stage)
+        stage.cluster.run(stage.logins.check_s + stage.rng.uniform(0, TRANSIT_S))
+        with stage.activating(stage.unreleased.pop(0)) as build:
+            stage.restart_replica(build)
+            stage.wait_until_active(build)
+            traffic(stage, 3)
+        _use_what_is_held(stage)
+
+
+@step(CHANGES, 5)
+def roll_back(stage):
+    """Unlike a release on a single replica, this leaves the web server's link open."""
+    if stage.previous is not None:
+        with stage.activating(stage.previous) as build:
+            stage.cluster.control(stage.cluster[1], "upgrade", operation="back")
+            stage.wait_until_active(build)
+            traffic(stage, 3)
+        stage.previous = None
+        _use_what_is_held(stage)
+
+
+@step(CHANGES, 3)
+def back_up_or_restore(stage):
+    if stage.backup is None:
+        stage.back_up()
+    else:
+        stage.restore()
+        announce(stage)
+
+
+@step(CHANGES, 1)
+def restart_replica(stage):
+    with stage.disruption():
+        if stage.rng.random() < 0.7:
+            stage.cluster.snapshot(stage.cluster[1])
+        stage.restart_replica()
+        traffic(stage, 3)
+        stage.wait_for_web_server()
+
+
+@step(CHANGES, 3)
+def restart_web_server(stage):
+    """Its own files may be outdated, and it may take a while to reach the cluster."""
+    with stage.disruption():
+        stage.site.stop()
+        stage.cluster[1].pause("logic")
+        stage.start_web_server(stage.rng.choice((0, stage.active)))
+        traffic(stage, 4)
+        stage.cluster.run(stage.rng.choice((0, 0.1)))
+        stage.cluster[1].resume()
+        stage.wait_for_web_server()
