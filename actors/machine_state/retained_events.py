@@ -143,7 +143,7 @@ class RetainedEvents:
         slot: bytes,
         index: int,
         actors: ActorTypes | None = None,
-        may_read: MayRead = lambda *_: False,
+        may_read: MayRead = lambda _caller, _actor_type, _key: False,
     ) -> bytes:
         """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events.
         The guards of `actors` also cover public events, and `may_read` narrows stored audiences."""
