@@ -172,6 +172,16 @@ def test_version_12_keeps_its_refusals(way, strict):
         article.take("x" * 70_000)
 
 
+@pytest.mark.parametrize("way", OUTPUTS[:-1])
+def test_a_large_output_outlasts_a_rollback_to_version_12(way):
+    fold, article = started(rules=12, strict=False)
+    fold.upgrade(App(actors=[Article]))
+    article.produce(way, LIMIT)
+    fold.roll_back()
+    assert fold.machine.rules == 12
+    assert seen_by(fold) == [checksum(text_for(LIMIT, 0))]
+
+
 def test_a_limit_that_a_test_has_lowered_stays():
     _, article = started(limits=Limits(message_bytes_max=1_000))
     assert article.reply(LIMIT, 0) == text_for(LIMIT, 0, VALUE_BYTES)
