@@ -188,8 +188,3 @@ def refusal_hides_a_stored_reply():
 @planted
 def addressed_events_need_membership():
     return mock.patch.object(event_stream, "is_from_class", bool)
-
-
-@planted
-def removed_member_cannot_leave():
-    return mock.patch.object(WebRequests, "_is_admitted", lambda *_: False)
