@@ -93,6 +93,8 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
         else:
             operation["parameters"].append(_header("Idempotency-Key"))
             operation["requestBody"] = {"content": _json(schemas[route.message])}
+            if _resolved(schemas[route.message], components).get("required"):
+                operation["requestBody"] |= {"required": True}
             operation["responses"] |= _problems(COMMAND_FAILURES, problem)
             paths[f"/ask/{path}"] = {"post": operation}
     for (actor, name), (actor_type, id) in exposure.events.items():

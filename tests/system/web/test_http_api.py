@@ -118,4 +118,5 @@ def test_the_openapi_document_names_every_command_and_query(server: RunningWebSe
     assert limit["requestBody"]["content"]["application/json"]["schema"] == {
         "$ref": "#/components/schemas/Limit"
     }
+    assert limit["requestBody"]["required"]
     assert "Placed" in document["components"]["schemas"]
