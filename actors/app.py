@@ -113,8 +113,8 @@ class App:
 
         - `resp`: the commands and queries that Redis clients may send, by name. Each needs an `id`.
         - `web`: the commands and queries that browsers may send, and the events that they may see.
-        - `deny_by_default`: each of those needs a rule of access, such as `allow=`, or the App is
-          refused. Without it, what has no rule is open to every page.
+        - `deny_by_default`: everything exposed to browsers needs an access rule, such as `allow=`,
+          or the App is refused. By default, anything without a rule is open to every page.
         - `imports`: the internal commands that streams and other clusters may send.
         - `functions`: keyless commands, queries and migrations that are outside the modules of its actors.
         - `build`: a string that must change whenever the code's behavior does. By default, the

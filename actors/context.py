@@ -391,12 +391,12 @@ class Context:
     @abstractmethod
     def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
         """Start a job that sends the command to every actor of its class, or to those that match the
-        filters now. These are as in `find`, without `order_by`, `limit` and `after`. A base that the
-        App does not list stands for its subclasses. Returns an id for `cancel_job`.
+        filters now. The filters are as in `find`, without `order_by`, `limit` and `after`. A base
+        that the App does not list stands for its subclasses. Returns an id for `cancel_job`.
 
-        Each actor gets it exactly once, in a later transaction of its own. A rejection or a failure
-        is counted, and does not stop the job. `then` is a message for this actor or for a function,
-        which is sent whenever the job ends; its method should test `job.is_complete`.
+        Each actor gets the command exactly once, in a later transaction of its own. A rejection or
+        a failure is counted, and does not stop the job. `then` is a message for this actor or for a
+        function, which is sent whenever the job ends; its method should test `job.is_complete`.
         """
         raise NotImplementedError
 
@@ -547,7 +547,7 @@ class Context:
         the interval `every`, counted from now. Returns an id for `cancel_timer`.
 
         Runs that were missed while the cluster was down all happen, in order, and `due` tells them
-        apart. With `catch_up=False`, only the first of them does.
+        apart. With `catch_up=False`, only the first missed run happens.
         """
         self._check_handler("schedule")
         schedule, first_ns = new_schedule(
@@ -568,8 +568,8 @@ class Context:
     def cancel_effect(self, key: str | UUID) -> None:
         """Cancel an effect of this actor, by the key that `start` returned: no new attempt begins.
 
-        The @on_result method still gets exactly one result, in a later log entry: that of an attempt
-        which is running now and succeeds, or else `Cancelled`. If the effect already has its result,
+        The @on_result method still gets exactly one result, in a later log entry. The result is
+        `Cancelled`, unless a running attempt succeeds. If the effect already has its result,
         nothing happens.
         """
         self._check_handler("cancel_effect")

@@ -258,7 +258,7 @@ def runs(
 
 def effect_cancelled() -> bool:
     """In an effect's function: whether its result is no longer wanted, because the effect was
-    cancelled, its actor was deleted, or another attempt has delivered one.
+    cancelled, its actor was deleted, or another attempt has delivered a result.
 
         @runs(SendMail)
         def send(mail: SendMail, key: str) -> str:

@@ -130,7 +130,7 @@ def event(
 
     - `web`: browsers may subscribe to it. If the class that emits it has `allow=` or an @audience
       method, it still reaches only those callers.
-    - `needs_key`: whether a browser must name an actor to subscribe. Otherwise it may follow all
+    - `needs_key`: whether a browser must name an actor to subscribe. If not, it may follow all
       actors of the class, and so learns their keys. Set it to `True` if the keys are secret.
 
     The other options are those of `@message`.

@@ -75,9 +75,9 @@ def migration(
             for user in User.all():
                 user.initial = user.name[:1]
 
-    No command or query sees the new build before it has run. If it raises, the old build stays
-    active. The log knows it by its name, and a new cluster does not run it. It gets the context if
-    it has a parameter of type `Context`.
+    No command or query sees the new build before the migration has run. If it raises, the old build
+    stays active. The log knows it by its name, and a new cluster does not run it. It gets the
+    context if it has a parameter of type `Context`.
 
     `after`: the names of the migrations that run first, if a cluster gets them in the same release.
 
@@ -86,7 +86,7 @@ def migration(
 
     With `App(strict_releases=True)`, two more options each overrule a refusal. `overtakes`: the
     migrations whose unfinished backfills it need not wait for. `after_rollback`: whether to "run" it
-    again or to "skip" it, if it returns after a rollback or a revert.
+    again or to "skip" it, if a build brings it back after a rollback or a revert.
 
     `repeatable` is superseded by `after_rollback="run"`, and means the same in a strict app. In any
     other app, it lets the migration run once more if a rollback has dropped what it wrote.
@@ -146,7 +146,8 @@ class FormerTimer:
     arguments: dict[str, Any]
     """By name."""
     cron: str | None = None
-    """If it recurs, this and the next three are the arguments of `Context.schedule`."""
+    """For a recurring timer, this field and the next three are the arguments of
+    `Context.schedule`."""
     every: timedelta | None = None
     zone: str | None = None
     catch_up: bool = True
@@ -177,7 +178,7 @@ def former(actor: object) -> Any:
             for user in User.all():
                 user.cities = [former(user).city]
 
-    Each value is a copy, made of the new build's classes of the same names. An object becomes a
+    Each value is a copy that uses the new build's classes, matched by name. An object becomes a
     `SimpleNamespace` if its class is gone or has lost fields. A member of a removed enum becomes
     its plain value. If an upcaster has changed a field, read it from the actor, or the build is
     refused.

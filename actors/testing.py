@@ -381,9 +381,9 @@ class Folded:
         self, *, drop_values: bool = False, drop_actors: Iterable[type | str] = ()
     ) -> None:
         """Return to the App before the last `upgrade`, as `leftfold upgrade --back` does. Raises
-        UpgradeRefused if that App cannot read the state, or lacks a field that holds a value, unless
-        `drop_values` allows that. `drop_actors` has the new classes whose actors may be dropped, or
-        their names."""
+        UpgradeRefused if that App cannot read the state or would lose a field's values.
+        `drop_values` accepts that loss. `drop_actors` lists the new classes (or class names) whose
+        actors may be dropped."""
         if not self.machine.state.previous_build:
             raise UpgradeRefused("the rollback is refused: there is no earlier App")
         body = DROPPING_ROLLBACK if drop_values else b""

@@ -29,9 +29,9 @@ class Hours:
         class Member(fix.Session):
             hours = fix.Hours(time(8), time(17, 30), zone="Europe/London", weekdays=range(5))
 
-    Unless `opens` is before `closes`, a day opens on the previous date. `weekdays` are those on which
-    a day ends, with 0 for Monday. Nobody can log on within `margin` of the end, so a member's own
-    reset may come that much earlier or later.
+    If `opens` is at or after `closes`, the trading day opens on the previous date. `weekdays` lists
+    the days on which trading closes, with 0 for Monday. Nobody can log on within `margin` of the
+    end, so a member's own reset may come that much earlier or later.
 
     For one session a week, give the weekdays on which it opens and closes instead. With
     `week=(6, 4)`, a trading day lasts from `opens` on Sunday to `closes` on Friday.

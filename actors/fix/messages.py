@@ -224,8 +224,9 @@ def message(
     `Literal`, or a list of a group. `resend=False` is for messages that go stale, such as quotes:
     they are dropped while the member is away, and a resend skips them.
 
-    Tags that the class does not declare are skipped. With `ignores`, only those and the header's
-    are: a message with any other gets a Reject, so that no term of an order is overlooked.
+    Tags that the class does not declare are skipped. With `ignores`, only the listed tags and
+    header tags are skipped. Any other undeclared tag causes a Reject, so that no term of an order
+    is overlooked.
     """
     if not (isinstance(type, str) and type.isascii() and type.isalnum()):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise DefinitionError('@fix.message takes the MsgType, as in @fix.message("D")')

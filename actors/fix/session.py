@@ -91,7 +91,7 @@ class Session(Closing):
     def publish(self, topic: str, message: object) -> None:
         """Send a message that replaces the previous one of its topic, such as a price.
 
-        Of those within one `conflation` interval, only the last is sent. None is ever resent.
+        Only a topic's last message in each `conflation` interval is sent. None is ever resent.
         """
         layout, fix = layout_of(type(message)), self.fix
         if fix.connection and not self._fix_is_leaving():
@@ -102,7 +102,8 @@ class Session(Closing):
     def log_out(self, reason: str = "") -> None:
         """Send a Logout, if the member is logged on. From now on its messages are rejected.
 
-        The connection closes when it answers, or after 5 s. Until then it can ask for resends.
+        The connection closes when the member answers, or after 5 s. Until then it can ask for
+        resends.
         """
         if self.is_logged_on:
             self._fix_leave(reason, Phase.DISMISSED)

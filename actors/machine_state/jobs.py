@@ -99,7 +99,7 @@ class Job:
     ```
 
     Of the `total` actors, each is `done`, `rejected`, `failed`, `deleted` before its turn, or `left`.
-    `retries` counts how often an operator has retried the rejected and the failed.
+    `retries` counts how often an operator has retried the rejected and failed visits.
     """
 
     id: int

@@ -116,7 +116,7 @@ class ActorClass(ABCMeta):
     # On the metaclass, so that an actor may still have a field or a method of this name.
     def count(cls, **conditions: Any) -> int:
         """How many actors meet these conditions, as `find` takes them. If an index covers them all,
-        it has no limit and reads no actor."""
+        the count has no limit and reads no actor."""
         return _context()._lookup(cls).count(conditions)
 
 
@@ -220,14 +220,15 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
         assert fold.at(Counter, "visits").add(2) == 2
 
     The first command for a key creates its actor, with the defaults of the fields, unless the class
-    has a `@command(creates=True)`. It inherits fields and methods from an `Actor` base, and from any
-    number of ordinary classes. Options go after the base class:
+    has a `@command(creates=True)`. The class inherits fields and methods from an `Actor` base, and
+    from any number of ordinary classes. Options go after the base class:
 
     - `allow`: which callers may send its commands and queries, and receive its events: "owner" (the
       caller whose name is the key), "users" (any caller with a name), "anyone", or a function of
       the actor that returns their names. Other clients get `Forbidden`.
-    - `audience`: by default ("stored"), each event stores the names that this function returns. With
-      "current" it stores none, and reaches the pages that the function admits when it is delivered.
+    - `audience`: by default ("stored"), each event stores the names that the `allow` function
+      returns. With "current", no names are stored: the function decides at delivery which pages get
+      the event.
     - `indexes`: each compound `Index`.
     - `emits`: the event classes that its code does not name.
     - `was`: its former name, after a rename.
@@ -253,8 +254,9 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
 
         @classmethod
         def at(cls, key: K, /) -> Self:
-            """The actor with this key. It is created if there is none, unless the class has a
-            `@command(creates=True)`: then any other use of a missing actor raises `Rejected`."""
+            """The actor with this key. A missing actor is created. If the class has a
+            `@command(creates=True)`, only that command creates it, and any other use of a missing
+            actor raises `Rejected`."""
             ...
 
     @classmethod
@@ -287,9 +289,9 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
         `__lte`. `field__startswith` takes the beginning of a string, or the first parts of a tuple.
         The `key` takes all of these too. `field__contains` takes an item of a collection.
 
-        The result is sorted by `order_by`, which names one field or several, each descending after a
-        `-`, and then by key. For the next page, `after` is `(*values, key)` of the last actor, or just
-        its key if `order_by` is absent or `"key"`.
+        The result is sorted by the field or fields in `order_by`, and then by key. A leading `-`
+        sorts a field in descending order. For the next page, `after` is `(*values, key)` of the
+        last actor, or just its key if `order_by` is absent or `"key"`.
         """
         return _context()._lookup(cls).find(conditions, order_by, limit, after)
 

@@ -138,8 +138,8 @@ class Scenario(Folded):
 
     def ask_trusted(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
         """As `ask`, but `allow=` is not checked, just as for a post or an imported command. The log
-        does not record that, so `check_replay` cannot follow. An internal command of
-        `App(imports=[...])` is really imported: it has no reply, and `check_replay` follows."""
+        does not record the exemption, so `check_replay` cannot replay the call. An internal command
+        of `App(imports=[...])` runs as a real import, which has no reply and can be replayed."""
         if self._is_imported(key_and_message(key, command)[1]):
             return self._import(*key_and_message(key, command))
         self._note("ask_trusted", key, command, caller=caller)
@@ -175,7 +175,8 @@ class Scenario(Folded):
 
     def attempt(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
         """As `ask`, but a rejection or a refusal is returned as None, with its reason in
-        `refusal`. Only a bug raises. It imports an internal command of `App(imports=[...])`."""
+        `refusal`. Only a bug raises. An internal command of `App(imports=[...])` runs as an
+        import."""
         self.refusal = None
         try:
             if self._is_imported(key_and_message(key, command)[1]):
@@ -252,7 +253,7 @@ class Scenario(Folded):
         self.check_invariants()
 
     def check_invariants(self) -> None:
-        """Raise BrokenInvariant if one does not hold. Every other method calls this
+        """Raise BrokenInvariant if an invariant does not hold. Every other method calls this
         automatically."""
         if self._invariants:
             for broken in self._invariants.broken(self.machine.state, self.machine.read):
@@ -299,8 +300,8 @@ class Scenario(Folded):
         self._set_timer(cls, key, due_ns, EFFECT, encode_body(pending))
 
     def given_job(self, key: Key, message: object, *, ended: Job | None = None) -> None:
-        """Have a job that is about to visit this actor; `run_jobs` does that. With `ended`, the
-        message is for its final method, which gets those counts."""
+        """Create a job that visits this actor when you call `run_jobs`. With `ended`, the message
+        is for the job's final method, which gets the counts in `ended`."""
         self._note("given_job", key, message, ended=ended)
         state, route = self.machine.state, self.app.route_for(type(message))
         id, body = self.app.encode(message)

@@ -112,7 +112,8 @@ class Client(ClusterClient):
         await self.aclose()
 
     async def aclose(self) -> None:
-        """Close the connection, and the session unless `keep` is set or an outcome is unknown."""
+        """Close the connection. Also close the session, unless `keep` is set or an outcome is
+        unknown."""
         self._closing = True
         link = self._link
         if link is not None and link.transport is not None:
@@ -200,11 +201,12 @@ class Client(ClusterClient):
         deadline_s: float | None = None,
         caller: str | None = None,
     ) -> Replies[Reply]:
-        """Send many commands, pipelined. The replies come in order; an exception is a failure.
+        """Send many commands, pipelined. The replies come in order; a failed command's reply is its
+        exception.
 
         `await client.ask_many(pairs)` returns a list, and the deadline applies to the whole call.
         `async for reply in client.ask_many(pairs)` streams in constant memory, and the deadline
-        applies to each command. If an exception ends either, see `outcomes_of`.
+        applies to each command. If either form raises, see `outcomes_of`.
         """
         limit_s = self.deadline_s if deadline_s is None else deadline_s
 
@@ -341,7 +343,8 @@ class Client(ClusterClient):
 
         In the process that sent it, the request number is enough. In a process that resumed the
         session, pass the key and the command too: an applied command returns its stored reply, and
-        any other is applied now. Without them, a command that was not applied raises NotApplied.
+        any other is applied now. With only the number, a command that was not applied raises
+        NotApplied.
         """
         loop = self._running_loop()
         number, unresolved = self._take_unresolved(request)

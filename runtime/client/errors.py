@@ -57,7 +57,7 @@ class ClientError(LeftfoldError):
     applied: bool | None = None
     """Whether the command changed anything; None if that is unknown."""
     may_retry: bool = False
-    """Whether a retry makes sense: it changed nothing, and may succeed later."""
+    """Whether a retry makes sense: the request changed nothing, and may succeed later."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)

@@ -133,8 +133,8 @@ class FixMember:
     def receive(self) -> list[Any]:
         """The messages since the last call, except for logons, heartbeats and resend requests.
 
-        One whose class is not in `reads`, such as a reject or a Logout, has its MsgType as `type`
-        and its values by tag: `reject[58]`.
+        A message whose class is not in `reads`, such as a reject or a Logout, has its MsgType as
+        `type` and its values by tag: `reject[58]`.
         """
         self._exchange()
         messages, self._inbox = self._inbox, []

@@ -120,7 +120,7 @@ def backup(
         repeated: each of the secret keys can decrypt it. Name a file NAME.tar.age. Default: the
         setting `backup-encrypt-to`, from its variable, leftfold.toml or the replica's last start.
     no_encryption
-        Write a plain backup in spite of that setting, to restore it here without the secret key.
+        Write a plain backup despite `backup-encrypt-to`, to restore it here without the secret key.
     json
         Print what was written as one JSON object (on stderr if the target is -).
     end_with

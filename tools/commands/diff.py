@@ -74,11 +74,11 @@ def diff(
     other
         Another replica's data directory, from the same cluster or a different one.
     from_
-        With one directory: the earlier position, INDEX or INDEX.ORDINAL. Otherwise: the first INDEX
-        to compare.
+        With one directory: the earlier position, INDEX or INDEX.ORDINAL. With two replicas or apps:
+        the first INDEX to compare.
     to
-        With one directory: the later position; default: the end of its log. Otherwise: the last
-        INDEX to compare.
+        With one directory: the later position; default: the end of its log. With two replicas or
+        apps: the last INDEX to compare.
     before
         In place of --from: the state that is kept from before this release. Give its build, its entry,
         or `last`; `leftfold kept` lists them.
@@ -90,7 +90,8 @@ def diff(
     app_b
         Replay the second side with this app.
     path_a
-        Replay the first side with the sources in this directory. Default: as for the app.
+        Replay the first side with the sources in this directory. Default: the current directory
+        with --app-a, or else the sources in the log.
     path_b
         Replay the second side with the sources in this directory.
     json

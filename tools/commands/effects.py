@@ -64,8 +64,8 @@ def effects(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     retry
-        Retry the effect with this key now, even if it was given up; or `all` of a class that are
-        waiting for their next attempt.
+        Retry the effect with this key now, even if it was given up. `all` retries every effect of a
+        class that awaits its next attempt.
     give_up
         Stop retrying the effect with this key, or `all` of a class. Its actor receives GaveUp as the
         result.

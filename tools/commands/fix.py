@@ -100,7 +100,7 @@ def fix(
     connections
         The maximum number of connections.
     rate
-        The maximum messages per second from one member. A faster one is served more slowly.
+        The maximum messages per second from one member. A faster member is throttled.
     sessions
         List the cluster's sessions with their numbers, and exit.
     report_to

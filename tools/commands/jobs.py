@@ -66,15 +66,15 @@ def jobs(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     wait
-        Show the progress of the job with this id until it ends. Exit with code 1 if it is a debt, or
-        was cancelled with actors left.
+        Show the progress of the job with this id until it ends. Exit with code 1 if it needs an
+        operator's decision, or was cancelled with actors left.
     missed
         List every actor that this ended job has missed.
     cancel
         Let the job with this id visit no further actors. Its final method is still called.
     resume
         Visit the actors that this cancelled job has left. Its final method is then called again,
-        unless that has already run without reading `context.job`.
+        unless the method has already run without reading `context.job`.
     retry
         Repeat the failed and rejected visits of this ended job, and then call
         its final method again.

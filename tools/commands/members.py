@@ -49,8 +49,8 @@ def members(
     operation
         list, add, promote or remove.
     what
-        With add: HOST:PORT, where the new member will listen for replicas. Otherwise the member's
-        id, or that address.
+        With add: HOST:PORT, where the new member will listen for replicas. With promote or remove:
+        the member's id or peer address.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address

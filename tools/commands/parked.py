@@ -60,7 +60,7 @@ def parked(
     dropped
         With `--retry all` or `--discard all`: act on the dropped results instead of the parked items.
     dropped_timers
-        The same for the dropped timers.
+        Like --dropped, but for dropped timers.
     limit
         The maximum number to list.
     json

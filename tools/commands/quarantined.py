@@ -46,9 +46,9 @@ def quarantined(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     release
-        Put them back into service, with the state that `leftfold state` shows.
+        Put the actors back into service, with the state that `leftfold state` shows.
     delete
-        Delete them with their timers and effects. Their keys can then be used again.
+        Delete the actors with their timers and effects. Their keys can then be used again.
     force
         With --release: include actors whose state differs between replicas (A108).
     json

@@ -109,9 +109,10 @@ def replay(
         Run the last command under cProfile, and name its lookups that examined 100 actors or more.
         Without an ordinal in --to, profile the whole entry.
     profile_output
-        Profile it, and also write the result to this file, for pstats or a viewer such as SnakeViz.
+        Like --profile, but also write the result to this file, for pstats or a viewer such as
+        SnakeViz.
     logs
-        Let handlers log and trace again, to wherever the app sends that.
+        Let handlers log and trace again, to the app's usual destinations.
     json
         Print the whole state as one JSON object.
     """

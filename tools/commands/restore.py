@@ -97,7 +97,8 @@ def restore(
         stdin. For a series of backups: its directory, or s3://BUCKET/PREFIX.
     directory
         The new replica's data directory, which must be empty or not exist yet. Without it, the
-        backups in the series are listed; or with --later or --forgotten, what a restore would forget.
+        backups in the series are listed. Adding --later or --forgotten lists what a restore would
+        lose instead.
     to
         The point to restore to: the INDEX of an entry, or a time such as '2026-12-23 14:00', in
         this machine's time zone unless you specify one. A bare 14:00 means its most recent
@@ -110,7 +111,7 @@ def restore(
     cluster
         If the series has backups of several clusters: the id of one, or a prefix of it.
     history
-        Likewise, if a cluster has backups of several histories, because it was started again with
+        The id of one history, or a prefix of it. A cluster begins a new history when restarted with
         empty directories.
     identity
         For an encrypted backup: a file with the secret key, from `age-keygen` or SSH. May be

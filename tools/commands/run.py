@@ -173,8 +173,9 @@ def run(
         Has no effect: a replica starts no matter how old its log is. Kept so that existing scripts
         still work.
     accept_build
-        Use this build to replay entries that another build wrote, if the log lacks that build's
-        sources and no snapshot covers them. Any replies that are known to differ are listed first.
+        Use this build to replay entries that another build wrote. This applies when no snapshot
+        covers the entries and the log lacks their sources. Any replies that are known to differ are
+        listed first.
     accept_difference
         Serve even though replaying this entry gives different results than clients received. A
         replica that stops for this reason names the entry.
@@ -199,26 +200,27 @@ def run(
     snapshot_log_mib
         Take a snapshot when the log has grown by this much since the last one.
     snapshot_replay_s
-        Also take a snapshot when a replay would exceed both this many seconds and ten times a
-        snapshot's cost. 0 turns that off.
+        Also take a snapshot when a replay would take over this many seconds, and over ten times as
+        long as a snapshot. 0 turns that off.
     snapshot_at_stop
         Take a snapshot when the replica stops, so that the next start replays nothing.
     disk_max_gib
         The maximum combined size of the log and snapshots, at least 0.25. Default: limited only by
         the disk.
     memory_max_gib
-        The memory that the replica may use, at least 0.25. Near it, commands are refused. Default:
-        the machine's memory. A lower limit of the cgroup or of `ulimit` applies in any case.
+        The memory that the replica may use, at least 0.25. Near this limit, commands are refused.
+        Default: the machine's memory. A lower limit of the cgroup or of `ulimit` applies in any
+        case.
     forget_after
         Remove deleted and overwritten data from every replica's files within this period, such as
-        14d. The leader writes it to the log, where it stays in effect until you set another period,
-        or `never`.
+        14d. The leader writes the period to the log, where it stays in effect until you set another
+        period, or `never`.
     keep_before_release
         How long to keep the state from before a release that converts, migrates or drops stored
         values. With `never`, none is kept.
     keep_history
         How much of the log to keep for debugging: at least an age, such as 90d, or up to a size,
-        such as 20GiB. With `never`, only what a restart needs. Default: twice --snapshot-log-mib.
+        such as 20GiB. `never` keeps only what a restart needs. Default: twice --snapshot-log-mib.
     peer_address
         Listen for other replicas on HOST:PORT, and advertise that address to them. HOST is an IP
         address, or a name that is resolved on every connection. Without it, the replica runs
@@ -245,9 +247,9 @@ def run(
         stored in the log.
     election_ms
         The election timeout: a follower that hears nothing from its leader starts an election after
-        one to two times this long. By default, or with 0, it follows the round trips and sync times,
-        from 240 up; with --join, the default is the cluster's setting. Use the same value on all
-        replicas, since each withholds its vote for that long.
+        one to two times this long. By default, or with 0, it adapts to round trips and sync times,
+        and is at least 240. With --join, the default is the cluster's setting. Use the same value
+        on all replicas, since each withholds its vote for that long.
     priority
         Leadership moves to the ready voter with the highest priority. Default: 0.
     raft_trace

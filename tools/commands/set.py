@@ -72,14 +72,15 @@ def set(
         A place, such as `cents`, `items[0].price` or `holds["h1"]`, and its new value. Values are
         JSON as `leftfold state` prints it; a string needs no quotes.
     reason
-        Why. The log and the audit file keep it, with your login name.
+        The reason for the correction. The log and the audit file keep it, with your login name.
     remove
         Remove this item of a dict or a list. It may be repeated.
     from_
         Set the values in this JSON or CSV file, such as `leftfold sql` writes. The column `key` names
-        the actor, and each other one a place. A place is set only if it equals the column
-        `if PLACE`, or its default if there is no such column. Each row is one transaction. After an
-        interruption or a failed row, the remaining rows are written to a new file: resume with that.
+        the actor, and every other column names a place. A place is set only if it equals the column
+        `if PLACE`. Without that column, it must hold its default. Each row is one transaction.
+        After an interruption or a failed row, the remaining rows are written to a new file: resume
+        with that file.
     overwrite
         With --from: set the places that have no `if` column, whatever they hold.
     allow_exponents

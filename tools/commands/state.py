@@ -65,8 +65,8 @@ def state(
     key
         The actor's key. Write a key of type bytes in hexadecimal.
     directory
-        The replica's data directory. If the replica is running, its leader is asked for the state,
-        unless --at is given; otherwise the log is replayed. The directory of `leftfold up` works
+        The replica's data directory. If the replica is running, the state comes from its leader.
+        With --at or a stopped replica, the log is replayed. The directory of `leftfold up` works
         too. Default: the project's.
     address
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.

@@ -26,8 +26,8 @@ def transfer(
     Parameters
     ----------
     to
-        The new leader's id. It stays for ten minutes even if another member is better placed, unless
-        the former leader is restarted.
+        The new leader's id. It leads for ten minutes even if another member is better placed.
+        Restarting the former leader ends that period.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address

@@ -93,9 +93,9 @@ def upgrade(
         Say whether the cluster would accept this app, as module:attribute in the current directory,
         what it would drop, and whether it can be rolled back. Run its migrations and backfills on
         a copy, and check the invariants before and after. Then replay the last commands with
-        it, and show which replies, events, effects, timers and states would differ. Run it
-        under a new Python, or with new libraries, to check those too. Nothing is changed. Without
-        a value, it checks `app` under `[run]` in leftfold.toml.
+        it, and show which replies, events, effects, timers and states would differ. Run the check
+        under a new Python, or with new libraries, to check those too. Nothing is changed. Without a
+        value, it checks `app` under `[run]` in leftfold.toml.
     last
         With --check: how many recent commands to replay; 0 checks only what happens to the data.
     sample
@@ -108,8 +108,8 @@ def upgrade(
         With --check: the file of `leftfold schema freeze`, which has the order of the releases.
         Default: schema.json, if it exists.
     wait
-        Wait until the build of this app is active, and fail if it is refused. Give module:attribute
-        in the current directory, with the replicas' `[app]` settings, or the name of a build.
+        Wait until the build of this app is active, and fail if it is refused. Give a build's name,
+        or module:attribute in the current directory. The app needs the replicas' `[app]` settings.
         Without a value, it waits for `app` under `[run]` in leftfold.toml.
     timeout
         With --wait: give up after this many seconds.

@@ -110,7 +110,7 @@ def web(
     token
         A secret that browsers must send first. To rotate it, pass both the old and the new one.
     token_file
-        Read those secrets from this file, one per line. One with role=read may send no commands.
+        Read those secrets from this file, one per line. A secret with role=read permits no commands.
         The file is reloaded when it changes.
     caller
         The function, as module:function, that maps a browser's token to the name in

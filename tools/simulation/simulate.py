@@ -144,14 +144,14 @@ def simulate(
     also counts each command's successes, and lists the lines that never ran.
 
     - `start`: a `Folded` or a `Scenario` that has been through the app's set-up, or its whole happy
-      path. Histories also begin at any point of it. It is not changed.
+      path. Histories may begin at any of its steps. The fixture is not changed.
     - `histories`: how many to run. Default: up to 500, within a budget of steps.
     - `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
     - `keys`: the keys to use, by actor class.
     - `callers`: who sends the commands; "" is anonymous. Default: "", "a", "b", and names from the
       state.
     - `invariants`: checked in addition to the App's. Default: those in the calling module.
-    - `previous`: an older version of the App. Every other history starts with it, and is upgraded.
+    - `previous`: an older version of the App. Half of the histories start with it, and then upgrade.
     - `determinism`: whether each history is replayed in processes with other hash seeds.
     - `directory`: where a failing history is saved, in a new folder. Default: a temporary one.
     """

@@ -113,9 +113,10 @@ def run_sql(
 ) -> Result:
     """Return the first rows of a statement's result; without a statement, list the tables.
 
-    `at` is the position of the state and `since` the first entry of `commands` and `events`: an
-    index or a time, and for `at` also INDEX.ORDINAL. `app` replaces the builds that the log names.
-    Blocks until the worker has exited, and may be called from any thread. Raises OperatorError.
+    `at` is the position of the state, and `since` is the first entry of `commands` and `events`.
+    Each takes an index or a time; `at` also takes INDEX.ORDINAL. `app` replaces the builds that the
+    log names. Blocks until the worker has exited, and may be called from any thread. Raises
+    OperatorError.
     """
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
     with tempfile.TemporaryFile() as output:
