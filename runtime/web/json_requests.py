@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 import msgspec
+from aiohttp.compression_utils import BrotliDecompressor, ZSTDDecompressor
 from msgspec import inspect
 
 from ...actors.codec.containers import described
@@ -57,21 +58,38 @@ def refused(refusal: Refusal) -> Problem:
 def body_of(request: Request, bytes_max: int) -> bytes:
     """The JSON that a request carries, which may be compressed. Raises Problem."""
     coding = request.headers.get("Content-Encoding", "").lower()
-    if not request.body or coding not in ("gzip", "deflate"):
+    if not request.body or coding not in ("gzip", "deflate", "br", "zstd"):
         return request.body or b"{}"
-    for format in (ZLIB_OR_GZIP, BARE_DEFLATE):
-        inflater = zlib.decompressobj(format)
-        try:
-            body = inflater.decompress(request.body, bytes_max + 1)
-        except zlib.error:
-            continue
-        if len(body) > bytes_max:
-            raise body_too_large(bytes_max)
-        if not request.connection.reserve_body(len(request.body) + len(body)):
-            raise no_room_for_body()
-        if inflater.eof:
-            return body or b"{}"
-    raise bad_request(f"The body is not valid {coding}.")
+    try:
+        body = _decompressed(request.body, coding, bytes_max + 1)
+    except Exception:  # noqa: BLE001 (each library has its own errors, and Brotli may be missing)
+        raise bad_request(f"The body cannot be decoded as {coding}.") from None
+    if len(body) > bytes_max:
+        raise body_too_large(bytes_max)
+    if not request.connection.reserve_body(len(request.body) + len(body)):
+        raise no_room_for_body()
+    if not body:
+        raise bad_request(f"The body is empty, or is incomplete {coding}.")
+    return body
+
+
+def _decompressed(data: bytes, coding: str, bytes_max: int) -> bytes:
+    if coding == "br":
+        return BrotliDecompressor().decompress_sync(data, bytes_max)
+    if coding == "zstd":
+        return ZSTDDecompressor().decompress_sync(data, bytes_max)
+    try:
+        return _inflated(data, ZLIB_OR_GZIP, bytes_max)
+    except zlib.error:
+        return _inflated(data, BARE_DEFLATE, bytes_max)
+
+
+def _inflated(data: bytes, format: int, bytes_max: int) -> bytes:
+    inflater = zlib.decompressobj(format)
+    body = inflater.decompress(data, bytes_max)
+    if not inflater.eof and len(body) < bytes_max:
+        raise zlib.error("the data is incomplete")
+    return body or b"{}"
 
 
 def key_of(kind: type, segment: str) -> bytes:

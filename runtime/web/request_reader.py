@@ -6,6 +6,7 @@ large comes out with a `problem`, and nothing after it is read, so no part of it
 """
 
 from collections import deque
+from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -139,6 +140,10 @@ class RequestReader:
         if float(headers.get("Content-Length", 0)) > self._body_bytes_max:
             raise body_too_large(self._body_bytes_max)
         self.awaits_continue = "Expect" in headers and version == "1.1"
+        if self.awaits_continue and headers["Expect"].lower() != "100-continue":
+            self.awaits_continue = False
+            detail = "Only Expect: 100-continue is supported."
+            raise Problem(HTTPStatus.EXPECTATION_FAILED, "ExpectationFailed", detail)
 
     def on_body(self, part: bytes) -> None:
         """Take a piece of the body. Raises Problem."""

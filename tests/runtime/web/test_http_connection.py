@@ -21,6 +21,7 @@ from leftfold.runtime.web.http_connection import HttpConnection, HttpServer
 from leftfold.runtime.web.http_messages import Problem, Response
 from leftfold.runtime.web.json_requests import body_of
 from leftfold.runtime.web.proxies import TrustedProxies
+from leftfold.tools.orders.text_file import zstd
 
 CHUNKED = "Transfer-Encoding: chunked"
 HTTP2_OFFER = "Connection: Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAMAAABk"
@@ -192,10 +193,11 @@ def test_a_large_body_counts_until_its_request_is_answered(serve, monkeypatch):
     serve(talk)
 
 
-def test_a_compressed_body_counts_with_its_full_size(serve, monkeypatch):
+@pytest.mark.parametrize(("coding", "module"), [("gzip", gzip), ("zstd", zstd)])
+def test_a_compressed_body_counts_with_its_full_size(serve, monkeypatch, coding, module):
     monkeypatch.setattr(http_connection, "BODIES_BYTES_MAX", 150 * KIB)
-    body = gzip.compress(bytes(100 * KIB))
-    head = request("POST /wait", "Content-Encoding: gzip", f"Content-Length: {len(body)}")
+    body = module.compress(bytes(100 * KIB))
+    head = request("POST /wait", f"Content-Encoding: {coding}", f"Content-Length: {len(body)}")
 
     async def talk(echo, client):
         for each in (client, await echo.connect()):
