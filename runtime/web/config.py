@@ -82,6 +82,7 @@ class WebConfig:
     origins: tuple[str, ...] = ()
     trusted_proxies: tuple[str, ...] = ()
     """The addresses and networks of the proxies whose X-Forwarded-For counts."""
+    security_headers: bool = False
     tokens: tuple[str, ...] = field(default=(), repr=False)
     """Each browser must send one of these or of `file_tokens`, if there are any."""
     file_tokens: tuple[Token, ...] = ()

@@ -44,6 +44,11 @@ UNTRUSTED_PROXY = (
     "A request's X-Forwarded-For was ignored. If this web server is behind a proxy, name that with "
     "--trusted-proxy, or all of its visitors have one address and share that address's limits."
 )
+SECURITY_HEADERS = {
+    "Strict-Transport-Security": "max-age=31536000",
+    "Content-Security-Policy": "frame-ancestors 'self'",
+    "Referrer-Policy": "same-origin",
+}
 FULL = "The web server has too many connections."
 
 
@@ -61,6 +66,7 @@ class Routes:
         self._files = None if config.static is None else StaticFiles(config.static, bytes_max)
         self._connections = 0
         self._cors_headers = {origin: _cors_headers(origin) for origin in self._origins}
+        self._security_headers = header_lines(SECURITY_HEADERS) if config.security_headers else b""
         self._refusals = RefusalLog("a request", server.warn)
         self._may_need_proxy_advice = not config.trusted_proxies
         self.api_port: int | None = None
@@ -76,10 +82,11 @@ class Routes:
         return OVERLOADED if is_call and not overload.let_in(self._api.sender(request)) else None
 
     def common_headers(self, request: Request) -> bytes:
-        """The CORS headers, which errors need too."""
+        """The security and CORS headers, which errors need too."""
         if not self._origins:
-            return b""
-        return self._cors_headers.get(request.headers.get("Origin", ""), b"Vary: Origin\r\n")
+            return self._security_headers
+        cors = self._cors_headers.get(request.headers.get("Origin", ""), b"Vary: Origin\r\n")
+        return self._security_headers + cors
 
     async def answer(self, request: Request) -> Response | None:
         """The response; None once a stream or a WebSocket has ended."""

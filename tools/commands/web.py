@@ -50,6 +50,7 @@ def web(
     prefix: str = "",
     origin: tuple[str, ...] = (),
     trusted_proxy: tuple[str, ...] = (),
+    security_headers: bool = False,
     token: tuple[str, ...] = (),
     token_file: Path | None = None,
     caller: str = "",
@@ -107,6 +108,9 @@ def web(
     trusted_proxy
         The IP address or network of a proxy that adds each client's address to X-Forwarded-For.
         Without it, all clients of a proxy have the proxy's address. May be repeated.
+    security_headers
+        Tell browsers to use only https for a year, to let no other site frame the pages, and to
+        send no referrer to other sites.
     token
         A secret that browsers must send first. To rotate it, pass both the old and the new one.
     token_file
@@ -184,6 +188,7 @@ def web(
         grace_s=grace_s,
         origins=origin,
         trusted_proxies=trusted_proxy,
+        security_headers=security_headers,
         tokens=plain,
         file_tokens=named,
         # A pipe can be read only once.

@@ -86,7 +86,8 @@ WEB = Service(
     8000,
     "web",
     '# Pages can connect only from the origins listed, as in: origin = ["https://example.com"]\n'
-    '# Name your proxy, or all visitors have its address, as in: trusted-proxy = ["10.0.0.9"]',
+    "# Add your proxy's address or network to trusted-proxy, or all visitors have that address.",
+    {"trusted-proxy": ["127.0.0.1", "::1"], "security-headers": True},
 )
 FIX = Service("fix", 9878, "fix", "# Give each member the addresses of all acceptors.")
 SERVICES = (WEB, FIX)
@@ -97,4 +98,4 @@ def services_of(tables: Mapping[str, Any], chosen: Mapping[str, bool | None]) ->
     for service in SERVICES:
         is_chosen = chosen.get(service.name)
         if is_chosen or (is_chosen is None and service.name in tables):
-            yield evolve(service, settings=tables.get(service.name, {}))
+            yield evolve(service, settings={**service.settings, **tables.get(service.name, {})})

@@ -107,3 +107,18 @@ def test_an_invalid_handshake_gets_400(headers):
     [(status, _, _)] = responses(request("GET /leftfold", *headers))
 
     assert status == 400
+
+
+@pytest.mark.parametrize("is_on", [False, True])
+@pytest.mark.parametrize("origins", [(), ("https://shop.example",)])
+def test_security_headers_are_on_every_response_or_on_none(is_on, origins):
+    sent = request("GET /leftfold.js"), request("GET /missing")
+
+    for _, headers, _ in responses(*sent, security_headers=is_on, origins=origins):
+        assert ("frame-ancestors 'self'" in headers.values()) == is_on
+
+
+def test_an_unknown_expectation_gets_417():
+    [(status, _, _)] = responses(request(QUERY, "Expect: a-miracle"))
+
+    assert status == 417
