@@ -229,7 +229,8 @@ def on_returned(method: F, /) -> F:
 
 
 def returned(posted: object, /) -> Callable[[F], F]:
-    """Mark a method that receives the bounces of a plain command, as `@on_returned` does.
+    """Mark a method that gets a posted command back if the other cluster did not execute it. For
+    message classes, see `@on_returned`.
 
         class Payer(Actor[str]):
             cents: int = 0

@@ -122,8 +122,8 @@ class App:
         - `outputs_per_command_max`, `timers_max`: higher limits for the sends, events and timers of
           one command, and for all pending timers and effects.
         - `corrections`: False forbids `leftfold set`, and operators' calls of internal commands.
-        - `strict_releases`: a release drops only what it names. Without it, leftfold infers your
-          consent from the code.
+        - `strict_releases`: a release may drop stored values only if it declares the loss.
+          Otherwise, leftfold infers from the code what you meant to drop.
         - `removed`: what the app no longer has, so that its stored values may be dropped: actor
           classes, and parts of any class, as in `["PickWave", "Parcel.scans"]`.
         - `past_migrations`: the names of the migrations that a cluster with data must already have run.
@@ -415,7 +415,7 @@ class App:
         return message_versions(self.messages[id]).lift_body(version, body)
 
     def schema(self, also: Mapping[int, type] = {}) -> dict[str, Any]:
-        """All classes as plain values (schema/schema.py), and `also` these message classes."""
+        """Describe the app's classes, and the message classes in `also`, as plain values."""
         messages = {**self.messages, **also}
         routes = self.commands | self.queries | self.timers
         results = self.results.keys() - self.shared_results

@@ -344,7 +344,7 @@ class Context:
         return UUID(int=self.rng.getrandbits(128), version=4)
 
     def send(self, key: Key, message: object) -> None:
-        """Send a message to the actor with this key, of the type that takes the message.
+        """Send a message to the actor with this key. The message determines the actor's class.
 
         It is delivered after this handler returns, within the same log entry, in the order of the
         calls. Its reply is dropped. Its failure rolls back the whole command.
@@ -369,7 +369,7 @@ class Context:
         """Run a command on the actor with this key now, and return its reply.
 
         If it raises, its changes are rolled back and the exception propagates to this handler.
-        Catching it keeps this handler's own changes.
+        If this handler catches the exception, it keeps its own changes.
         """
         raise NotImplementedError
 
@@ -390,18 +390,20 @@ class Context:
 
     @abstractmethod
     def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
-        """Start a job that sends the command to every actor of its class, or to those that match the
-        filters now. The filters are as in `find`, without `order_by`, `limit` and `after`. A base
-        that the App does not list stands for its subclasses. Returns an id for `cancel_job`.
+        """Start a job that sends the command to every actor of the command's class, or to those
+        that match the filters now. The filters are as in `find`, without `order_by`, `limit` and
+        `after`. For a base class that the App does not list, the job visits the actors of its
+        subclasses. Returns an id for `cancel_job`.
 
         Each actor gets the command exactly once, in a later transaction of its own. A rejection or
         a failure is counted, and does not stop the job. `then` is a message for this actor or for a
-        function, which is sent whenever the job ends; its method should test `job.is_complete`.
+        function, and is sent whenever the job ends. Its handler, the job's final method, should
+        check `job.is_complete`.
         """
         raise NotImplementedError
 
     def cancel_job(self, id: int) -> None:
-        """Let a job visit no further actors. Its final method is still called."""
+        """Stop a job from visiting more actors. Its final method (`then=`) is still called."""
         self._check_jobs("cancel_job")
         self._check_handler("cancel_job")
         if type(id) is not int:
@@ -410,7 +412,7 @@ class Context:
 
     @property
     def job(self) -> Job:
-        """In the final method of a job: its counts."""
+        """The counts of the job that has ended. Available in its final method (`then=`)."""
         self._check_jobs("job")
         if type(steps := self._cause) is not JobSteps or not steps.is_final:
             raise ContextMisuse("context.job is for the method that for_each names in `then`")
@@ -584,9 +586,9 @@ class Context:
         """Start an effect. A worker runs it, and this actor's @on_result method receives the
         result.
 
-        Returns the effect's key, a UUID that every attempt is given. Name the key of anything that
-        moves money, as in `key=f"refund-{order}"`: the UUID then depends on that name alone, even
-        after a restore. Raises `EffectPending` if an effect with that name has not ended yet.
+        Returns the effect's key, a UUID that every attempt is given. If the effect moves money,
+        give it a name, as in `key=f"refund-{order}"`: the UUID then depends on that name alone,
+        even after a restore. Raises `EffectPending` if an effect with that name has not ended yet.
         """
         self._check_handler("start")
         route, body = self._encode_outgoing(effect, "on_result")

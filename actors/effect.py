@@ -72,7 +72,8 @@ class GaveUp:
 @attrs.frozen
 class Cancelled(GaveUp):
     """The result of an effect that its actor cancelled with `context.cancel_effect`. If `attempts` is
-    0, it never ran. Otherwise a failed attempt may have had an effect, as with any `GaveUp`.
+    0, it never ran. Otherwise a failed attempt may have reached the external system, as with any
+    `GaveUp`.
 
     ```python
     def never_ran(result: str | GaveUp) -> bool:
@@ -117,7 +118,8 @@ class Retry:
     """An effect's retry policy: exponential backoff from `first_s`, doubling up to `most_s`.
 
     Workers add jitter by shortening each delay by up to a quarter. With `give_up_after_s=None`, the
-    effect is retried forever, which can repeat a payment once its provider has forgotten the key.
+    effect is retried forever, which can repeat a payment once the provider has forgotten the
+    idempotency key.
 
         @effect(retry=Retry(first_s=5, give_up_after_s=3600))
         class SendText(Effect[str]):
@@ -266,8 +268,8 @@ def effect_cancelled() -> bool:
                 raise PermanentError("cancelled")
             return "sent"
 
-    It does not block, and learns of a cancellation within about a second. If the function then
-    raises, the actor gets `Cancelled`; a result that it returns is still delivered.
+    This call does not block, and sees a cancellation within about a second. If the effect's
+    function then raises, the actor gets `Cancelled`; a result that it returns is still delivered.
     """
     attempt = running_attempt.get(None)
     return attempt is not None and attempt.is_cancelled
@@ -282,7 +284,7 @@ def effect_attempt() -> int:
             return f"sent by {provider}"
 
     An attempt whose worker died counts too. The count can start over, as after a restore, so only
-    the key prevents duplicates. Outside a worker, as in a test, it is 1.
+    the key prevents duplicates. Outside a worker, as in a test, the number is 1.
     """
     attempt = running_attempt.get(None)
     return 1 if attempt is None else attempt.number

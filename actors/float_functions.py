@@ -36,7 +36,7 @@ def power(base: float, exponent: float) -> float:
 
 
 def exp(exponent: float) -> float:
-    """e to this power. OverflowError if it is too large."""
+    """e to this power. Raises OverflowError if the result is too large."""
     return _rounded(lambda context: context.exp(Decimal(exponent)), exponent)
 
 

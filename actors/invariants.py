@@ -33,7 +33,7 @@ F = TypeVar("F", bound=Invariant)
 
 
 class BrokenInvariant(ActorsError, AssertionError):
-    """An invariant returned a false value, or raised; what it raised is the cause.
+    """An invariant returned a false value, or raised the exception in `__cause__`.
 
     ```python
     def is_small() -> bool:
@@ -53,9 +53,9 @@ def invariant(function: F, /) -> F:
     """Mark a function, or a method of an actor, that returns whether the state is sound.
 
     It may also use `assert` and return None. A method is checked for every actor of its class. A
-    function belongs to the App if it is in the module of the App or of one of its actors. It can
-    look actors up, and each parameter such as `accounts: Mapping[str, Account]` receives all actors
-    of that class by key.
+    function belongs to the App if it is defined in the same module as the App or one of the App's
+    actors. The function can look actors up, and each parameter such as
+    `accounts: Mapping[str, Account]` receives all actors of that class by key.
 
         class Wallet(Actor[str]):
             cents: int = 0

@@ -122,16 +122,16 @@ def event(
     version: int = 0,
     oldest: int = 0,
 ) -> Any:
-    """Make the class an event, which any `Actor` whose code names it may emit.
+    """Make the class an event, which any `Actor` may emit if its code mentions the class.
 
         @event
         class Sold:
             cents: int
 
     - `web`: browsers may subscribe to it. If the class that emits it has `allow=` or an @audience
-      method, it still reaches only those callers.
+      method, the event still reaches only the permitted callers.
     - `needs_key`: whether a browser must name an actor to subscribe. If not, it may follow all
-      actors of the class, and so learns their keys. Set it to `True` if the keys are secret.
+      actors of the class, and so learns their keys. Pass `True` if the keys are secret.
 
     The other options are those of `@message`.
     """

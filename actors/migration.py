@@ -76,20 +76,22 @@ def migration(
                 user.initial = user.name[:1]
 
     No command or query sees the new build before the migration has run. If it raises, the old build
-    stays active. The log knows it by its name, and a new cluster does not run it. It gets the
-    context if it has a parameter of type `Context`.
+    stays active. A migration is identified by its name, and does not run on a new cluster. It gets
+    the context if it has a parameter of type `Context`.
 
     `after`: the names of the migrations that run first, if a cluster gets them in the same release.
 
     `was`: its former name, after a rename. `again`: run it even though the same code has run under
     another name. Such a duplicate needs `was` or `again`.
 
-    With `App(strict_releases=True)`, two more options each overrule a refusal. `overtakes`: the
-    migrations whose unfinished backfills it need not wait for. `after_rollback`: whether to "run" it
-    again or to "skip" it, if a build brings it back after a rollback or a revert.
+    With `App(strict_releases=True)`, two more options permit a release that would otherwise be
+    refused. `overtakes`: the migrations whose unfinished backfills (the jobs that they started)
+    this one need not wait for. `after_rollback`: whether to "run" this migration again or to "skip"
+    it, if a build brings it back after a rollback or a revert.
 
     `repeatable` is superseded by `after_rollback="run"`, and means the same in a strict app. In any
-    other app, it lets the migration run once more if a rollback has dropped what it wrote.
+    other app, it lets the migration run once more if a rollback has dropped the migration's
+    changes.
     """
     overtaken = listed_names(overtakes, "@migration(overtakes=...)")
     earlier = listed_names(after, "@migration(after=...)")
@@ -180,8 +182,8 @@ def former(actor: object) -> Any:
 
     Each value is a copy that uses the new build's classes, matched by name. An object becomes a
     `SimpleNamespace` if its class is gone or has lost fields. A member of a removed enum becomes
-    its plain value. If an upcaster has changed a field, read it from the actor, or the build is
-    refused.
+    its plain value. If an upcaster has changed a field, read that field from the actor: reading it
+    through `former` gets the build refused.
 
     In a strict app, the members of an enum and the fields of a NamedTuple are found by name.
 
@@ -205,7 +207,8 @@ def take_timers(actor: object, method: str) -> list[FormerTimer]:
                 for old in take_timers(order, "expire"):
                     order.context.set_timer(Order.cancel(), at=old.due)
 
-    It also takes schedules. If `old.cron` or `old.every` is set, call `Context.schedule` instead.
+    Schedules are included. If `old.cron` or `old.every` is set, call `Context.schedule` instead of
+    `set_timer`.
     """
     return _previous("take_timers").take_timers(actor, method)
 

@@ -47,7 +47,8 @@ def use_settings(settings: AppSettings) -> AppSettings:
 
 
 def setting(name: str, default: T) -> T:
-    """The value of `name` under `[app]` in leftfold.toml, or the default, whose type it must have.
+    """The value of `name` under `[app]` in leftfold.toml, or else `default`. The value must have
+    the same type as `default`.
 
     Call it at the top level of a module. Anyone who can read the log can read the value.
 

@@ -120,7 +120,7 @@ class CommandFailed(ActorsError):
 
 
 class UpgradeRefused(ActorsError, AssertionError):
-    """The new App would misread or drop what the old one left, or one of its migrations failed.
+    """The new App would misread or drop the old App's data, or a new migration failed.
 
     ```python
     class Lamp(Actor[str]):
@@ -212,8 +212,8 @@ class Folded:
         fold.advance(seconds=60)  # fires the timers that are due
         assert fold.actor(Account, "alice").cents == 100
 
-    Commands succeed and fail as they do on a replica. After Ctrl-C or a `StrictViolation`, it goes
-    on as if that entry had never begun.
+    Commands succeed and fail as they do on a replica. After Ctrl-C or a `StrictViolation`, the
+    `Folded` continues as if the interrupted log entry had never begun.
     """
 
     _start_ns = START_NS
@@ -327,8 +327,8 @@ class Folded:
     def finish(self, effect: Effect[R], result: R | GaveUp) -> None:
         """Deliver a result to the oldest pending effect equal to this one, as a worker would.
 
-        `GaveUp()` abandons the effect, and the actor gets its real key, attempts and last error.
-        Raises CommandFailed if the @on_result method fails.
+        `GaveUp()` abandons the effect, and is filled in with the effect's key, attempts and last
+        error. Raises CommandFailed if the @on_result method fails.
         """
         if isinstance(result, Cancelled):
             raise ValueError(  # noqa: TRY004 - Cancelled is a GaveUp, so the type is right
@@ -358,8 +358,9 @@ class Folded:
 
     @property
     def dropped(self) -> list[requests.ParkedRow]:
-        """The results and bounced posts whose methods raised `Rejected`, oldest first. Each has a
-        `message`, an `actor` and a `failure`, as `leftfold parked` shows them."""
+        """The effect results and bounced cross-shard messages whose handlers raised `Rejected`,
+        oldest first. Each has a `message`, an `actor` and a `failure`, as `leftfold parked` shows
+        them."""
         rows: list[requests.ParkedRow] = []
         while len(rows) < len(self.machine.state.timers.dropped):
             rows += self.ask_system(requests.ListDropped(len(rows))).rows
@@ -529,9 +530,9 @@ class Folded:
         return sorted((job.progress() for job in self.machine.state.jobs), key=lambda job: job.id)
 
     def run_jobs(self, steps: int | None = None, *, id: int | None = None) -> None:
-        """Run the jobs until each has ended or has to wait, or for this many visits and final methods.
-        With `id`, only that job runs, so it can overtake the others. If a step has failed,
-        CommandFailed is raised afterwards."""
+        """Run the jobs until each has ended or has to wait, or for at most `steps` steps. A step
+        visits one actor or calls a final method. With `id`, only that job runs, so it can overtake
+        the others. If a step has failed, CommandFailed is raised afterwards."""
         before = self.machine.failures.counts.total()
         left = inf if steps is None else steps
         while left > 0:
@@ -550,7 +551,7 @@ class Folded:
         self.run_jobs(id=id)
 
     def resume_job(self, id: int) -> None:
-        """Visit the actors that a cancelled job has left, as an operator would."""
+        """Resume a cancelled job on its remaining actors, as an operator would."""
         self.ask_system(ResumeJob(id))
         self.run_jobs()
 
@@ -649,7 +650,7 @@ class Folded:
         return f"{quarantine}{self.machine.refused_line(quarantine.index, quarantine.ordinal)}"
 
     def check_replay(self, every: int = 1) -> None:
-        """Check determinism by replaying the log, through a snapshot every `every` entries.
+        """Check determinism by replaying the log, restarting from a snapshot every `every` entries.
 
         The outputs must match at each entry, and the state at the end.
         """

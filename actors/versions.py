@@ -92,8 +92,8 @@ def upcast(
     If you do arithmetic on such a field, give its type in `types`.
 
     Data that is several versions old passes through each upcaster in turn. `after` names a migration
-    of an earlier release that this upcaster relies on: a cluster that has not run it refuses the
-    build.
+    of an earlier release that this upcaster relies on: a cluster that has not run that migration
+    refuses the build.
 
     `drops` names the fields whose stored values may disappear, because the new class lacks them or
     the result leaves them out. `reinterprets` names the fields whose values have another meaning in

@@ -21,7 +21,7 @@ class Unbounded:
 
 @frozen
 class Guest:
-    """What a caller function returns to admit a visitor who is not logged in.
+    """What the `--caller` function returns to admit a visitor who is not logged in.
 
         def who(token: str) -> str | Guest | None:
             return user_of(token) if token else Guest()

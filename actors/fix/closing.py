@@ -36,7 +36,7 @@ class Closing(Outbox):
         """Override this to act when the connection ends for any reason, such as to cancel orders."""
 
     def day_ended(self) -> None:
-        """Override this to act once a trading day has ended and the numbers have restarted."""
+        """Override this to act once a trading day has ended and sequence numbers are reset."""
 
     @timer
     def fix_probe(self) -> None:

@@ -201,8 +201,9 @@ def tag(
             raw: bytes | None = fix.tag(96, length=95, default=None)
 
     `length` is the tag that carries the length of a `bytes` field. A field that is None, or empty,
-    is not sent. A `datetime` is sent in milliseconds, or with `microseconds`. SendingTime (52),
-    OrigSendingTime (122) and PossDupFlag (43) are only read: the session writes its own.
+    is not sent. A `datetime` is sent with millisecond precision, unless `microseconds` is set.
+    SendingTime (52), OrigSendingTime (122) and PossDupFlag (43) are only read: the session writes
+    its own.
     """
     return attrs.field(
         default=default, kw_only=True, metadata={"fix": (number, length, microseconds)}
@@ -250,7 +251,7 @@ def group(cls: C, /) -> C:
         class QuoteRequest:
             instruments: list[Instrument] = fix.tag(146)
 
-    The tag of the list is that of the group's count.
+    Give the list the tag of the group's count field.
     """
     return _declare(cls, "", False, None)
 

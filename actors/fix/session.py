@@ -64,7 +64,8 @@ class Session(Closing):
                 self.logons += 1
 
     A subclass may have fields and commands like any actor. Names that begin with `fix` or `_fix`
-    are taken. Put `allow=` on methods: on the class, it would also apply to the acceptor.
+    are reserved. Put `allow=` on methods: on the class, it would also apply to the acceptor
+    (`leftfold fix`).
     """
 
     kept_max: ClassVar[int] = 100_000
@@ -77,7 +78,8 @@ class Session(Closing):
     def send(self, message: object) -> None:
         """Send the member a message, from any actor: `Member.at("BANK").send(report)`.
 
-        A member that is away gets it after its next logon, unless a reset during the day discards it.
+        A disconnected member gets the message after logging on again, unless a sequence reset
+        during the day discards the message.
         """
         layout = layout_of(type(message))
         body = _body(layout, message)
@@ -102,8 +104,8 @@ class Session(Closing):
     def log_out(self, reason: str = "") -> None:
         """Send a Logout, if the member is logged on. From now on its messages are rejected.
 
-        The connection closes when the member answers, or after 5 s. Until then it can ask for
-        resends.
+        The connection closes when the member answers, or after 5 s. Until then the member can ask
+        for resends.
         """
         if self.is_logged_on:
             self._fix_leave(reason, Phase.DISMISSED)
@@ -112,7 +114,8 @@ class Session(Closing):
     def reset_numbers(self) -> int:
         """Log the member out, restart both sequences at 1, and drop the kept messages.
 
-        Returns how many of them the member may have missed. For a daily reset, use `hours`.
+        Returns how many of those messages the member may have missed. For a daily reset, use
+        `hours`.
         """
         self._fix_drop("The session has ended")
         return self._fix_reset("The numbers were reset")
@@ -140,7 +143,7 @@ class Session(Closing):
 
     @query
     def fix_status(self) -> SessionStatus:
-        """The session's numbers, and the end of its day."""
+        """The session's sequence numbers, and the end of its trading day."""
         fix = self.fix
         ends = EPOCH + fix.ends_ns // 1_000 * MICROSECOND if fix.ends_ns else None
         numbers = fix.next_in, fix.next_out, fix.confirmed, len(fix.kept), len(fix.queued)
@@ -148,7 +151,8 @@ class Session(Closing):
 
     @command(frees=True)
     def fix_sessions(self, after: str = "") -> list[SessionStatus]:
-        """The status of up to 200 sessions whose keys follow `after`. Send it to the key ""."""
+        """The status of up to 200 sessions whose keys follow `after`. Send this query to the key
+        ""."""
         keys = sorted(each.key for each in self._fix_cls.all() if each.key > after)
         statuses = [self._fix_cls.at(key).fix_status() for key in keys[:LISTED_MAX]]
         if not self.key:
@@ -171,7 +175,7 @@ class Session(Closing):
 
     @command(internal=True)
     def fix_end_day(self) -> None:
-        """End the trading day now, as its hours would."""
+        """End the trading day now, as if it were closing time."""
         self._fix_check_known()
         self._fix_tell_operator("The operator ended its day")
         self.fix.ends_ns = self.context.time_ns
@@ -179,7 +183,8 @@ class Session(Closing):
 
     @command(internal=True)
     def fix_set_numbers(self, next_in: int | None = None, next_out: int | None = None) -> None:
-        """Log the member out, and set either number. Kept messages from `next_out` on are sent again."""
+        """Log the member out, and set one or both sequence numbers. Kept messages from `next_out`
+        on are sent again."""
         given = [number for number in (next_in, next_out) if number is not None]
         if not given or not all(1 <= number <= NUMBER_MAX for number in given):
             raise Rejected(f"give next_in, next_out or both, from 1 to {NUMBER_MAX:,}")

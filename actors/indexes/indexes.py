@@ -51,8 +51,8 @@ def index(default: Any = attrs.NOTHING, *, unique: bool = False, ordered: bool =
             tags: tuple[str, ...] = index(())
 
     `unique`: a command that leaves two actors with the same value, other than None, is rejected.
-    `ordered`: the index also serves ranges, `__startswith` and `order_by`.
-    An index on a `tuple[X, ...]` or a `frozenset[X]` holds each item, and serves `__contains`.
+    `ordered`: the index also supports ranges, `__startswith` and `order_by`.
+    An index on a `tuple[X, ...]` or a `frozenset[X]` holds each item, and supports `__contains`.
     Each class that inherits the field has its own index.
     """
     return attrs.field(default=default, metadata={Options: Options(unique, ordered)})
@@ -60,13 +60,14 @@ def index(default: Any = attrs.NOTHING, *, unique: bool = False, ordered: bool =
 
 @attrs.frozen(init=False)
 class Index:
-    """A compound index: it serves equality on its first fields, and a range or an order on the next.
+    """A compound index, for lookups by equality on its first fields, with a range or a sort on the
+    next field.
 
         class Bet(Actor[int], indexes=[Index("market", "placed")]):
             market: str = ""
             placed: int = 0
 
-    `Index("key")` serves pages and ranges of all actors by key.
+    `Index("key")` supports pagination and range lookups by key.
     One of the fields may be a collection, for which `__contains` takes the place of equality.
     `unique`: a command that leaves two actors with the same values is rejected, unless one of the
     values is None. Subclasses inherit the index.

@@ -76,7 +76,7 @@ def read_batch(body: bytes) -> Batch:
 
 @frozen
 class Job:
-    """How far a job has got. Its final method finds this in `context.job`.
+    """The progress of a job. The job's final method (`then=`) reads it from `context.job`.
 
     ```python
     class Branch(Actor[str]):

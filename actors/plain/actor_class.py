@@ -115,8 +115,8 @@ class ActorClass(ABCMeta):
 
     # On the metaclass, so that an actor may still have a field or a method of this name.
     def count(cls, **conditions: Any) -> int:
-        """How many actors meet these conditions, as `find` takes them. If an index covers them all,
-        the count has no limit and reads no actor."""
+        """How many actors meet these conditions, written as for `find`. If an index covers every
+        condition, the count has no limit and reads no actor."""
         return _context()._lookup(cls).count(conditions)
 
 
@@ -230,7 +230,7 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
       returns. With "current", no names are stored: the function decides at delivery which pages get
       the event.
     - `indexes`: each compound `Index`.
-    - `emits`: the event classes that its code does not name.
+    - `emits`: the event classes that it emits but does not mention in its code.
     - `was`: its former name, after a rename.
     - `removed`: the fields and methods that it no longer has, whose stored values may be dropped.
     - `version`, `oldest`: its version, and the oldest that its upcasters can read. Both start at 0.
@@ -266,7 +266,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
 
     @classmethod
     def all(cls) -> list[Self]:
-        """All actors of this type, oldest first. It refuses more than 100,000: page with `find`."""
+        """All actors of this type, oldest first. Fails above 100,000 actors: paginate with
+        `find`."""
         return _context()._lookup(cls).all()
 
     @classmethod
@@ -287,11 +288,11 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
 
         A condition is `field=value`, `field__in=values`, or a range with `__gt`, `__gte`, `__lt` or
         `__lte`. `field__startswith` takes the beginning of a string, or the first parts of a tuple.
-        The `key` takes all of these too. `field__contains` takes an item of a collection.
+        These conditions also work on `key`. `field__contains` takes an item of a collection.
 
         The result is sorted by the field or fields in `order_by`, and then by key. A leading `-`
-        sorts a field in descending order. For the next page, `after` is `(*values, key)` of the
-        last actor, or just its key if `order_by` is absent or `"key"`.
+        sorts a field in descending order. For the next page, set `after` to the last actor's
+        `(*sort_values, key)`, or to just its key if `order_by` is absent or `"key"`.
         """
         return _context()._lookup(cls).find(conditions, order_by, limit, after)
 

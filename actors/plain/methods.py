@@ -125,7 +125,7 @@ def command(
     was: str | Iterable[str] = (),
     id: int | None = None,
 ) -> Any:
-    """Mark a method of an `Actor`, or a function of its module, that changes the state.
+    """Mark an `Actor` method, or a function in an actor's module, that changes the state.
 
         class Jar(Actor[str]):
             cents: int = 0
@@ -142,12 +142,12 @@ def command(
 
     - `internal`: only other actors may call it.
     - `web`: browsers may call it.
-    - `allow`: which callers may call it, in place of its class's option; see `Actor`.
+    - `allow`: who may call it. This overrides the class's `allow`; see `Actor`.
     - `creates`: it creates its actor, and is rejected if the actor exists. The class's other
       commands are then rejected if the actor does not exist.
     - `frees`: it deletes state, so it is accepted even while other commands fail with `MemoryFull`.
-    - `leaves`: it ends a web page's presence, so it runs even if the user has lost access since
-      entering. From a client, it never creates its actor.
+    - `leaves`: it records that a web page's user has left, so it runs even if that user has lost
+      access since entering. When a client calls it, it never creates its actor.
     - `was`: its former name, after a rename.
     - `id`: the id of the message class that it replaces.
     """

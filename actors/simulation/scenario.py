@@ -119,7 +119,7 @@ class Scenario(Folded):
         """A simulation leaves effects unanswered on purpose."""
 
     def ask(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
-        """As in `Folded`; after an upgrade, also for the commands of an older version."""
+        """As in `Folded`. After an upgrade, it also accepts the commands of an older version."""
         caller = "" if caller is None else caller
         if len(self.apps) == 1:
             return super().ask(key, command, caller=caller)
@@ -286,8 +286,8 @@ class Scenario(Folded):
         *,
         gave_up: GaveUp | None = None,
     ) -> None:
-        """Give an actor a pending effect; `finish` delivers its result. With `gave_up`, it has been
-        abandoned or cancelled, and `advance()` delivers that."""
+        """Give an actor a pending effect; `finish` delivers its result. With `gave_up`, the effect
+        is already abandoned or cancelled, and `advance()` delivers `gave_up` as the result."""
         self._note("given_effect", cls, key, effect, effect_key, gave_up=gave_up)
         id, body = self.app.encode(effect)
         version = message_version(type(effect))

@@ -16,7 +16,7 @@ from .source_finder import without_bytecode
 def import_release(module: str, /, *directories: str | PathLike[str]) -> ModuleType:
     """Import a module from the folders of another release, such as a checkout of the last tag.
 
-    Whatever it imports from those folders comes from there too, even if the current release has
+    The module's own imports also use those folders, even if the current release has
     modules of the same names. An `import` inside a handler still gets the current release.
 
     ```python

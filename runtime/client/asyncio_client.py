@@ -341,7 +341,7 @@ class Client(ClusterClient):
     ) -> Any:
         """Find the outcome of a request that raised Unknown: return its reply, or raise its error.
 
-        In the process that sent it, the request number is enough. In a process that resumed the
+        In the process that sent the request, its number is enough. In a process that resumed the
         session, pass the key and the command too: an applied command returns its stored reply, and
         any other is applied now. With only the number, a command that was not applied raises
         NotApplied.
@@ -404,11 +404,11 @@ class Client(ClusterClient):
 
         `after=None` starts from now, which includes the events of this client's later commands.
         `message` selects a class or a tuple of classes, and gives `event.message` its static type.
-        Raises EventsLost if the requested events are no longer retained, or if a restore has lost
-        the position.
+        Raises EventsLost if the requested events are no longer retained, or if the cluster was
+        restored from a backup that ends before the position in `after`.
 
         Private events arrive only if they are addressed to this client's caller. `all_private`
-        requests all of them, for a service that acts on behalf of every user.
+        requests every private event, for a service that acts on behalf of every user.
         """
         self._running_loop()
         wanted = EventFilter.of(actor, key, message, all_private=all_private)

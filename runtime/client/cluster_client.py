@@ -109,7 +109,7 @@ class ClusterClient:
     token: str = field(default="", kw_only=True, repr=False)
     """The token, if the replicas require one."""
     caller: str = field(default="", kw_only=True)
-    """The caller's identity, which handlers see as `context.caller`. A call may name another."""
+    """The caller's identity, which handlers see as `context.caller`. A call may override it."""
     history: "Recorder | Path | str | None" = field(default=None, kw_only=True)
     """A file in which to record all calls as JSON lines, for a consistency checker."""
     on_restore: "Callable[[], object] | None" = field(default=None, kw_only=True)
@@ -185,9 +185,10 @@ class ClusterClient:
         """Create a client for the replicas at these addresses. It connects at the start of `with`
         or `async with`, or else on first use.
 
-        `session` resumes the session of an earlier process, which must have exited, and raises
-        SessionExpired if it is gone. Use `resolve` for the requests whose outcome that process
-        never learned. `cluster` refuses any cluster with a different id.
+        Pass `session` to resume the session of an earlier process, which must have exited. If the
+        session has expired, the client raises SessionExpired. Use `resolve` for the requests whose
+        outcome that process never learned. With `cluster`, the client connects only to the cluster
+        with that id.
         """
         first, *others = addresses.parse(to)
         initial = Session(cluster_id=cluster)
@@ -198,7 +199,7 @@ class ClusterClient:
     @property
     def session_id(self) -> bytes:
         """The id with which another process can resume the session. It changes when the client
-        replaces a session that has expired, so save it along with each request number."""
+        replaces a session that has expired, so save the id along with each request number."""
         self._check_process()
         self._ownership.reveal_id()
         return self.session.id

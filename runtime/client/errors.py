@@ -84,8 +84,8 @@ class Disconnected(ClientError):
 
 
 class Overloaded(Disconnected):
-    """The cluster had too much to do to run the command by its deadline. It has not run, and never
-    will."""
+    """The cluster was too busy to run the command before the deadline. The command has not run, and
+    never will."""
 
 
 class ClientClosed(Disconnected):
@@ -95,7 +95,7 @@ class ClientClosed(Disconnected):
     applied = None
     may_retry = False
     request: int | None = None
-    """The number of the pending command. A client that resumes the session can `resolve` it."""
+    """The number of the pending command. Pass it to `resolve` after resuming the session."""
 
 
 class WrongCluster(Disconnected):
@@ -157,7 +157,7 @@ class TimedOut(ClientError, TimeoutError):
 
 
 class QueryOverloaded(TimedOut):
-    """The cluster had too much to do to answer the query by its deadline."""
+    """The cluster was too busy to answer the query before the deadline."""
 
 
 def overloaded(*, is_query: bool) -> Overloaded | QueryOverloaded:
@@ -171,8 +171,8 @@ def overloaded(*, is_query: bool) -> Overloaded | QueryOverloaded:
 
 
 class SessionExpired(ClientError):
-    """The session has expired, so the outcome of the command cannot be known. The
-    client goes on with a new session, unless it was resuming this one."""
+    """The session has expired, so the outcome of the command cannot be known. The client opens a
+    new session, unless it was resuming the expired one."""
 
 
 class RequestFailed(ClientError):
@@ -190,8 +190,8 @@ class RequestFailed(ClientError):
 
     @property
     def position(self) -> Position:
-        """Subscribe after this position to get the later events. A query comes after all commands
-        of its entry."""
+        """Subscribe after this position to get the later events. A query's position follows all
+        commands of the same log entry."""
         return self.index, self.ordinal, END_OF_INDEX
 
 
@@ -266,7 +266,7 @@ class AnswerForgotten(RequestRefused):
 
 
 class ReplyTooLarge(RequestRefused):
-    """The reply is larger than the limit. A command was applied nevertheless."""
+    """The reply is larger than the limit. If the request was a command, it was still applied."""
 
     applied = True
 
@@ -295,8 +295,8 @@ class Skipped(RequestRefused):
 
 
 class EventsLost(ClientError):
-    """Events that a subscription asked for are no longer retained, or a restore has discarded its
-    position. To accept the gap, subscribe with `after=error.floor`."""
+    """Events that a subscription asked for are no longer retained, or a restore has discarded the
+    position that it starts from. To accept the gap, subscribe with `after=error.floor`."""
 
     def __init__(self, floor: tuple[int, int, int], reason: str = "") -> None:
         super().__init__(reason or f"events up to {floor} are no longer kept")

@@ -6,7 +6,7 @@ ATTRIBUTE = "_leftfold_outcomes"
 
 
 def outcomes_of(error: BaseException) -> list[Any]:
-    """The outcomes that a call did not return, because this exception ended it.
+    """The outcomes of the commands in a call that this exception interrupted.
 
         try:
             client.ask_many(("alice", Account.deposit(int(text))) for text in ["1", "2", "x"])

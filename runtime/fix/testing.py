@@ -104,8 +104,8 @@ class FixMember:
         return self._connection is not None and self._connection.conversation.is_logged_on
 
     def log_on(self, *, reset: bool = False) -> None:
-        """Connect again, and ask for the messages that were missed. With `reset`, first restart our
-        own numbers at 1, as an engine does for a new trading day."""
+        """Connect again, and ask for the messages that were missed. With `reset`, first restart the
+        member's sequence numbers at 1, as an engine does for a new trading day."""
         self.disconnect()
         if reset:
             self._next_in = self._next_out = 1

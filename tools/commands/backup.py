@@ -113,12 +113,13 @@ def backup(
         days and 4 weeks. The units mo and y also work, and a bare number keeps that many of the
         newest. Default: all.
     max_age
-        Remove the backups of the series at this age, such as 14d, even if --keep would keep them.
-        The last good one always stays.
+        Remove backups of the series that reach this age, such as 14d, even if --keep would keep
+        them. The last good one always stays.
     encrypt_to
         Encrypt the backup to this public key (age1... or an SSH key), in the age format. May be
-        repeated: each of the secret keys can decrypt it. Name a file NAME.tar.age. Default: the
-        setting `backup-encrypt-to`, from its variable, leftfold.toml or the replica's last start.
+        repeated: each of the secret keys can decrypt the backup. If the target is a file, name it
+        NAME.tar.age. Default: the setting `backup-encrypt-to`, from the environment, leftfold.toml
+        or the replica's last start.
     no_encryption
         Write a plain backup despite `backup-encrypt-to`, to restore it here without the secret key.
     json

@@ -50,7 +50,7 @@ def call(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     caller
-        Call for this user, whom `allow=` checks and handlers see as `context.caller`.
+        Call as this user, whom `allow=` checks and handlers see as `context.caller`.
     each
         Start a job that sends the command to every actor of the class; leave out the key.
     reason

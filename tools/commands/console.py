@@ -50,8 +50,8 @@ def console(
     port
         The port to listen on, at 127.0.0.1; 0 picks a free one. Default: 7780 if it is free.
     before
-        Browse the state that is kept from before this release: its build, its entry, or `last`.
-        `leftfold kept` lists them.
+        Browse the state saved before a release. Give the release's build, its log index, or `last`;
+        see `leftfold kept`.
     since
         Skip the history before this entry or time, such as '2026-12-23 14:00', which makes indexing
         faster. Default: all that is kept.

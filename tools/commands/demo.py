@@ -96,8 +96,8 @@ def demo(
     fx
         Serve the dealing page of an FX venue instead, on which simulated members trade over FIX.
     host
-        With --web or --fx: the address to listen on for browsers. To reach it from a phone on the same
-        network, use this machine's own address.
+        With --web or --fx: the address to listen on for browsers. To open the page from a phone on
+        the same network, use this machine's own address.
     port
         With --web or --fx: the port for browsers; 0 picks a free one.
     """

@@ -109,15 +109,15 @@ def deploy(
     prometheus
         With Kubernetes: add a PodMonitor and the alert rules, for the Prometheus Operator.
     worker
-        Run a worker; with systemd, one on each machine. Default: if the app has effects.
+        Run a worker; with systemd, one on each machine. On by default if the app has effects.
     worker_module
         A module with the worker's @runs functions. May be repeated. Default: the app's module.
     web
-        Run a web server beside each replica, on port 8000. Default: if leftfold.toml has a [web]
-        section, whose settings are carried over.
+        Run a web server beside each replica, on port 8000. On by default if leftfold.toml has a
+        [web] section, whose settings are carried over.
     fix
-        Run a FIX acceptor beside each replica, on port 9878. Default: if leftfold.toml has a [fix]
-        section.
+        Run a FIX acceptor beside each replica, on port 9878. On by default if leftfold.toml has a
+        [fix] section.
     json
         Print one JSON object, with the contents of every file except the secrets.
     """

@@ -80,8 +80,8 @@ def diff(
         With one directory: the later position; default: the end of its log. With two replicas or
         apps: the last INDEX to compare.
     before
-        In place of --from: the state that is kept from before this release. Give its build, its entry,
-        or `last`; `leftfold kept` lists them.
+        In place of --from: the state saved before a release. Give the release's build, its log
+        index, or `last`; see `leftfold kept`.
     release
         List what this release itself has changed or dropped, for each field.
     app_a

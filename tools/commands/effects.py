@@ -64,15 +64,15 @@ def effects(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     retry
-        Retry the effect with this key now, even if it was given up. `all` retries every effect of a
-        class that awaits its next attempt.
+        Retry the effect with this key now, even if it was given up. With --class, `all` retries
+        every effect that is waiting for its next attempt.
     give_up
         Stop retrying the effect with this key, or `all` of a class. Its actor receives GaveUp as the
         result.
     discard
         Forget the given-up effect with this key, or `all` of a class.
     effect_class
-        Only the effects of the class with this name. `all` needs it.
+        Select only the effects of this class. Required with `all`.
     given_up
         List only the effects that were given up. With `--retry all`: retry those instead.
     limit

@@ -73,8 +73,8 @@ def export(
     after
         Skip the events up to this position, INDEX.ORDINAL.NUMBER.
     accept_gap
-        Start even if the sink is missing events that are no longer retained. An empty file
-        whose rotated files are gone then gets all retained events again.
+        Start even if the sink is missing events that are no longer retained. If the sink is an
+        empty file and its rotated copies are gone, all retained events are exported again.
     once
         Exit when all events have been written.
     json

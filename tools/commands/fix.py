@@ -82,15 +82,16 @@ def fix(
     dictionary
         Also validate messages against this data dictionary, in QuickFIX's XML format.
     grace_s
-        How long this acceptor may be silent before the cluster disconnects its members.
+        How long this acceptor may be silent before the cluster disconnects the acceptor's FIX
+        members.
     tls_certificate
         PEM file with the certificate for members, and its chain. A renewed file is reloaded
         without a restart.
     tls_key
         PEM file with the private key of that certificate.
     tls_client_authority
-        PEM file with the authorities of members' certificates. Every member must then present one,
-        issued to its CompID or to its `certificate` in the members file.
+        PEM file with the authorities of members' certificates. Every member must then present a
+        certificate, issued to its CompID or to the name under `certificate` in the members file.
     insecure_i_know
         Serve other machines without TLS. Anyone in between can then read and write.
     message_log
@@ -102,7 +103,7 @@ def fix(
     rate
         The maximum messages per second from one member. A faster member is throttled.
     sessions
-        List the cluster's sessions with their numbers, and exit.
+        List the FIX sessions with their sequence numbers, and exit.
     report_to
         A replica's data directory, whose `status` and `metrics` then include this acceptor.
     config

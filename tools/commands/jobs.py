@@ -71,15 +71,16 @@ def jobs(
     missed
         List every actor that this ended job has missed.
     cancel
-        Let the job with this id visit no further actors. Its final method is still called.
+        Stop the job with this id from visiting more actors. Its final method (`then=`) is still
+        called.
     resume
-        Visit the actors that this cancelled job has left. Its final method is then called again,
-        unless the method has already run without reading `context.job`.
+        Resume this cancelled job on its remaining actors. The job's final method is then called
+        again, unless the method has already run without reading `context.job`.
     retry
         Repeat the failed and rejected visits of this ended job, and then call
         its final method again.
     discard
-        Forget this ended job, and with it the actors that it has missed.
+        Remove this ended job, and its list of missed actors.
     limit
         The maximum number to list.
     json

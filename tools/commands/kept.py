@@ -23,8 +23,8 @@ def kept(*, directory: Directory = None, discard: str | None = None, json: bool 
     directory
         The data directory of a replica, running or not, or of `leftfold up`. Default: the project's.
     discard
-        Delete the state from before this release: its build, its entry, or `last`. Each member has
-        its own copy, so do this on each machine.
+        Delete the state saved before a release. Give the release's build, its log index, or `last`.
+        Each member has its own copy, so do this on each machine.
     json
         Print one JSON object.
     """

@@ -58,7 +58,8 @@ def parked(
     discard
         Remove the item with this id, or `all`. Its actor never receives it.
     dropped
-        With `--retry all` or `--discard all`: act on the dropped results instead of the parked items.
+        With `--retry all` or `--discard all`: act on dropped results (whose handler raised
+        `Rejected`) instead of parked items.
     dropped_timers
         Like --dropped, but for dropped timers.
     limit

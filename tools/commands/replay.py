@@ -106,7 +106,7 @@ def replay(
     pdb
         Stop in the debugger, in the handler of the last command.
     profile
-        Run the last command under cProfile, and name its lookups that examined 100 actors or more.
+        Run the last command under cProfile, and list the lookups that examined 100 actors or more.
         Without an ordinal in --to, profile the whole entry.
     profile_output
         Like --profile, but also write the result to this file, for pstats or a viewer such as

@@ -96,18 +96,19 @@ def restore(
         What `leftfold backup` wrote: a directory, a file that ends in .tar, or - for a tar on
         stdin. For a series of backups: its directory, or s3://BUCKET/PREFIX.
     directory
-        The new replica's data directory, which must be empty or not exist yet. Without it, the
-        backups in the series are listed. Adding --later or --forgotten lists what a restore would
-        lose instead.
+        The new replica's data directory, which must be empty or not exist yet. If you omit the
+        directory, the command lists the backups in the series or, with --later or --forgotten, what
+        a restore would lose.
     to
         The point to restore to: the INDEX of an entry, or a time such as '2026-12-23 14:00', in
         this machine's time zone unless you specify one. A bare 14:00 means its most recent
         occurrence. Default: the last entry in the backup.
     later
-        A later log of the same cluster: a surviving data directory, a newer backup or a series. May
-        be repeated. The rest of the backup and of its series is always used.
+        A later log of the same cluster, which shows what the restore loses: a surviving data
+        directory, a newer backup or a series. May be repeated. Later entries in the backup and its
+        series are always read.
     forgotten
-        Write the whole list of what is forgotten to this new file, as JSON lines.
+        Write the full list of what the restore loses to this new file, as JSON lines.
     cluster
         If the series has backups of several clusters: the id of one, or a prefix of it.
     history

@@ -153,8 +153,8 @@ def run(
     config
         The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     alone
-        Take only the app and its own settings from the config file and the environment. Use it to
-        run a restored replica apart from its cluster.
+        Ignore the config file and the environment, except for the app and the app's own settings.
+        Use this to run a restored replica separately from its cluster.
     directory
         The replica's data directory; created if it does not exist.
     host
@@ -174,8 +174,8 @@ def run(
         still work.
     accept_build
         Use this build to replay entries that another build wrote. This applies when no snapshot
-        covers the entries and the log lacks their sources. Any replies that are known to differ are
-        listed first.
+        covers the entries and the log lacks the other build's source code. Any replies that are
+        known to differ are listed first.
     accept_difference
         Serve even though replaying this entry gives different results than clients received. A
         replica that stops for this reason names the entry.
@@ -209,8 +209,7 @@ def run(
         the disk.
     memory_max_gib
         The memory that the replica may use, at least 0.25. Near this limit, commands are refused.
-        Default: the machine's memory. A lower limit of the cgroup or of `ulimit` applies in any
-        case.
+        Default: the machine's memory. A lower cgroup limit or `ulimit` always takes precedence.
     forget_after
         Remove deleted and overwritten data from every replica's files within this period, such as
         14d. The leader writes the period to the log, where it stays in effect until you set another
@@ -223,8 +222,8 @@ def run(
         such as 20GiB. `never` keeps only what a restart needs. Default: twice --snapshot-log-mib.
     peer_address
         Listen for other replicas on HOST:PORT, and advertise that address to them. HOST is an IP
-        address, or a name that is resolved on every connection. Without it, the replica runs
-        standalone.
+        address, or a name that is resolved on every connection. Without this option, the replica
+        runs standalone.
     cluster
         Bootstrap a cluster on several machines, with this id: 32 hex digits of your choice. Pass
         the same id to every replica on its first start. The cluster forms once all members are up.
@@ -232,16 +231,17 @@ def run(
         This replica's id in the new cluster. Default: the id of the --member whose address is
         --peer-address.
     member
-        A member of the new cluster, as ID=HOST:PORT, where it listens for replicas. Repeat it for
-        each member, including this one. On a later start, it gives the new addresses of members
-        that have moved.
+        A member of the new cluster, as ID=HOST:PORT, with its peer address. Repeat the option for
+        each member, including this one. On a later start, use it to give the new addresses of
+        members that have moved.
     join
         If the directory does not belong to a member yet, join the running cluster that serves
         clients at HOST:PORT, instead of bootstrapping one. May be repeated.
     replace
         With --join: the id of a permanently lost member, which is removed first.
     rejoin
-        With --join: if a member has this replica's peer address, count it as lost, and replace it.
+        With --join: treat any member that has this replica's peer address as lost, and replace that
+        member.
     any_build
         During an upgrade, also connect to replicas that run another build whose sources cannot be
         stored in the log.
@@ -278,14 +278,14 @@ def run(
         Also serve the app to browsers on this port, as `leftfold web` does; 0 picks a free one. A
         [web] section in the config file starts that server too, and holds its options.
     caller
-        For that web server: the function, as module:function, that maps a browser's token to its
+        For the --web server: the function, as module:function, that maps a browser's token to its
         user. See `leftfold web`.
     health
         Serve /livez, /readyz and /leader over HTTP on this port, for load balancers and container
         platforms; 0 picks a free one.
     metrics
-        Serve Prometheus on this port while the replica runs, as `leftfold metrics` does; 0 picks a
-        free one.
+        Serve Prometheus metrics on this port while the replica runs, as `leftfold metrics` does; 0
+        picks a free one.
     backup
         Keep a series of backups in this directory or in s3://BUCKET/PREFIX, as `leftfold backup
         --every` does.
@@ -294,7 +294,7 @@ def run(
     backup_keep
         With --backup: how many hourly, daily and weekly backups to keep.
     backup_max_age
-        With --backup: remove backups of this age, such as 14d, except the last good one.
+        With --backup: remove backups that reach this age, such as 14d, except the last good one.
     backup_encrypt_to
         Encrypt backups to this public key, including those of `leftfold backup`. May be repeated.
     json

@@ -63,8 +63,8 @@ def freeze(
     file
         The schema file to write.
     accept
-        Write it despite breaking changes. This is safe if no log, snapshot or client holds the
-        affected data.
+        Write the file despite breaking changes. This is safe if no log, snapshot or client holds
+        the affected data.
     json
         Print one JSON object.
     """

@@ -69,18 +69,18 @@ def set(
     key
         The actor's key. Write a key of type bytes in hexadecimal.
     assignments
-        A place, such as `cents`, `items[0].price` or `holds["h1"]`, and its new value. Values are
-        JSON as `leftfold state` prints it; a string needs no quotes.
+        A field or a part of one, such as `cents`, `items[0].price` or `holds["h1"]`, and its new
+        value. Values are JSON as `leftfold state` prints it; a string needs no quotes.
     reason
         The reason for the correction. The log and the audit file keep it, with your login name.
     remove
         Remove this item of a dict or a list. It may be repeated.
     from_
         Set the values in this JSON or CSV file, such as `leftfold sql` writes. The column `key` names
-        the actor, and every other column names a place. A place is set only if it equals the column
-        `if PLACE`. Without that column, it must hold its default. Each row is one transaction.
-        After an interruption or a failed row, the remaining rows are written to a new file: resume
-        with that file.
+        the actor, and every other column names a PLACE. A place is set only if its current value
+        matches the column `if PLACE`. Without that column, the place must still have its default
+        value. Each row is one transaction. After an interruption or a failed row, the remaining
+        rows are written to a new file: resume with that file.
     overwrite
         With --from: set the places that have no `if` column, whatever they hold.
     allow_exponents
@@ -88,7 +88,7 @@ def set(
     dry_run
         With --from: only show what would change.
     yes
-        Do not ask.
+        Do not ask for confirmation.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect

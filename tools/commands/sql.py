@@ -80,7 +80,7 @@ def sql(
         Write the result to this file instead of stdout.
     escape_formulas
         In CSV, put an apostrophe before a string that a spreadsheet would run as a formula, such as
-        +15555550100. Turn it off for a file that a database or a program will read.
+        +15555550100. Turn this off for a file that a database or a program will read.
     rows
         How many rows a table shows. The other formats include all rows.
     timeout_s
@@ -88,11 +88,11 @@ def sql(
     memory_mib
         How much memory the statement and its result may use, not counting the state.
     before
-        Query the state that is kept from before this release: its build, its entry, or `last`.
-        `leftfold kept` lists them.
+        Query the state saved before a release. Give the release's build, its log index, or `last`;
+        see `leftfold kept`.
     after
-        Query the state right after this release, before any command or backfill. It comes from the
-        same kept state.
+        Query the state right after this release, before any command or backfill. It is computed
+        from the state that --before reads.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at
         each entry.

@@ -58,8 +58,8 @@ def streams(
     rename
         Correct the name that `export --as` has given this cluster.
     drop_posts
-        With --release: go on even if posts are waiting in the hold. They are neither delivered nor
-        returned.
+        With --release: discard any cross-shard messages that are still waiting for that exporter.
+        They are neither delivered nor returned to their senders.
     json
         Print one JSON object.
     """

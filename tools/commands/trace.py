@@ -55,7 +55,7 @@ def trace(
     Parameters
     ----------
     directory
-        A replica's data directory, or a directory that contains those of a whole cluster. The
+        A replica's data directory, or the parent of all replicas' data directories. The
         replicas may be running. Default: the project's.
     session
         The session's id, 32 hex digits, as `leftfold log` shows it; or the command's position,

@@ -26,8 +26,8 @@ def transfer(
     Parameters
     ----------
     to
-        The new leader's id. It leads for ten minutes even if another member is better placed.
-        Restarting the former leader ends that period.
+        The new leader's id. That replica leads for ten minutes, even if the cluster would prefer
+        another. Restarting the former leader ends that period.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address

@@ -91,8 +91,8 @@ def up(
     directory
         The cluster's data directory; created if it does not exist.
     port
-        The port for clients. Each replica listens on it at its own loopback address. Replicas reach
-        each other on this port plus 100. With 0, free ports are picked.
+        The port for clients. Each replica uses this port on its own loopback address. Replicas
+        reach each other on this port plus 100. With 0, free ports are picked.
     resp
         Also listen for Redis clients: replica 1 on this port of 127.0.0.1, and the others on the
         ports after it. 0 picks free ones.
@@ -105,10 +105,10 @@ def up(
         14d, as with `leftfold run`.
     election_ms
         The election timeout, as with `leftfold run`. Raise it if the leader keeps changing on a
-        busy machine. The replicas keep it for later starts.
+        busy machine. The replicas remember the value across restarts.
     accept_build
         Use this build to replay entries that another build wrote. This applies when no snapshot
-        covers the entries and the log lacks their sources.
+        covers the entries and the log lacks the other build's source code.
     raft_trace
         Have each replica log every Raft step to raft-trace.jsonl in its directory; all timestamps
         come from one clock.

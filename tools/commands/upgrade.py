@@ -84,33 +84,34 @@ def upgrade(
         Activate the build that all voters were started with, after it was rolled back, aborted or
         refused.
     drop_values
-        With --back or --now: go ahead although that build lacks fields or timer methods that are in
-        use. Their values and timers are lost.
+        With --back or --now: switch builds even if the target build lacks fields or timer methods
+        that are in use. Their values and timers are lost.
     drop_actors
         With --back: drop all actors of this class, which the previous build lacks, with their timers
         and effects. Repeat it for several classes.
     check
-        Say whether the cluster would accept this app, as module:attribute in the current directory,
-        what it would drop, and whether it can be rolled back. Run its migrations and backfills on
-        a copy, and check the invariants before and after. Then replay the last commands with
-        it, and show which replies, events, effects, timers and states would differ. Run the check
-        under a new Python, or with new libraries, to check those too. Nothing is changed. Without a
-        value, it checks `app` under `[run]` in leftfold.toml.
+        Check this app, given as module:attribute in the current directory. Report whether the
+        cluster would accept the release, what data would be dropped, and whether a rollback is
+        possible. Run the migrations and backfills on a copy of the state, and check the invariants
+        before and after. Then replay recent commands with the new app, and show which replies,
+        events, effects, timers and states would differ. Run the check under a new Python, or with
+        new libraries, to check those too. Nothing is changed. Without a value, it checks `app`
+        under `[run]` in leftfold.toml.
     last
         With --check: how many recent commands to replay; 0 checks only what happens to the data.
     sample
         With --check: let each backfill visit only this many of its actors. Default: all.
     allow_differences
         With --check: accept changed replies and states. The check still fails for a refused build,
-        undeclared data loss, a failed backfill, a broken invariant, a repeated upcaster, or results
-        that a new Python or library changes. Use it in CI.
+        undeclared data loss, a failed backfill, a broken invariant, an upcaster that would run
+        twice, or results that a new Python or library changes. Use it in CI.
     schema
-        With --check: the file of `leftfold schema freeze`, which has the order of the releases.
-        Default: schema.json, if it exists.
+        With --check: the file written by `leftfold schema freeze`, which records the order of the
+        releases. Default: schema.json, if it exists.
     wait
         Wait until the build of this app is active, and fail if it is refused. Give a build's name,
-        or module:attribute in the current directory. The app needs the replicas' `[app]` settings.
-        Without a value, it waits for `app` under `[run]` in leftfold.toml.
+        or module:attribute in the current directory. Use the same `[app]` settings as the replicas.
+        Without a value, wait for `app` under `[run]` in leftfold.toml.
     timeout
         With --wait: give up after this many seconds.
     json

@@ -107,7 +107,7 @@ def web(
         reached by a host name, list its own origin too. May be repeated.
     trusted_proxy
         The IP address or network of a proxy that adds each client's address to X-Forwarded-For.
-        Without it, all clients of a proxy have the proxy's address. May be repeated.
+        Without this option, all clients of a proxy have the proxy's address. May be repeated.
     security_headers
         Tell browsers to use only https for a year, to let no other site frame the pages, and to
         send no referrer to other sites.

@@ -56,7 +56,7 @@ GIVEN_STATE = (
 
 @frozen
 class Simulation:
-    """What a successful simulation covered. Print it to see how far it got.
+    """What a successful simulation covered. Print it for a summary.
 
     ```python
     simulation = simulate(app, histories=10, determinism=False)
@@ -69,14 +69,14 @@ class Simulation:
     """Commands and queries."""
     seconds: float
     never_succeeded: dict[str, str] = field(factory=dict[str, str], hash=False)
-    """The commands and queries that never succeeded, by name, each with the refusal of the attempt
+    """The commands and queries that never succeeded, by name, each with the error from the attempt
     that got furthest."""
     succeeded: dict[str, int] = field(factory=dict[str, int], hash=False)
     """How often each command and query succeeded, by name."""
     refused: dict[str, int] = field(factory=dict[str, int], hash=False)
     """How often each was rejected or refused."""
     never_ran: list[tuple[str, int]] = field(factory=list[tuple[str, int]], hash=False)
-    """The lines of the handlers and their helpers that never ran, each as a file and a number."""
+    """The lines of the handlers and their helpers that never ran, as (file, line number)."""
 
     def __str__(self) -> str:
         width = max(map(len, self.succeeded), default=0)
@@ -135,7 +135,8 @@ def simulate(
     determinism: bool = True,
     directory: Path | str | None = None,
 ) -> Simulation:
-    """Look for bugs with random histories. Raises SimulationFailed with the smallest one found.
+    """Look for bugs with random histories. Raises SimulationFailed with the smallest failing
+    history.
 
         simulate(app, histories=10, keys={Account: ["alice", "bob"]})
 
