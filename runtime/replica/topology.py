@@ -48,7 +48,8 @@ RINGS = (
         CONSENSUS,
         GATEWAY,
         False,
-        "Raft messages, rejections, notices of waiting, control replies, the roster",
+        "Raft messages, rejections, notices of waiting, control replies, the roster, "
+        "the frame limit",
     ),
     RingRow("bulk_receive", GATEWAY, CONSENSUS, False, "snapshot chunks, catch-up entries"),
     RingRow("bulk_send", CONSENSUS, GATEWAY, False, "snapshot chunks, catch-up entries"),

@@ -213,7 +213,8 @@ def test_idle_sessions_keep_only_the_newer_large_replies(monkeypatch):
         fold.at(Article, "b", caller=caller).reply(100_000, 0)  # The next command confirms this.
         requests.append(fold.slot("a", Article.reply(size, 0), caller))
         fold.apply(EntryKind.COMMANDS, requests[-1])
-        assert sum(each.replies_bytes for each in fold.machine.state.sessions) < MIB + 64_000
+        kept = [reply for each in fold.machine.state.sessions for reply in each.replies]
+        assert sum(map(len, kept)) < MIB + 64_000
     repeated = slots_of(fold.apply(EntryKind.COMMANDS, b"".join(requests)))
     small, oldest, *others = (frames.decode(slot).status for slot in repeated)
     assert (small, oldest, others[-7:]) == (Status.OK, Status.ANSWER_FORGOTTEN, [Status.OK] * 7)

@@ -142,7 +142,8 @@ def test_a_migration_is_free_of_the_limit_on_outputs(build):
     fold = with_users(old, {f"u{n}": f"c{n}" for n in range(5)}, limits=limits, strict=False)
     fold.upgrade(build(USER + ADDRESS + SPLIT, "User, Address").app)
     assert len(fold.events) == 5
-    assert fold.machine._executor.context._limits == limits
+    assert fold.machine._executor.context._limits == fold.machine.active_limits
+    assert fold.machine.active_limits.outputs_per_command_max == 3
 
 
 def test_a_migration_takes_no_arguments():

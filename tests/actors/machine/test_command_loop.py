@@ -492,6 +492,7 @@ def test_a_failed_constructor_leaks_nothing() -> None:
         window=1,
         replies_bytes_max=1,
         large_replies_bytes_max=1,
+        checks_callers=True,
         refusals={},
     )
     copied = {name: getattr(executor, name) for name in dir(executor) if name[0] != "_"}

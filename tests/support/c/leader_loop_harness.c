@@ -186,6 +186,8 @@ int main(int argc, char **argv)
     lead->slots = malloc(lead->slots_bytes_max = SLOTS_BYTES);
     lead->queries = malloc(lead->queries_bytes_max = QUERIES_BYTES);
     lead->waiting_bytes_max = 2 * QUERIES_BYTES;
+    lead->commands_left = UINT64_MAX;
+    lead->spent_ns_max = UINT64_MAX;
     lead->digests = malloc(lead->digests_bytes_max = DIGESTS_BYTES);
     lead->peer_digests = malloc(lead->peer_digests_bytes_max = DIGESTS_BYTES);
     lead->commands_count = words, lead->entries_count = words + 1;
