@@ -20,7 +20,6 @@ OUTSIDE_BYTES_MAX = 48 << 10
 reach any client: a batch of exported events, a part of a build, and a rejection's fields."""
 POST_ENVELOPE_BYTES = 4_096
 """For both keys of a post, and a reason."""
-POST_BYTES_MAX = OUTSIDE_BYTES_MAX + POST_ENVELOPE_BYTES
 OUTPUTS_MAX = 10_000
 LARGE_OUTPUTS_BYTES_MAX = 64 << 20
 """The large messages of one command, for each OUTPUTS_MAX that it may have."""

@@ -407,6 +407,9 @@ class Rules:
     session_callers_checked = Rule(13)
     """A command that is marked WITHOUT_CALLER does not find a session that has a caller. Before, any
     token that could send commands could go on using such a session."""
+    rollbacks_keep_version = Rule(13)
+    """A rollback to a build that ran under version 12 or later keeps the cluster version. Before, it
+    returned to that build's version, and so to the faults that later rules have fixed."""
 
 
 def __getattr__(name: str) -> int:

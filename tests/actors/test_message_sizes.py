@@ -173,12 +173,12 @@ def test_version_12_keeps_its_refusals(way, strict):
 
 
 @pytest.mark.parametrize("way", OUTPUTS[:-1])
-def test_a_large_output_outlasts_a_rollback_to_version_12(way):
-    fold, article = started(rules=12, strict=False)
+def test_a_large_output_outlasts_a_rollback_to_version_11(way):
+    fold, article = started(rules=11, strict=False)
     fold.upgrade(App(actors=[Article]))
     article.produce(way, LIMIT)
     fold.roll_back()
-    assert fold.machine.rules == 12
+    assert fold.machine.rules == 11
     assert seen_by(fold) == [checksum(text_for(LIMIT, 0))]
 
 

@@ -129,6 +129,7 @@ def test_a_session_stays_logged_on_through_a_rollback(release, start, tmp_path):
         for id, *options in (("back", "--back", "--drop-values"), ("again", "--now")):
             done = upgrade(tmp_path, *options)
             assert done.returncode == 0, done.stderr
+            assert ("lacks later security fixes" in done.stderr) == (id == "back")
             book(id)
 
         line.send("2", "7=2|16=0|")

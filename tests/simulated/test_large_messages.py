@@ -120,13 +120,24 @@ def test_an_open_page_is_welcomed_again_when_the_limit_rises():
         assert cluster.ask(0, build.Blob.keep(b"")) == len(LARGE)
 
 
-def test_what_is_pending_outlasts_a_rollback_of_the_cluster_version():
+def test_a_rollback_to_a_build_of_version_12_keeps_the_cluster_version():
     with Cluster(build_of(APP).with_rules(12), limits=REAL_LIMITS) as cluster:
+        blob = cluster.upgrade(build_of(APP + "RELEASE = 2")).Blob
+        cluster.control(cluster.leader(), "upgrade", operation="back")
+        cluster.run_until(lambda: all(replica.machine.state.withdrawn_build for replica in cluster))
+        cluster.snapshot(cluster.leader())
+        cluster.restart(cluster.leader())
+        assert cluster.ask(0, blob.echo(LARGE)) == LARGE
+        cluster.converge()
+
+
+def test_what_is_pending_outlasts_a_rollback_of_the_cluster_version():
+    with Cluster(build_of(APP).with_rules(11), limits=REAL_LIMITS) as cluster:
         blob = cluster.upgrade(build_of(APP + "RELEASE = 2")).Blob
         client = cluster.open_client()
         cluster.complete(client.ask(0, blob.keep_later(LARGE)))
         cluster.control(cluster.leader(), "upgrade", operation="back")
-        cluster.run_until(lambda: all(replica.machine.rules == 12 for replica in cluster))
+        cluster.run_until(lambda: all(replica.machine.rules == 11 for replica in cluster))
         cluster.snapshot(cluster.leader())
         cluster.restart(cluster.leader())
         with pytest.raises(ReplyTooLarge):

@@ -247,6 +247,12 @@ def _switch(
             f"Build {before['build']} stays active, since the other one cannot load the state: "
             f"{reason.removesuffix('.')}. {advice}"
         )
+    if members["rules"] < before["rules"]:
+        print(
+            f"leftfold: this build returns the cluster to version {members['rules']}, which lacks "
+            "later security fixes. Restart the voters with its code to raise the version again.",
+            file=sys.stderr,
+        )
     return leader, members
 
 

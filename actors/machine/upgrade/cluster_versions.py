@@ -22,6 +22,9 @@ from .. import adoption, lifetimes, quarantines
 from .converting.stored_messages import UNREADABLE_VERSION
 from .inspecting.code_reading import applied_by
 
+CODE_COMPATIBLE_SINCE = 12
+"""Code that has run under this cluster version needs no change for any later one."""
+
 
 @frozen
 class Switch:
@@ -208,6 +211,13 @@ def _adapt_dropped_orphans(switch: Switch) -> None:
     lifetimes.adapt_dropped(switch.state, switch.rules)
 
 
+def _raise_version_of_previous_build(switch: Switch) -> None:
+    # An older build keeps its own version, since later rules may refuse what its code does.
+    previous = BuildRecord.read(switch.state.previous_build)
+    if previous is not None and CODE_COMPATIBLE_SINCE <= previous.rules < switch.rules.version:
+        switch.state.previous_build = evolve(previous, rules=switch.rules.version).encode()
+
+
 ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
     Stage.BEFORE_MIGRATIONS: [
         ("calls_checked", When.BEGINS, _exempt_running_code),
@@ -237,6 +247,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("former_keys_expire", When.IS_ON, _forget_unused_key_types),
         ("given_up_effects_kept", When.ENDS, _forget_given_up_effects),
         ("sessions_evicted", When.ENDS, _end_eviction),
+        ("rollbacks_keep_version", When.IS_ON, _raise_version_of_previous_build),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

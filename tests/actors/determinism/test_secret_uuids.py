@@ -86,14 +86,30 @@ def test_a_leader_without_a_record_refreshes_the_key():
     assert folds[0].at(Urn, "a").draw() != folds[1].at(Urn, "a").draw()
 
 
-def test_the_first_builds_migrations_get_secret_uuids_and_a_rollback_drops_the_key():
+@pytest.mark.parametrize("with_the_release", [True, False])
+def test_uuids_stay_secret_after_a_rollback_to_a_build_of_version_12(with_the_release):
+    drawn = set()
+    for entropy in b"one", b"two":
+        fold = Folded(app, rules=12)
+        fold.offered.append(App(actors=[Urn]))
+        if not with_the_release:
+            fold._activate(BuildRecord("1", 12).encode(), "upgrade")
+        fold._activate(record(entropy, "1"), "upgrade")
+
+        fold.roll_back()
+        assert fold.machine.rules == NEWEST
+        drawn.add(repr(fold.at(Urn, "a").draw("u")))
+    assert len(drawn) == 2
+
+
+def test_the_first_builds_migrations_get_secret_uuids_and_version_11_drops_the_key():
     @migration
     def assign_code(context: Context) -> None:
         Urn.at("a").code = context.uuid()
 
     codes = set()
     for entropy in b"one", b"two":
-        fold = Folded(app, rules=12)
+        fold = Folded(app, rules=11)
         fold.at(Urn, "a").draw()
         fold.offered.append(App(actors=[Urn], functions=[assign_code]))
         fold._activate(record(entropy, "1"), "upgrade")
@@ -101,7 +117,7 @@ def test_the_first_builds_migrations_get_secret_uuids_and_a_rollback_drops_the_k
 
         fold.roll_back()
         fold.apply(EntryKind.TIME, bytes(ENTROPY_BYTES))
-        assert (fold.machine.rules, fold.machine.state.uuid_key) == (12, b"")
+        assert (fold.machine.rules, fold.machine.state.uuid_key) == (11, b"")
     assert len(codes) == 2
 
 
