@@ -140,7 +140,7 @@ def handler(
     """Mark a method that handles a message class: `(self, command, context) -> reply`.
 
     With `internal=True`, only other actors may send it, and a client gets `UnknownMessage`.
-    `allow`, `frees` and `leaves` are those of `@command`.
+    `allow`, `frees` and `leaves` work as in `@command`.
 
         @message(id=1)
         class Reset(Command[None]):

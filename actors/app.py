@@ -109,23 +109,24 @@ class App:
         deny_by_default: bool = False,
         packages: str | Iterable[str] = (),
     ) -> None:
-        """Check the actor types and build their routes. Besides `actors` and `name`, it accepts:
+        """Validate the actor types and create the app. The other options are:
 
         - `resp`: the commands and queries that Redis clients may send, by name. Each needs an `id`.
         - `web`: the commands and queries that browsers may send, and the events that they may see.
-        - `deny_by_default`: everything exposed to browsers needs an access rule, such as `allow=`,
-          or the App is refused. By default, anything without a rule is open to every page.
+        - `deny_by_default`: require an access rule, such as `allow=`, on everything exposed to
+          browsers. By default, anything without a rule is open to every page.
         - `imports`: the internal commands that streams and other clusters may send.
-        - `functions`: keyless commands, queries and migrations that are outside the modules of its actors.
+        - `functions`: standalone commands, queries and migrations defined outside the actors'
+          modules.
         - `build`: a string that must change whenever the code's behavior does. By default, the
           build is computed from the sources.
-        - `outputs_per_command_max`, `timers_max`: higher limits for the sends, events and timers of
-          one command, and for all pending timers and effects.
-        - `corrections`: False forbids `leftfold set`, and operators' calls of internal commands.
+        - `outputs_per_command_max`, `timers_max`: raise the limits on one command's sends, events
+          and timers, and on the total of pending timers and effects, respectively.
+        - `corrections`: if False, operators cannot use `leftfold set` or call internal commands.
         - `strict_releases`: a release may drop stored values only if it declares the loss.
           Otherwise, leftfold infers from the code what you meant to drop.
-        - `removed`: what the app no longer has, so that its stored values may be dropped: actor
-          classes, and parts of any class, as in `["PickWave", "Parcel.scans"]`.
+        - `removed`: removed actor classes and class members whose stored values may be dropped, as
+          in `["PickWave", "Parcel.scans"]`.
         - `past_migrations`: the names of the migrations that a cluster with data must already have run.
         - `packages`: your other top-level packages that handlers use, as in a workspace. Their modules
           become part of the build.

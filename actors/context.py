@@ -206,8 +206,8 @@ class Context:
 
         print(Folded(App(actors=[Door])).at(Door, "front", caller="ann").knock())
 
-    A plain actor has it as `self.context`, and a `@handler` receives it as an argument. Fields that
-    start with an underscore are internal.
+    An `Actor` accesses it as `self.context`, and a `@handler` receives it as an argument. Fields
+    that start with an underscore are internal.
     """
 
     _app: "App"
@@ -290,7 +290,8 @@ class Context:
 
     @property
     def due(self) -> datetime:
-        """When the running timer, or this run of a schedule, was due; elsewhere the same as `now`."""
+        """When the running timer, or this run of a schedule, was due. In other handlers, it equals
+        `now`."""
         cause = self._cause
         return datetime_of(cause.deadline_ns if isinstance(cause, Timer) else self.time_ns)
 
@@ -330,8 +331,8 @@ class Context:
 
     @property
     def secure_rng(self) -> Random:
-        """Random numbers that clients cannot predict, for secrets and stakes. They are still
-        deterministic: a secret key in the replicated state seeds them."""
+        """Random numbers that clients cannot predict, for secrets and games of chance. They are
+        still deterministic: a secret key in the replicated state seeds them."""
         self._check_handler("secure_rng")
         origin = (*self.position, self.time_ns)
         if self._secure_rng is None or self._secure_rng.origin != origin:
@@ -392,13 +393,13 @@ class Context:
     def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
         """Start a job that sends the command to every actor of the command's class, or to those
         that match the filters now. The filters are as in `find`, without `order_by`, `limit` and
-        `after`. For a base class that the App does not list, the job visits the actors of its
-        subclasses. Returns an id for `cancel_job`.
+        `after`. If the command belongs to a base class that the App does not list, the job visits
+        the actors of its subclasses. Returns an id for `cancel_job`.
 
         Each actor gets the command exactly once, in a later transaction of its own. A rejection or
-        a failure is counted, and does not stop the job. `then` is a message for this actor or for a
-        function, and is sent whenever the job ends. Its handler, the job's final method, should
-        check `job.is_complete`.
+        a failure is counted, and does not stop the job. When the job ends for any reason, the
+        message `then` is sent to this actor or to a standalone function. Its handler, the job's
+        final method, should check `job.is_complete`.
         """
         raise NotImplementedError
 
@@ -412,7 +413,7 @@ class Context:
 
     @property
     def job(self) -> Job:
-        """The counts of the job that has ended. Available in its final method (`then=`)."""
+        """The totals of the job that just ended. Available in its final method (`then=`)."""
         self._check_jobs("job")
         if type(steps := self._cause) is not JobSteps or not steps.is_final:
             raise ContextMisuse("context.job is for the method that for_each names in `then`")
@@ -426,7 +427,7 @@ class Context:
     def emit(self, event: object, *, to: Iterable[str | None] | None = None) -> None:
         """Send an event to the clients that subscribe to this actor.
 
-        With `to`, or if the actor has an @audience method or `allow=`, only those callers receive it.
+        To restrict who receives it, pass `to`, or give the actor an @audience method or `allow=`.
         """
         if self._mode == "query":
             self._check_handler("emit")
@@ -548,8 +549,8 @@ class Context:
         """Like `set_timer`, but recurring: by a `cron` expression in a `zone` (default: UTC), or at
         the interval `every`, counted from now. Returns an id for `cancel_timer`.
 
-        Runs that were missed while the cluster was down all happen, in order, and `due` tells them
-        apart. With `catch_up=False`, only the first missed run happens.
+        Runs missed while the cluster was down are made up in order, each with its original `due`
+        time. With `catch_up=False`, only the first missed run happens.
         """
         self._check_handler("schedule")
         schedule, first_ns = new_schedule(
@@ -568,7 +569,8 @@ class Context:
         self._put(CancelTimer(id, self._actor.id, self._key))
 
     def cancel_effect(self, key: str | UUID) -> None:
-        """Cancel an effect of this actor, by the key that `start` returned: no new attempt begins.
+        """Cancel one of this actor's effects, given the key that `start` returned. No new attempt
+        begins.
 
         The @on_result method still gets exactly one result, in a later log entry. The result is
         `Cancelled`, unless a running attempt succeeds. If the effect already has its result,
@@ -586,7 +588,7 @@ class Context:
         """Start an effect. A worker runs it, and this actor's @on_result method receives the
         result.
 
-        Returns the effect's key, a UUID that every attempt is given. If the effect moves money,
+        Returns the effect's key, a UUID that is passed to every attempt. If the effect moves money,
         give it a name, as in `key=f"refund-{order}"`: the UUID then depends on that name alone,
         even after a restore. Raises `EffectPending` if an effect with that name has not ended yet.
         """

@@ -44,8 +44,8 @@ class Effect(Generic[Result_co]):
             cents: int
 
     Start one with `context.start(Charge(card, 500), key=f"charge-{order}")`, and implement it with
-    `@runs`. The type parameter is its result: a message class, a union, or None. An effect without
-    an id may return any type that a field may have.
+    `@runs`. The type parameter is the result type: a message class, a union, or None. An effect
+    without an id may return any type that a field may have.
     """
 
     __slots__ = ()
@@ -283,8 +283,8 @@ def effect_attempt() -> int:
             provider = "main" if effect_attempt() <= 3 else "fallback"
             return f"sent by {provider}"
 
-    An attempt whose worker died counts too. The count can start over, as after a restore, so only
-    the key prevents duplicates. Outside a worker, as in a test, the number is 1.
+    The count includes attempts whose worker died. It can restart, as after a restore, so use the
+    key to prevent duplicates. Outside a worker, as in a test, the number is 1.
     """
     attempt = running_attempt.get(None)
     return 1 if attempt is None else attempt.number

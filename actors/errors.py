@@ -30,7 +30,7 @@ class Rejected(Exception):
                 self.holder = name
 
     The client raises it too, with the same `reason`. A subclass reaches the client as that class,
-    with the fields that it annotates. Pass those fields by keyword:
+    with its annotated fields. Pass those fields by keyword:
 
         class TooLow(Rejected):
             minimum: int

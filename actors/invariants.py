@@ -50,7 +50,7 @@ class BrokenInvariant(ActorsError, AssertionError):
 
 
 def invariant(function: F, /) -> F:
-    """Mark a function, or a method of an actor, that returns whether the state is sound.
+    """Mark a function, or a method of an actor, that returns whether the state is valid.
 
     It may also use `assert` and return None. A method is checked for every actor of its class. A
     function belongs to the App if it is defined in the same module as the App or one of the App's

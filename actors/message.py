@@ -82,7 +82,7 @@ def message(
     - `oldest`: the oldest version that can still be read.
 
     Update the cluster before its clients. The exception is a new `version` of a reply or an event:
-    no client can read a newer version than its own, so give the clients that class first.
+    no client can read a newer version than its own, so update the clients first.
 
         @message(id=3)
         class Bid(Command[None]):
@@ -130,8 +130,9 @@ def event(
 
     - `web`: browsers may subscribe to it. If the class that emits it has `allow=` or an @audience
       method, the event still reaches only the permitted callers.
-    - `needs_key`: whether a browser must name an actor to subscribe. If not, it may follow all
-      actors of the class, and so learns their keys. Pass `True` if the keys are secret.
+    - `needs_key`: whether a browser must specify an actor's key to subscribe. If it need not, it
+      may subscribe to all actors of the class, and so learns their keys. Pass `True` if the keys
+      are secret.
 
     The other options are those of `@message`.
     """

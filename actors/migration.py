@@ -79,15 +79,15 @@ def migration(
     stays active. A migration is identified by its name, and does not run on a new cluster. It gets
     the context if it has a parameter of type `Context`.
 
-    `after`: the names of the migrations that run first, if a cluster gets them in the same release.
+    `after`: the names of migrations that must run first when deployed in the same release.
 
     `was`: its former name, after a rename. `again`: run it even though the same code has run under
-    another name. Such a duplicate needs `was` or `again`.
+    another name. A migration that duplicates an earlier one's code must set `was` or `again`.
 
     With `App(strict_releases=True)`, two more options permit a release that would otherwise be
-    refused. `overtakes`: the migrations whose unfinished backfills (the jobs that they started)
-    this one need not wait for. `after_rollback`: whether to "run" this migration again or to "skip"
-    it, if a build brings it back after a rollback or a revert.
+    refused. `overtakes`: run without waiting for the backfills (background jobs) of the listed
+    migrations. `after_rollback`: whether to "run" this migration again or to "skip" it, if a build
+    brings it back after a rollback or a revert.
 
     `repeatable` is superseded by `after_rollback="run"`, and means the same in a strict app. In any
     other app, it lets the migration run once more if a rollback has dropped the migration's
@@ -183,12 +183,12 @@ def former(actor: object) -> Any:
     Each value is a copy that uses the new build's classes, matched by name. An object becomes a
     `SimpleNamespace` if its class is gone or has lost fields. A member of a removed enum becomes
     its plain value. If an upcaster has changed a field, read that field from the actor: reading it
-    through `former` gets the build refused.
+    through `former` causes the build to be refused.
 
     In a strict app, the members of an enum and the fields of a NamedTuple are found by name.
 
-    Read unchanged fields from the actor too. If you ask `former` for one, a strict build is
-    refused, and other builds get the current value.
+    Read unchanged fields from the actor too. If you read one through `former`, a strict app's build
+    is refused; other apps get the current value.
     """
     return _previous("former").fields_of(actor)
 

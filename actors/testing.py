@@ -98,8 +98,8 @@ START_NS = 1_700_000_000 * SECOND_NS
 
 
 class CommandFailed(ActorsError):
-    """In `Folded`, a command, query, timer or result failed without being rejected. The exception
-    is also an instance of the class that a client would raise, such as `ActorFailed`.
+    """In `Folded`, a command, query, timer or result failed with an error other than `Rejected`.
+    The exception is also an instance of the class that a client would raise, such as `ActorFailed`.
 
     ```python
     with pytest.raises(CommandFailed, match="NO_SUCH_ACTOR"):
@@ -248,7 +248,8 @@ class Folded:
         self.log: list[LoggedEntry] = []
         self.events: list[Event] = []
         """All events so far, oldest first. Each has its `message`, its `actor` class and `key`, its
-        `position` and `time_ns`, and in `to` the callers who may see it, or None if it is public."""
+        `position` and `time_ns`. `to` lists the callers who may see it, or is None if it is
+        public."""
         self.posts: list[Post] = []
         """The cross-shard messages that `carry` has not delivered yet."""
         self.time_ns = self._start_ns if now is None else instant_ns(now, "now")
@@ -268,7 +269,7 @@ class Folded:
         return datetime_of(self.time_ns)
 
     def at(self, actor: ActorType[K, A], key: K, *, caller: str | None = "") -> A:
-        """A plain actor as a client sees it: `fold.at(Account, "alice").deposit(100)`."""
+        """Return a proxy for calling an actor: `fold.at(Account, "alice").deposit(100)`."""
         ask: Any = partial(self.ask, caller=caller)
         return proxy(actor, key, ask, ask)
 
@@ -313,7 +314,7 @@ class Folded:
     @overload
     def query(self, key: Command[R], *, caller: str | None = "") -> R: ...
     def query(self, key: Any, query: Any = None, *, caller: str | None = "") -> Any:
-        """The answer to a query, as a client's `query` gives it."""
+        """Run a query and return its answer."""
         key, query = key_and_message(key, query)
         if not self.app.is_query(query.__class__):
             raise TypeError(f"{type(query).__qualname__} is a command: send it with `ask`")
@@ -327,8 +328,8 @@ class Folded:
     def finish(self, effect: Effect[R], result: R | GaveUp) -> None:
         """Deliver a result to the oldest pending effect equal to this one, as a worker would.
 
-        `GaveUp()` abandons the effect, and is filled in with the effect's key, attempts and last
-        error. Raises CommandFailed if the @on_result method fails.
+        Pass `GaveUp()` to abandon the effect; its key, attempts and last error are filled in
+        automatically. Raises CommandFailed if the @on_result method fails.
         """
         if isinstance(result, Cancelled):
             raise ValueError(  # noqa: TRY004 - Cancelled is a GaveUp, so the type is right
@@ -367,7 +368,8 @@ class Folded:
         return rows
 
     def retry_dropped(self, *, timers: bool = False) -> None:
-        """Deliver the messages in `dropped` again, or with `timers`, the rejected timers."""
+        """Redeliver the messages in `dropped`. With `timers=True`, redeliver rejected timers
+        instead."""
         self.ask_system((requests.RetryDroppedTimers if timers else requests.RetryDropped)(None))
         self.advance()
 
@@ -501,11 +503,12 @@ class Folded:
         )
 
     def advance(self, by: timedelta = timedelta(), /, *, seconds: float = 0, ns: int = 0) -> None:
-        """Advance log time and fire due timers, with a TIME entry at each deadline and at the end.
+        """Advance log time and fire due timers. A TIME log entry is written at each deadline and at
+        the end.
 
-        Jobs run to their end on the way, and take no time. If a timer's method fails, time stops
-        there, the timer is parked, and CommandFailed is raised. An effect that has no result by the
-        end of its retry period gets `GaveUp`, so `finish` it first.
+        Pending jobs also run to completion, taking no log time. If a timer's method fails, time
+        stops there, the timer is parked (kept for a retry), and CommandFailed is raised. An effect
+        that has no result by the end of its retry period gets `GaveUp`, so `finish` it first.
         """
         before = self.machine.failures.counts.total()
         end_ns = (
@@ -556,7 +559,8 @@ class Folded:
         self.run_jobs()
 
     def retry_job(self, id: int) -> None:
-        """Repeat the rejected and the failed visits of an ended job, as an operator would."""
+        """Rerun an ended job on the actors where it was rejected or failed, as an operator
+        would."""
         self.ask_system(RetryJob(id))
         self.run_jobs()
 

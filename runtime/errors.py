@@ -32,7 +32,7 @@ EXIT_JOURNAL_FAILED = 74
 
 
 class OperatorError(LeftfoldError):
-    """Only an operator can fix this. The message is meant to be shown."""
+    """An error that an operator must fix. Its message is suitable for display."""
 
 
 class DirectoryInUse(OperatorError):

@@ -58,7 +58,7 @@ CLIENT_NAMES = {"BlockingClient", "Client"}
 CLIENT_INTRODUCTION = """\
 ## Options and methods of clients
 
-Both clients have these, unless a name is marked. Pass the options to `connect`. The examples are
+These apply to both clients, except where noted. Pass the options to `connect`. The examples are
 for asyncio: with a `BlockingClient`, leave out `await`, and `ask_many` returns a list."""
 ERROR_INTRODUCTION = """\
 ### ClientError

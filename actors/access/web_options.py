@@ -26,8 +26,8 @@ class Guest:
         def who(token: str) -> str | Guest | None:
             return user_of(token) if token else Guest()
 
-    Handlers see no `context.caller`. Limits apply per page, or over HTTP per IP address.
+    For guests, `context.caller` is None. Limits apply per page, or over HTTP per IP address.
     """
 
     group: str = ""
-    """Guests of the same group, such as `request.address`, share their limits instead."""
+    """Guests with the same value here, such as `request.address`, share one set of limits."""

@@ -25,7 +25,7 @@ class Closing(Outbox):
     """The base of `Session`."""
 
     hours: ClassVar[Hours | None] = None
-    """The trading day, if there is one. A property can give each member its own."""
+    """The trading day, if there is one. Override this with a property for per-member hours."""
 
     @property
     def is_logged_on(self) -> bool:

@@ -31,7 +31,7 @@ class Hours:
 
     If `opens` is at or after `closes`, the trading day opens on the previous date. `weekdays` lists
     the days on which trading closes, with 0 for Monday. Nobody can log on within `margin` of the
-    end, so a member's own reset may come that much earlier or later.
+    end, which lets members reset their sequence numbers that much earlier or later.
 
     For one session a week, give the weekdays on which it opens and closes instead. With
     `week=(6, 4)`, a trading day lasts from `opens` on Sunday to `closes` on Friday.
@@ -63,7 +63,7 @@ class Hours:
             raise DefinitionError(f'{self.zone!r} is not a zone, such as "Asia/Tokyo"') from None
 
     def day(self, now: datetime) -> TradingDay:
-        """The next trading day to end, which may not have begun."""
+        """The current trading day, or the next if none is open."""
         last = now.astimezone(ZoneInfo(self.zone)).date()
         closing_days = self.weekdays if self.week is None else self.week[1:]
         while last.weekday() not in closing_days or self._at(last, self.closes) <= now:

@@ -202,8 +202,8 @@ def tag(
 
     `length` is the tag that carries the length of a `bytes` field. A field that is None, or empty,
     is not sent. A `datetime` is sent with millisecond precision, unless `microseconds` is set.
-    SendingTime (52), OrigSendingTime (122) and PossDupFlag (43) are only read: the session writes
-    its own.
+    SendingTime (52), OrigSendingTime (122) and PossDupFlag (43) are read-only: the session sets
+    them when sending.
     """
     return attrs.field(
         default=default, kw_only=True, metadata={"fix": (number, length, microseconds)}
@@ -222,8 +222,8 @@ def message(
             price: Decimal | None = fix.tag(44, default=None)
 
     Fields may be `str`, `int`, `bool`, `Decimal`, `datetime`, `date`, `bytes`, an `Enum`, a
-    `Literal`, or a list of a group. `resend=False` is for messages that go stale, such as quotes:
-    they are dropped while the member is away, and a resend skips them.
+    `Literal`, or a list of `@fix.group` entries. `resend=False` is for messages that go stale, such
+    as quotes: they are dropped while the member is disconnected, and a resend skips them.
 
     Tags that the class does not declare are skipped. With `ignores`, only the listed tags and
     header tags are skipped. Any other undeclared tag causes a Reject, so that no term of an order

@@ -55,7 +55,8 @@ log time also passes while no acceptor can reach the cluster."""
 
 
 class Session(Closing):
-    """The base of the actor that stands for one member. Its key is the member's CompID.
+    """The base class for an actor that represents one member (a FIX counterparty). Its key is the
+    member's CompID.
 
         class Member(fix.Session):
             logons: int = 0
@@ -93,7 +94,8 @@ class Session(Closing):
     def publish(self, topic: str, message: object) -> None:
         """Send a message that replaces the previous one of its topic, such as a price.
 
-        Only a topic's last message in each `conflation` interval is sent. None is ever resent.
+        Only a topic's last message in each `conflation` interval is sent. Published messages are
+        never resent.
         """
         layout, fix = layout_of(type(message)), self.fix
         if fix.connection and not self._fix_is_leaving():
@@ -161,7 +163,7 @@ class Session(Closing):
 
     @command(internal=True, frees=True)
     def fix_log_out(self, reason: str = "Logged out by the operator") -> None:
-        """As `log_out`. The member may log on again."""
+        """The command form of `log_out`. The member may log on again."""
         if not self.is_logged_on:
             raise Rejected(f"{self.key} is not logged on")
         self._fix_tell_operator("The operator logged it out")
@@ -169,7 +171,7 @@ class Session(Closing):
 
     @command(internal=True, frees=True)
     def fix_reset(self) -> int:
-        """As `reset_numbers`."""
+        """The command form of `reset_numbers`."""
         self._fix_check_known()
         return self.reset_numbers()
 

@@ -43,7 +43,7 @@ def index(default: T, *, unique: bool = False, ordered: bool = False) -> T: ...
 @overload
 def index(*, unique: bool = False, ordered: bool = False) -> Any: ...
 def index(default: Any = attrs.NOTHING, *, unique: bool = False, ordered: bool = False) -> Any:
-    """Declare a field by which `find` looks actors up without a scan.
+    """Index a field, so that `find` can search it without a scan.
 
         class Wallet(Actor[str]):
             email: str | None = index(None, unique=True)

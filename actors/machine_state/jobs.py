@@ -98,8 +98,9 @@ class Job:
     assert fold.actor(Branch, "north").has_paid
     ```
 
-    Of the `total` actors, each is `done`, `rejected`, `failed`, `deleted` before its turn, or `left`.
-    `retries` counts how often an operator has retried the rejected and failed visits.
+    Of the `total` actors, each is `done`, `rejected`, `failed`, `deleted` before its turn, or
+    `left` (not yet visited). `retries` counts how often an operator has retried the rejected and
+    failed visits.
     """
 
     id: int
@@ -114,7 +115,7 @@ class Job:
 
     @property
     def is_complete(self) -> bool:
-        """Whether every actor is done or deleted: none was rejected, has failed or is left."""
+        """Whether every actor was either processed successfully or deleted."""
         if not RUNNING_ENTRY.rules.jobs_accounted and running_handler() is not None:
             raise AttributeError("is_complete needs cluster version 9: upgrade all replicas")
         return self.done + self.deleted == self.total

@@ -116,7 +116,7 @@ class ActorClass(ABCMeta):
     # On the metaclass, so that an actor may still have a field or a method of this name.
     def count(cls, **conditions: Any) -> int:
         """How many actors meet these conditions, written as for `find`. If an index covers every
-        condition, the count has no limit and reads no actor."""
+        condition, no actors are read, and the scan limit does not apply."""
         return _context()._lookup(cls).count(conditions)
 
 
@@ -219,9 +219,9 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
         fold = Folded(App(actors=[Counter]))
         assert fold.at(Counter, "visits").add(2) == 2
 
-    The first command for a key creates its actor, with the defaults of the fields, unless the class
-    has a `@command(creates=True)`. The class inherits fields and methods from an `Actor` base, and
-    from any number of ordinary classes. Options go after the base class:
+    The first command for a key creates its actor with default field values, unless the class
+    has a `@command(creates=True)`. The class can inherit fields and methods from an `Actor` base,
+    and from any number of ordinary classes. Options go after the base class:
 
     - `allow`: which callers may send its commands and queries, and receive its events: "owner" (the
       caller whose name is the key), "users" (any caller with a name), "anyone", or a function of
@@ -229,8 +229,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     - `audience`: by default ("stored"), each event stores the names that the `allow` function
       returns. With "current", no names are stored: the function decides at delivery which pages get
       the event.
-    - `indexes`: each compound `Index`.
-    - `emits`: the event classes that it emits but does not mention in its code.
+    - `indexes`: a list of compound indexes; see `Index`.
+    - `emits`: event classes that it emits without referring to them by name.
     - `was`: its former name, after a rename.
     - `removed`: the fields and methods that it no longer has, whose stored values may be dropped.
     - `version`, `oldest`: its version, and the oldest that its upcasters can read. Both start at 0.
@@ -287,8 +287,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
                 return [account.key for account in accounts]
 
         A condition is `field=value`, `field__in=values`, or a range with `__gt`, `__gte`, `__lt` or
-        `__lte`. `field__startswith` takes the beginning of a string, or the first parts of a tuple.
-        These conditions also work on `key`. `field__contains` takes an item of a collection.
+        `__lte`. `field__startswith` matches a prefix of a string or tuple. These conditions also
+        work on `key`. `field__contains` tests membership in a collection.
 
         The result is sorted by the field or fields in `order_by`, and then by key. A leading `-`
         sorts a field in descending order. For the next page, set `after` to the last actor's

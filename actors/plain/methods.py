@@ -137,8 +137,8 @@ def command(
 
         assert Folded(App(actors=[Jar])).at(Jar, "bar").tip(50) == 50
 
-    It runs as a transaction. A function has no key, and gets the context if its first parameter is
-    a `Context`.
+    It runs as a transaction. A standalone function is called without a key, and receives the
+    context if its first parameter is a `Context`.
 
     - `internal`: only other actors may call it.
     - `web`: browsers may call it.
@@ -147,7 +147,7 @@ def command(
       commands are then rejected if the actor does not exist.
     - `frees`: it deletes state, so it is accepted even while other commands fail with `MemoryFull`.
     - `leaves`: it records that a web page's user has left, so it runs even if that user has lost
-      access since entering. When a client calls it, it never creates its actor.
+      access. A client cannot create an actor by calling it.
     - `was`: its former name, after a rename.
     - `id`: the id of the message class that it replaces.
     """
@@ -197,7 +197,7 @@ def query(  # pyright: ignore[reportInconsistentOverload]
     was: str | Iterable[str] = (),
     id: int | None = None,
 ) -> Any:
-    """Mark a method or a function that reads the state. Queries are not in the log, and whatever
+    """Mark a method or a function that reads the state. Queries are not logged, and whatever
     they write is rolled back.
 
         class Jar(Actor[str]):
@@ -207,8 +207,8 @@ def query(  # pyright: ignore[reportInconsistentOverload]
             def is_empty(self) -> bool:
                 return self.cents == 0
 
-    The options are those of `@command`. In a class that is made with `@actor`, the method takes
-    `(self, query)` or `(self, query, context)`, where `query` is a message class.
+    The options work as in `@command`. In an `@actor` class, the method takes `(self, query)` or
+    `(self, query, context)`, where `query` is a message class.
     """
     return _decorator(
         method, Mark("query", internal, None, web, former_names(was), id, allow=allow)

@@ -111,8 +111,8 @@ class Scenario(Folded):
         self._needs_checkpoint |= method.startswith("given")
 
     def connect(self, caller: str) -> None:
-        """Open a caller's session, as their first request would. That takes a position in the log,
-        and so changes what `context.rng` gives to later commands."""
+        """Open a caller's session, as their first request would. This uses a log position, and so
+        changes the `context.rng` values in later commands."""
         self._ensure_session(caller)
 
     def _warn_of_unanswered(self, next_ns: int) -> None:
@@ -137,9 +137,10 @@ class Scenario(Folded):
         return self._send(slot, caller)
 
     def ask_trusted(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
-        """As `ask`, but `allow=` is not checked, just as for a post or an imported command. The log
-        does not record the exemption, so `check_replay` cannot replay the call. An internal command
-        of `App(imports=[...])` runs as a real import, which has no reply and can be replayed."""
+        """Like `ask`, but skip the `allow=` check, as cross-shard messages and imported commands
+        do. The log does not record the exemption, so `check_replay` cannot replay the call. The
+        exception is an internal command listed in `App(imports=[...])`: it runs as if
+        `leftfold import` had sent it, so it has no reply and can be replayed."""
         if self._is_imported(key_and_message(key, command)[1]):
             return self._import(*key_and_message(key, command))
         self._note("ask_trusted", key, command, caller=caller)
@@ -174,9 +175,9 @@ class Scenario(Folded):
             raise Rejected(source.dead_letters[-1].reason)
 
     def attempt(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
-        """As `ask`, but a rejection or a refusal is returned as None, with its reason in
-        `refusal`. Only a bug raises. An internal command of `App(imports=[...])` runs as an
-        import."""
+        """Like `ask`, but return None if the command is rejected or refused, and store the reason
+        in `refusal`. Bugs still raise exceptions. An internal command listed in
+        `App(imports=[...])` runs as if `leftfold import` had sent it."""
         self.refusal = None
         try:
             if self._is_imported(key_and_message(key, command)[1]):
@@ -192,14 +193,14 @@ class Scenario(Folded):
 
     @property
     def timers(self) -> list[tuple[Key, Any, timedelta]]:
-        """The timers and schedules in the order they will fire, without failed ones. Each is its
-        actor's key, its message, and the time until it is due."""
+        """The timers and schedules in the order they will fire, excluding failed ones. Each is a
+        tuple of the actor's key, the message, and the time until it is due."""
         timers = self.machine.state.timers
         waiting = (timer for id, timer in timers.by_id.items() if id not in timers.parked)
         return pending_timers(self.app, waiting, self.time_ns)
 
     def return_post(self, post: Post, reason: str = "rejected") -> None:
-        """Have one of `posts` fail in the other cluster, and bounce back to its sender."""
+        """Make a message from `posts` fail in the other cluster, and bounce back to its sender."""
         self._note("return_post", post, reason)
         self.posts.remove(post)
         self._returned += 1
@@ -225,8 +226,8 @@ class Scenario(Folded):
         self.check_invariants()
 
     def upgrade(self, app: App, *, invariants: Iterable[Invariant] = ()) -> None:
-        """As in `Folded`, and with these invariants. Messages of the older version can still be
-        sent."""
+        """As in `Folded`, but also check the given invariants. Messages of the older version can
+        still be sent."""
         self._switch(partial(super().upgrade, app), invariants)
 
     def roll_back(
@@ -236,7 +237,7 @@ class Scenario(Folded):
         drop_actors: Iterable[type | str] = (),
         invariants: Iterable[Invariant] = (),
     ) -> None:
-        """As in `Folded`, and with these invariants."""
+        """As in `Folded`, but also check the given invariants."""
         self._switch(
             partial(super().roll_back, drop_values=drop_values, drop_actors=drop_actors), invariants
         )
@@ -301,7 +302,7 @@ class Scenario(Folded):
 
     def given_job(self, key: Key, message: object, *, ended: Job | None = None) -> None:
         """Create a job that visits this actor when you call `run_jobs`. With `ended`, the message
-        is for the job's final method, which gets the counts in `ended`."""
+        calls the job's final method instead, which sees `ended` as `context.job`."""
         self._note("given_job", key, message, ended=ended)
         state, route = self.machine.state, self.app.route_for(type(message))
         id, body = self.app.encode(message)
@@ -326,8 +327,8 @@ class Scenario(Folded):
         self.machine.state.index, self._padding = index - 1, IGNORED_SLOT * ordinal
 
     def given_uuids(self, *uuids: UUID) -> None:
-        """Make `context.uuid()` return these in the next step. A cluster's UUIDs depend on its secret
-        key, so no seed reproduces them."""
+        """Make `context.uuid()` return these values in the next step. A cluster's UUIDs depend on
+        its secret key, so no seed reproduces them."""
         self._note("given_uuids", *uuids)
         supply_uuids(self.machine.context, uuids)
 

@@ -183,8 +183,8 @@ class Client(ClusterClient):
         caller: str | None = None,
     ) -> Any:
         """Execute the command exactly once on the actor with this key, and return its reply:
-        `cents = await client.ask("alice", Account.deposit(100))`. Like the other calls, it takes a
-        `caller` to act for that user."""
+        `cents = await client.ask("alice", Account.deposit(100))`. Pass `caller` to this or any call
+        to act as that user."""
         request = self._submit(key, command, False, deadline_s, caller)
         del key, command  # Freeing them is cheaper now, while they are in the CPU cache.
         try:  # As `_wait`, without the cost of a second coroutine.
@@ -342,9 +342,9 @@ class Client(ClusterClient):
         """Find the outcome of a request that raised Unknown: return its reply, or raise its error.
 
         In the process that sent the request, its number is enough. In a process that resumed the
-        session, pass the key and the command too: an applied command returns its stored reply, and
-        any other is applied now. With only the number, a command that was not applied raises
-        NotApplied.
+        session, pass the key and the command too. If the command was already applied, you get its
+        stored reply; otherwise it is applied now. If you pass only the number, an unapplied command
+        raises NotApplied.
         """
         loop = self._running_loop()
         number, unresolved = self._take_unresolved(request)

@@ -198,8 +198,8 @@ class BlockingClient(ClusterClient):
         caller: str | None = None,
     ) -> Any:
         """Execute the command exactly once on the actor with this key, and return its reply:
-        `cents = client.ask("alice", Account.deposit(100))`. Like the other calls, it takes a
-        `caller` to act for that user."""
+        `cents = client.ask("alice", Account.deposit(100))`. Pass `caller` to this or any call to
+        act as that user."""
         return self._outcome(self._call(key, command, False, deadline_s, caller))
 
     def ask_many(

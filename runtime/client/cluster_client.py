@@ -113,7 +113,8 @@ class ClusterClient:
     history: "Recorder | Path | str | None" = field(default=None, kw_only=True)
     """A file in which to record all calls as JSON lines, for a consistency checker."""
     on_restore: "Callable[[], object] | None" = field(default=None, kw_only=True)
-    """If set, the client moves to a cluster that was restored from a backup, and then calls this."""
+    """If set, the client accepts a cluster restored from a backup, and calls this function after
+    switching."""
     _recorder: Recorder | None = field(default=None, init=False)
     _has_begun_recording: bool = field(default=False, init=False, repr=False)
     """Each process begins at its first call, since it may set a tracer provider until then."""
@@ -206,7 +207,7 @@ class ClusterClient:
 
     @property
     def cluster_id(self) -> bytes:
-        """The cluster that answered."""
+        """The id of the connected cluster."""
         return self.session.cluster_id
 
     @property

@@ -93,7 +93,7 @@ class Event(Generic[M_co]):
     actor_type: int
     key: Key
     message: M_co
-    """The message object; None if its class is not among those of the subscription."""
+    """The message object; None if the subscription does not specify its class."""
     message_id: int
     body: bytes
     version: int = 0

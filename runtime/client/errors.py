@@ -76,8 +76,8 @@ def _blank(cls: type[ClientError], args: tuple[object, ...]) -> ClientError:
 
 
 class Disconnected(ClientError):
-    """There is no connection to the cluster. Send the command again only if `may_retry` is true:
-    after the subclasses `ClientClosed` and `WrongCluster`, it may have been applied."""
+    """There is no connection to the cluster. Send the command again only if `may_retry` is true: if
+    the error is a `ClientClosed` or `WrongCluster`, the command may have been applied."""
 
     applied = False
     may_retry = True
@@ -110,7 +110,7 @@ class Unknown(ClientError):
     """No reply arrived in time, so the command may or may not be applied. Call `resolve(unknown)`."""
 
     session_id: bytes = b""
-    """The session in which the command has the number `request`."""
+    """The session that sent the command."""
 
     def __init__(self, request: int, why: str = "") -> None:
         super().__init__(f"request {request} was not answered in time{': ' + why if why else ''}")
@@ -177,8 +177,8 @@ class SessionExpired(ClientError):
 
 class RequestFailed(ClientError):
     """The cluster answered with the error `reason`, at the log position `index` and `ordinal`. The
-    command was not applied, except after the subclasses `AnswerForgotten` and `ReplyTooLarge`, and
-    perhaps `OutOfOrder`."""
+    command was not applied, unless the error is `AnswerForgotten`, `ReplyTooLarge` or possibly
+    `OutOfOrder`."""
 
     applied = False
 
@@ -205,9 +205,9 @@ class Quarantined(RequestFailed):
 
 
 class RequestRefused(RequestFailed):
-    """The error comes from the cluster rather than from a handler. Check `applied`: after the
-    subclasses `AnswerForgotten` and `ReplyTooLarge` the command has run, and after `OutOfOrder` it
-    may have."""
+    """The error comes from the cluster rather than from a handler. Check `applied`: the subclasses
+    `AnswerForgotten` and `ReplyTooLarge` mean that the command ran, and `OutOfOrder` that it may
+    have."""
 
 
 class OutOfOrder(RequestRefused):

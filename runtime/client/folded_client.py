@@ -45,12 +45,12 @@ class FoldedClient:
             await client.ask("alice", Account.deposit(100))
         assert fold.actor(Account, "alice").cents == 100
 
-    Its `ask`, `ask_many`, `query`, `query_with_position`, `resolve`, `subscribe` and `aclose` are
-    those of a client. Use the `Folded` to advance time and to finish effects.
+    Its `ask`, `ask_many`, `query`, `query_with_position`, `resolve`, `subscribe` and `aclose` work
+    as on a real client. Use the `Folded` to advance time and to finish effects.
     """
 
     def __init__(self, fold: Folded, *, caller: str = "") -> None:
-        """`caller` is the user for whom it acts, unless a call names another."""
+        """`caller` is the default user; each call can override it."""
         self.caller = caller
         self._fold = fold
         self._is_closed = False

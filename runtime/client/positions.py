@@ -24,12 +24,12 @@ class ClusterPosition(tuple[int, int, int]):
 
     @property
     def text(self) -> str:
-        """The form to save, which `parse` reads."""
+        """A string that you can save and pass to `parse`."""
         return f"{self.cluster_id.hex()}:{self[0]}.{self[1]}.{self[2]}"
 
     @staticmethod
     def parse(text: str) -> "ClusterPosition":
-        """The position with this `text`. Raises ValueError for any other string."""
+        """Convert a saved `text` back to a position. Raises ValueError if it is invalid."""
         match = _TEXT.fullmatch(text.strip())
         if match is None or max(int(match[3]), int(match[4])) > END_OF_INDEX:
             raise ValueError(f"{text!r} is not the `text` of a position")

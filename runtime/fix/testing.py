@@ -68,7 +68,7 @@ class Received:
 
 
 class FixMember:
-    """A member's FIX engine, for testing a session in `Folded`.
+    """A simulated counterparty's FIX engine, for testing a session in `Folded`.
 
         @fix.message("B")
         class News:
@@ -84,8 +84,8 @@ class FixMember:
         assert bank.receive() == [News(headline="Open")]
 
     It logs on at once. Its messages are written, parsed and validated as on a real connection. If a
-    handler fails, the member gets its reject, and the call raises `CommandFailed`. It stays logged
-    on through `fold.upgrade`.
+    handler fails, the member receives a reject message, and the call raises `CommandFailed`. The
+    member stays logged on across `fold.upgrade`.
     """
 
     def __init__(self, fold: Folded, comp_id: str, *, reads: Iterable[type] = ()) -> None:
@@ -133,8 +133,8 @@ class FixMember:
     def receive(self) -> list[Any]:
         """The messages since the last call, except for logons, heartbeats and resend requests.
 
-        A message whose class is not in `reads`, such as a reject or a Logout, has its MsgType as
-        `type` and its values by tag: `reject[58]`.
+        If a message's class is not in `reads`, as with a reject or a Logout, read its MsgType from
+        `type` and its fields by tag: `reject[58]`.
         """
         self._exchange()
         messages, self._inbox = self._inbox, []

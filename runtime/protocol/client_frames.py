@@ -90,7 +90,8 @@ later_events = client.events(actor=Account, after=position)
 """
 
 BEFORE_ALL: Position = (0, 0, 0)
-"""The position before every event. Subscribing here raises `EventsLost` if any event has expired.
+"""The position before every event. Subscribing from it raises `EventsLost` if any event has
+expired.
 
 ```python
 first = next(client.events(actor=Account, after=BEFORE_ALL))

@@ -103,8 +103,8 @@ def backup(
         of backups: a directory, or s3://BUCKET/PREFIX.
     from_
         The earliest point that a restore must be able to reach: INDEX, a time such as
-        '2026-12-23 14:00', or `earliest` for all that the replica has. Older snapshots and more of
-        the log are copied as needed. Default: only what the newest snapshot needs.
+        '2026-12-23 14:00', or `earliest` for the replica's entire history. Older snapshots and more
+        of the log are copied as needed. Default: only what the newest snapshot needs.
     every
         Take a backup at this interval, such as 15m or 1h, until Ctrl-C. If several replicas share
         the target, one follower takes the backup.

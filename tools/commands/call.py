@@ -50,11 +50,12 @@ def call(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     caller
-        Call as this user, whom `allow=` checks and handlers see as `context.caller`.
+        The user to call as, for `allow=` checks and `context.caller`.
     each
         Start a job that sends the command to every actor of the class; leave out the key.
     reason
-        Why you run this command. The log and the audit file keep it, with your login name.
+        Your reason for running this command. The log and the audit file keep it, with your login
+        name.
     json
         Print the list of methods as JSON, and a reply on one line.
     """

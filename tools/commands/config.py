@@ -50,7 +50,7 @@ def config(
     config
         The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     directory
-        The replica's data directory, if the settings do not name it.
+        The replica's data directory, if the settings do not specify one.
     json
         Print one JSON object.
     """

@@ -101,7 +101,7 @@ def deploy(
         With Kubernetes: the namespace, which is part of the replicas' host names.
     spread
         With Kubernetes: `hosts` gives each replica its own node, in different zones if possible.
-        `zones` also requires three zones. `none` lets replicas share a node, for a trial.
+        `zones` also requires three zones. `none` lets replicas share a node, for testing.
     storage_class
         With Kubernetes: the class of the replicas' volumes. Default: the cluster's default.
     storage_gib
@@ -114,7 +114,7 @@ def deploy(
         A module with the worker's @runs functions. May be repeated. Default: the app's module.
     web
         Run a web server beside each replica, on port 8000. On by default if leftfold.toml has a
-        [web] section, whose settings are carried over.
+        [web] section, whose settings are copied.
     fix
         Run a FIX acceptor beside each replica, on port 9878. On by default if leftfold.toml has a
         [fix] section.

@@ -80,8 +80,8 @@ def diff(
         With one directory: the later position; default: the end of its log. With two replicas or
         apps: the last INDEX to compare.
     before
-        In place of --from: the state saved before a release. Give the release's build, its log
-        index, or `last`; see `leftfold kept`.
+        In place of --from: the state saved before a release. Identify the release by build, log
+        index or `last`; see `leftfold kept`.
     release
         List what this release itself has changed or dropped, for each field.
     app_a

@@ -73,7 +73,7 @@ def export(
     after
         Skip the events up to this position, INDEX.ORDINAL.NUMBER.
     accept_gap
-        Start even if the sink is missing events that are no longer retained. If the sink is an
+        Start even if events expired before they were exported. If the destination is an
         empty file and its rotated copies are gone, all retained events are exported again.
     once
         Exit when all events have been written.

@@ -95,7 +95,7 @@ def fix(
     insecure_i_know
         Serve other machines without TLS. Anyone in between can then read and write.
     message_log
-        A directory for files with every message in both directions, with passwords masked.
+        Log all incoming and outgoing messages in this directory, with passwords masked.
     message_log_days
         How long those files are kept.
     connections

@@ -67,9 +67,9 @@ def jobs(
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     wait
         Show the progress of the job with this id until it ends. Exit with code 1 if it needs an
-        operator's decision, or was cancelled with actors left.
+        operator's decision, or was cancelled before visiting every actor.
     missed
-        List every actor that this ended job has missed.
+        List the actors that this ended job did not process successfully.
     cancel
         Stop the job with this id from visiting more actors. Its final method (`then=`) is still
         called.
@@ -77,7 +77,7 @@ def jobs(
         Resume this cancelled job on its remaining actors. The job's final method is then called
         again, unless the method has already run without reading `context.job`.
     retry
-        Repeat the failed and rejected visits of this ended job, and then call
+        Rerun this ended job on the actors where it failed or was rejected, and then call
         its final method again.
     discard
         Remove this ended job, and its list of missed actors.

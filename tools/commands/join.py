@@ -83,7 +83,8 @@ def join(
     election_ms
         The election timeout. Default: the cluster's setting.
     priority
-        Leadership moves to the ready voter with the highest priority. Default: 0.
+        Of the voting replicas that are ready, the one with the highest priority becomes leader.
+        Default: 0.
     json
         Print each event as one JSON object on stdout.
     end_with

@@ -23,7 +23,7 @@ def kept(*, directory: Directory = None, discard: str | None = None, json: bool 
     directory
         The data directory of a replica, running or not, or of `leftfold up`. Default: the project's.
     discard
-        Delete the state saved before a release. Give the release's build, its log index, or `last`.
+        Delete the state saved before a release. Identify the release by build, log index or `last`.
         Each member has its own copy, so do this on each machine.
     json
         Print one JSON object.

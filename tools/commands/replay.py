@@ -107,12 +107,12 @@ def replay(
         Stop in the debugger, in the handler of the last command.
     profile
         Run the last command under cProfile, and list the lookups that examined 100 actors or more.
-        Without an ordinal in --to, profile the whole entry.
+        If --to has no ordinal, profile the whole entry.
     profile_output
         Like --profile, but also write the result to this file, for pstats or a viewer such as
         SnakeViz.
     logs
-        Let handlers log and trace again, to the app's usual destinations.
+        Send handlers' logs and traces during the replay to the app's usual destinations.
     json
         Print the whole state as one JSON object.
     """

@@ -96,9 +96,9 @@ def restore(
         What `leftfold backup` wrote: a directory, a file that ends in .tar, or - for a tar on
         stdin. For a series of backups: its directory, or s3://BUCKET/PREFIX.
     directory
-        The new replica's data directory, which must be empty or not exist yet. If you omit the
-        directory, the command lists the backups in the series or, with --later or --forgotten, what
-        a restore would lose.
+        The new replica's data directory, which must be empty or not exist yet. Omit it to list the
+        backups in the series. With --later or --forgotten, omitting it shows what a restore would
+        lose.
     to
         The point to restore to: the INDEX of an entry, or a time such as '2026-12-23 14:00', in
         this machine's time zone unless you specify one. A bare 14:00 means its most recent
@@ -112,8 +112,8 @@ def restore(
     cluster
         If the series has backups of several clusters: the id of one, or a prefix of it.
     history
-        The id of one history, or a prefix of it. A cluster begins a new history when restarted with
-        empty directories.
+        The id, or id prefix, of the history to restore. A cluster begins a new history when
+        restarted with empty directories.
     identity
         For an encrypted backup: a file with the secret key, from `age-keygen` or SSH. May be
         repeated.

@@ -177,11 +177,11 @@ def run(
         covers the entries and the log lacks the other build's source code. Any replies that are
         known to differ are listed first.
     accept_difference
-        Serve even though replaying this entry gives different results than clients received. A
-        replica that stops for this reason names the entry.
+        Start even though replaying this log entry gives different results than clients originally
+        received. The replica prints the entry's index when it stops for this reason.
     old_sources
-        With --accept-build: the directory with the sources of that other build, so that every reply
-        can be compared.
+        With --accept-build: the source directory of the build that wrote the entries, so that every
+        reply can be compared.
     placement
         How the replica's processes are assigned to cores: shared (for machines with few cores),
         spread (the kernel chooses) or dedicated (one core each). Default: depends on the number of
@@ -192,7 +192,7 @@ def run(
         Print the stack of a handler that runs for longer than this. After five times as long, the
         replica is considered stuck and no longer reports ready.
     follower_logs
-        Let handlers log and trace while this replica is a follower too. By default only the leader does.
+        Emit handlers' logs and traces on followers too. By default only the leader does.
     query_budget_ms
         Interrupt a query that runs for longer than this, and answer it with an error.
     drain_s
@@ -200,8 +200,8 @@ def run(
     snapshot_log_mib
         Take a snapshot when the log has grown by this much since the last one.
     snapshot_replay_s
-        Also take a snapshot when a replay would take over this many seconds, and over ten times as
-        long as a snapshot. 0 turns that off.
+        Also take a snapshot when the time to replay the log would exceed both this many seconds and
+        ten times a snapshot's duration. 0 turns that off.
     snapshot_at_stop
         Take a snapshot when the replica stops, so that the next start replays nothing.
     disk_max_gib
@@ -218,7 +218,7 @@ def run(
         How long to keep the state from before a release that converts, migrates or drops stored
         values. With `never`, none is kept.
     keep_history
-        How much of the log to keep for debugging: at least an age, such as 90d, or up to a size,
+        How much of the log to keep for debugging: a minimum period, such as 90d, or a maximum size,
         such as 20GiB. `never` keeps only what a restart needs. Default: twice --snapshot-log-mib.
     peer_address
         Listen for other replicas on HOST:PORT, and advertise that address to them. HOST is an IP
@@ -235,8 +235,8 @@ def run(
         each member, including this one. On a later start, use it to give the new addresses of
         members that have moved.
     join
-        If the directory does not belong to a member yet, join the running cluster that serves
-        clients at HOST:PORT, instead of bootstrapping one. May be repeated.
+        Join the running cluster whose client address is HOST:PORT, instead of bootstrapping one.
+        Ignored if this replica is already a member. May be repeated.
     replace
         With --join: the id of a permanently lost member, which is removed first.
     rejoin
@@ -249,9 +249,10 @@ def run(
         The election timeout: a follower that hears nothing from its leader starts an election after
         one to two times this long. By default, or with 0, it adapts to round trips and sync times,
         and is at least 240. With --join, the default is the cluster's setting. Use the same value
-        on all replicas, since each withholds its vote for that long.
+        on all replicas, since each refuses to vote for this long after hearing from a leader.
     priority
-        Leadership moves to the ready voter with the highest priority. Default: 0.
+        Of the voting replicas that are ready, the one with the highest priority becomes leader.
+        Default: 0.
     raft_trace
         Log every Raft step to this file as a JSON line. A relative path is resolved against the
         replica's directory.

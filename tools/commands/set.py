@@ -76,13 +76,13 @@ def set(
     remove
         Remove this item of a dict or a list. It may be repeated.
     from_
-        Set the values in this JSON or CSV file, such as `leftfold sql` writes. The column `key` names
-        the actor, and every other column names a PLACE. A place is set only if its current value
-        matches the column `if PLACE`. Without that column, the place must still have its default
-        value. Each row is one transaction. After an interruption or a failed row, the remaining
-        rows are written to a new file: resume with that file.
+        Read the new values from this JSON or CSV file, such as `leftfold sql` output. The column
+        `key` names the actor, and every other column names a PLACE. A place is set only if its
+        current value matches the column `if PLACE`. Without that column, the place must still have
+        its default value. Each row is one transaction. After an interruption or a failed row, the
+        remaining rows are written to a new file: resume with that file.
     overwrite
-        With --from: set the places that have no `if` column, whatever they hold.
+        With --from: where there is no `if` column, overwrite any current value.
     allow_exponents
         With --from: accept values such as 1E+12 in a CSV file, which a spreadsheet may have rounded.
     dry_run

@@ -74,7 +74,7 @@ def state(
         Show the state after INDEX or INDEX.ORDINAL, or at a time such as 14:00 or '2026-12-23
         14:00'. Default: the end of the log.
     before
-        Read the state saved before a release. Give the release's build, its log index, or `last`;
+        Read the state saved before a release. Identify the release by build, log index or `last`;
         see `leftfold kept`.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at

@@ -27,7 +27,7 @@ def transfer(
     ----------
     to
         The new leader's id. That replica leads for ten minutes, even if the cluster would prefer
-        another. Restarting the former leader ends that period.
+        another. Restarting the former leader ends this period early.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address

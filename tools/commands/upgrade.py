@@ -78,11 +78,11 @@ def upgrade(
     address
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     back
-        Roll back to the previous build. It stays active until another build is rolled out, or until
-        --now.
+        Roll back to the previous build. It stays active until another build is rolled out, or you
+        use --now.
     now
-        Activate the build that all voters were started with, after it was rolled back, aborted or
-        refused.
+        Activate a build that was rolled back, aborted or refused. All voters must have been started
+        with it.
     drop_values
         With --back or --now: switch builds even if the target build lacks fields or timer methods
         that are in use. Their values and timers are lost.
@@ -104,7 +104,7 @@ def upgrade(
     allow_differences
         With --check: accept changed replies and states. The check still fails for a refused build,
         undeclared data loss, a failed backfill, a broken invariant, an upcaster that would run
-        twice, or results that a new Python or library changes. Use it in CI.
+        twice, or results that differ under a new Python or library. Use it in CI.
     schema
         With --check: the file written by `leftfold schema freeze`, which records the order of the
         releases. Default: schema.json, if it exists.

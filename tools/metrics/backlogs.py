@@ -39,8 +39,12 @@ HOLD_GAUGES: tuple[Gauge, ...] = (
         "Size of the events that wait for an exporter.",
         lambda each: each["waiting_bytes"],
     ),
-    ("limit_bytes", "The size at which the hold is dropped.", lambda each: each["bytes_max"]),
-    ("oldest_age_seconds", "Age of the oldest of those events.", lambda each: each["age_s"]),
+    (
+        "limit_bytes",
+        "The backlog size at which an export's retention hold is dropped.",
+        lambda each: each["bytes_max"],
+    ),
+    ("oldest_age_seconds", "Age of the oldest unexported event.", lambda each: each["age_s"]),
     ("limit_seconds", "The age at which the hold may be dropped.", lambda each: each["age_max_s"]),
     (
         "dropped",

@@ -72,7 +72,7 @@ HELP = {
         "pauses": "How often clients had to wait because the replica was busy.",
         "turns": "Iterations of the event loop.",
         "latency_ns": "Time from reading a command to its reply. It excludes the network and the client.",
-        "query_latency_ns": "The same for the app's queries.",
+        "query_latency_ns": "Time from reading an app query to its reply.",
     },
     CONSENSUS: {
         "commands": "Commands appended to the log, including the openings of sessions.",
@@ -86,24 +86,24 @@ HELP = {
         "restart_estimate_ms": "About how long a restart would take if the replica crashed now.",
         "role": "The Raft role: 0 follower, 1 pre-candidate, 2 candidate, 3 leader.",
         "leader": "The leader's id; 0 if none is known.",
-        "requests_queued": "Requests that wait for admission, because the handlers have enough to do.",
-        "requests_recalled": "Waiting requests that their clients took back, to send them later or not at all.",
+        "requests_queued": "Requests that wait for admission, because the handlers are busy.",
+        "requests_recalled": "Waiting requests that clients withdrew, to resend later or abandon.",
         "overloaded_s": "How long the leader has had more requests than it can serve; 0 if it keeps up.",
         "logic_lag_ms": "How long the oldest committed entry or query has waited for the handlers.",
         "logic_stalled": "1 if the handlers have had work for 5 s and made no progress, else 0.",
         "disk_stalled": "1 if the disk has had entries to store for 10 s and stored none, else 0.",
         "disk_full": "1 if the disk is so full that the replica takes no new entries, else 0.",
         "memory_in_use_bytes": "Memory that counts toward the limit.",
-        "memory_state_bytes": "The logic process's part of it, which is mostly the state.",
+        "memory_state_bytes": "Memory used by the logic process, mostly for the state.",
         "memory_growth_bytes": "Steady growth of the logic process per second, over 6 s.",
         "memory_limit_bytes": "The memory limit that has the least room left.",
         "memory_full": "1 if memory is so full that a leader refuses commands, else 0.",
         "forget_after_s": "The period within which deleted data is removed; 0 if there is none.",
         "oldest_copy_s": "The date of the oldest copy of deleted data, as a Unix timestamp.",
-        "oldest_copy_keeper": "What keeps it, as a number: see leftfold_oldest_copy_age_seconds.",
+        "oldest_copy_keeper": "Its location, as a code: see leftfold_oldest_copy_age_seconds.",
         "election_timeout_ms": "The election timeout in use.",
         "snapshot_received_bytes": "Bytes received so far of another replica's snapshot.",
-        "snapshot_incoming_bytes": "Size of that snapshot; 0 if none is arriving.",
+        "snapshot_incoming_bytes": "Size of the incoming snapshot; 0 if none is arriving.",
         "sequenced_to_durable_ns": "Time from sequencing an entry until it is on disk.",
         "sequenced_to_applied_ns": "Time from sequencing an entry until it is applied.",
         "admission_wait_ns": "How long the requests that had to queue waited for admission.",
@@ -120,7 +120,7 @@ HELP = {
         "oldest_snapshot_index": "Index of the last entry that the oldest snapshot covers.",
         "log_begin_ms": "How far back the log reaches, as a Unix timestamp in milliseconds.",
         "history_bytes": "Size of the older log and snapshots that are kept only for the tools.",
-        "history_begin_ms": "How far back their data reaches, as a Unix timestamp in milliseconds.",
+        "history_begin_ms": "How far back the history reaches, as a Unix timestamp in milliseconds.",
         "kept_bytes": "Extra disk space used by pre-upgrade snapshots.",
         "kept_begin_ms": "How far back the kept states reach, as a Unix timestamp in milliseconds.",
         "write_ns": "How long a write to the log took.",
@@ -141,10 +141,10 @@ HELP = {
         "job_visits_left": "Actors that the running jobs have yet to visit.",
         "limits_half_used": "Warnings since the start that the app has used over half of a limit.",
         "build_refused": "1 if the build that this replica was started with was refused or aborted.",
-        "build_waiting": "1 if that build is neither active nor refused.",
+        "build_waiting": "1 if this replica's build is neither active nor refused.",
         "build_activated_ms": "When the last release was, in Unix milliseconds; 0 if unknown.",
-        "web_pages": "Pages that are connected to web servers. Only the leader knows them.",
-        "web_live_queries": "Distinct live queries of those pages.",
+        "web_pages": "Pages that are connected to web servers. Only the leader reports this.",
+        "web_live_queries": "Distinct live queries of connected pages.",
         "apply_ns": "How long the handlers took to apply an entry.",
         "fork_ns": "How long the handlers were paused for a snapshot.",
     },
@@ -167,7 +167,7 @@ DOORBELL_HELP = {
     "parks": "Times the process blocked in the kernel while waiting.",
     "timeouts": "Waits that timed out with every ring empty.",
     "timeout_rescues": "Lost wakeups: waits that timed out although a ring was ready. Normally 0.",
-    "spurious": "Wakeups, other than timeouts, that found every ring empty.",
+    "spurious": "Wakeups, excluding timeouts, that found every ring empty.",
     "rings": "Wakeups sent through the process's own doorbell handle.",
     "spun": "Waits that found work while spinning, without blocking.",
 }
@@ -232,7 +232,9 @@ class Collector:
             cpu.add_metric([name], spent_ns / NS_PER_S)
         yield cpu
         waits = CounterMetricFamily(
-            "leftfold_core_wait_seconds", "Time that they waited for a core.", labels=["process"]
+            "leftfold_core_wait_seconds",
+            "Time that the processes waited for a CPU core.",
+            labels=["process"],
         )
         for name, waited_ns in reading.core_wait_ns.items():
             waits.add_metric([name], waited_ns / NS_PER_S)
@@ -305,7 +307,7 @@ def _backups(directory: Path) -> "Iterator[Metric]":
     if (record := BackupRecord.load(directory)) is not None:
         yield GaugeMetricFamily(
             "leftfold_backup_age_seconds",
-            "Age of the cluster's last good backup or, if there is none, of the backup schedule.",
+            "Time since the cluster's last good backup or, if none, since backups were scheduled.",
             record.age_s(time.time()),
         )
         yield GaugeMetricFamily(
@@ -316,7 +318,7 @@ def _backups(directory: Path) -> "Iterator[Metric]":
         )
         yield GaugeMetricFamily(
             "leftfold_backups_of_other_histories",
-            "Backups with this cluster's id that are of another history. They never expire.",
+            "Backups with this cluster's id but a different log history. They never expire.",
             record.of_other_histories,
         )
 
@@ -356,12 +358,12 @@ def _oldest_copies(reading: Reading) -> "Iterator[Metric]":
 
     age = GaugeMetricFamily(
         "leftfold_oldest_copy_age_seconds",
-        "Age of the oldest copy of deleted data, by what keeps it.",
+        "Age of the oldest copy of deleted data, by where it is stored.",
         labels=["kept_by"],
     )
     limit = GaugeMetricFamily(
         "leftfold_oldest_copy_limit_seconds",
-        "The age at which that copy is overdue: --forget-after, or a backup's --max-age.",
+        "The maximum age for copies of deleted data: --forget-after, or a backup's --max-age.",
         labels=["kept_by"],
     )
     copies: list[tuple[str, float, int]] = []
@@ -457,7 +459,7 @@ def _logic_time(reading: Reading) -> "Iterator[Metric]":
     )
     activities = CounterMetricFamily(
         "leftfold_logic_activity_seconds",
-        "That thread's time outside of the app's methods.",
+        "Time that the handlers' thread spent outside the app's methods.",
         labels=["activity"],
     )
     for id, row in time_rows(reading).items():

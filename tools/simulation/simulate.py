@@ -116,7 +116,7 @@ class SimulationFailed(ActorsError, AssertionError):
         self.test: str = test
         """A pytest function with its imports."""
         self.directory: Path | None = directory
-        """The history as a replica's data directory."""
+        """A replica data directory containing the failing history."""
 
 
 def simulate(
@@ -135,8 +135,8 @@ def simulate(
     determinism: bool = True,
     directory: Path | str | None = None,
 ) -> Simulation:
-    """Look for bugs with random histories. Raises SimulationFailed with the smallest failing
-    history.
+    """Look for bugs by running random sequences of steps, called histories. Raises SimulationFailed
+    with the smallest failing history.
 
         simulate(app, histories=10, keys={Account: ["alice", "bob"]})
 

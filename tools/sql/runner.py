@@ -37,7 +37,7 @@ ADVICE = "narrow it down, or raise the limit"
 
 @frozen
 class SqlLimits:
-    """What a statement may use, not counting the replay and the loading of its tables."""
+    """A statement's time and memory limits, excluding the replay and the loading of its tables."""
 
     timeout_s: float = 60.0
     memory_bytes: int = 1024 * MIB
@@ -69,7 +69,7 @@ class Result:
     """The last log entry that the tables reflect."""
     time_ns: int
     notes: list[str]
-    """What the user should know about the tables, such as where the retained log begins."""
+    """Caveats about the tables, such as where the retained log begins."""
 
 
 @frozen
@@ -113,10 +113,10 @@ def run_sql(
 ) -> Result:
     """Return the first rows of a statement's result; without a statement, list the tables.
 
-    `at` is the position of the state, and `since` is the first entry of `commands` and `events`.
-    Each takes an index or a time; `at` also takes INDEX.ORDINAL. `app` replaces the builds that the
-    log names. Blocks until the worker has exited, and may be called from any thread. Raises
-    OperatorError.
+    `at` selects the log position to query, and `since` is where the `commands` and `events` tables
+    begin. Each accepts an index or a time; `at` also accepts INDEX.ORDINAL. `app` replays the log
+    with that app instead of the recorded builds. Blocks until its subprocess exits, and may be
+    called from any thread. Raises OperatorError.
     """
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
     with tempfile.TemporaryFile() as output:
