@@ -15,6 +15,7 @@ connections that it has not accepted, and it is *swamped*. That is a sustained o
 import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable, Mapping
+from functools import cached_property
 from math import inf
 from statistics import fmean
 from typing import TYPE_CHECKING
@@ -50,9 +51,13 @@ LAG_TICKS, LAG_S_MAX = 5, 0.25
 SATURATED_LAG_S = 0.05
 CEILING_S, CEILING_MIN = 0.4, 100
 """Once the web server itself is the bottleneck, it keeps as many requests in flight as it can serve in
-this time. With fewer, a large crowd would leave it time for nothing but refusals."""
+this time, or in a round trip if the lag makes that longer. With fewer, a large crowd would leave it
+time for nothing but refusals."""
 CEILING_STEP = 4
 """How many more it tries in each tick in which it is not saturated."""
+EARLIER_S, EARLIER_ANSWERS_MAX = 1.0, 20_000
+"""The answers of this time before an overload give the first estimate of capacity. The rate under
+a limit cannot: a low ceiling would cause a low rate, which would keep the ceiling low."""
 LOST_AFTER_S = 2.0
 """A page's requests stop counting as in flight once none has been answered for this long."""
 
@@ -97,7 +102,7 @@ class BacklogWatch:
             self.on_swamped()
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class Overload:
     """It has nothing to do until the leader sends a notice, or the web server is swamped."""
 
@@ -114,7 +119,11 @@ class Overload:
     _period: Period = field(factory=Period, init=False)
     _overloaded_periods: int = field(default=0, init=False)
     _capacity_per_s: float = field(default=0.0, init=False)
-    """The highest rate of answers to HTTP requests in a period of this overload."""
+    """The highest rate of answers to HTTP requests in a period of this overload, or just before it."""
+    _earlier_answers_s: deque[float] = field(
+        factory=lambda: deque(maxlen=EARLIER_ANSWERS_MAX), init=False
+    )
+    """When the latest HTTP requests were answered."""
     _lags_s: deque[float] = field(factory=lambda: deque(maxlen=LAG_TICKS), init=False)
     _lag_s: float = field(default=0.0, init=False)
     _late_s: dict["BrowserConnection", float] = field(factory=dict, init=False)
@@ -122,10 +131,15 @@ class Overload:
     _outdated: dict["BrowserConnection", tuple[int, float]] = field(factory=dict, init=False)
     """The pages that wait for live answers: the index of their last ones, and since when."""
 
+    @cached_property
+    def _clock(self) -> Callable[[], float]:
+        """Under Python 3.11, each `get_running_loop` makes a system call."""
+        return asyncio.get_running_loop().time
+
     def take(self, notice: frames.Frame) -> None:
         """The leader says that a session's requests are waiting."""
         assert isinstance(notice, frames.Queued)
-        now_s = self._noticed_s = asyncio.get_running_loop().time()
+        now_s = self._noticed_s = self._clock()
         self._begin(now_s)
         self.calls.may_recall = self._period.was_queueing = True
         self._period.was_paused |= notice.is_paused
@@ -136,13 +150,18 @@ class Overload:
 
     def swamped(self) -> None:
         """Connections keep arriving faster than the web server can serve them."""
-        now_s = asyncio.get_running_loop().time()
-        self._begin(now_s)
+        now_s = self._clock()
+        if not self.http.is_limited:
+            self._begin(now_s)
+            # The leader has time to spare, so there is no reason to start with only a few.
+            self.http.widen(round(CEILING_S * self._capacity_per_s), now_s)
         if not self._period.was_paused:
             self._waited_s, self._overloaded_periods = now_s, SUSTAINED_PERIODS
 
     def _begin(self, now_s: float) -> None:
         if not self.http.is_limited:
+            answered = sum(each > now_s - EARLIER_S for each in self._earlier_answers_s)
+            self._capacity_per_s = answered / EARLIER_S
             self.http.limit(now_s)
             self._period, self._ticked_s = Period(now_s), now_s
             self._tick_later()
@@ -180,7 +199,7 @@ class Overload:
         if self.http.pass_through():
             return
         decided = asyncio.Event()
-        ticket = Ticket(user, asyncio.get_running_loop().time(), decided.set, decided.set)
+        ticket = Ticket(user, self._clock(), decided.set, decided.set)
         self.http.enter(ticket)
         if ticket.has_started:
             return
@@ -201,12 +220,15 @@ class Overload:
     def end_turn(self, *, is_answered: bool) -> None:
         """A request without an answer, such as an invalid one, says nothing about the leader's pace."""
         self._period.ended += 1
-        if is_answered and self.http.is_limited:
+        if not is_answered:
+            self.http.finish(None)
+            return
+        now_s = self._clock()
+        if self.http.is_limited:
             self._period.answered += 1
             self._period.was_queueing |= self.http.waiting > 0
-            self.http.finish(asyncio.get_running_loop().time())
-        else:
-            self.http.finish(None)
+        self._earlier_answers_s.append(now_s)
+        self.http.finish(now_s)
 
     @property
     def _is_sustained(self) -> bool:
@@ -221,7 +243,7 @@ class Overload:
         loop.call_later(TICK_S, self._tick, loop.time() + TICK_S)
 
     def _tick(self, due_s: float) -> None:
-        now_s = self._ticked_s = asyncio.get_running_loop().time()
+        now_s = self._ticked_s = self._clock()
         self._lags_s.append(now_s - due_s)
         self._lag_s = min(fmean(self._lags_s), LAG_S_MAX)
         if now_s >= self._period.began_s + PERIOD_S:
@@ -241,7 +263,6 @@ class Overload:
         self.pages.lift_limit()
         self.http.lift_limit()
         self._overloaded_periods = 0
-        self._capacity_per_s = 0.0
         self._outdated.clear()
 
     def _adjust_ceiling(self, now_s: float) -> None:
@@ -249,7 +270,8 @@ class Overload:
         if not self._is_sustained or now_s < self._noticed_s + CALM_S:
             self.http.ceiling = inf
         elif self._is_saturated:
-            self.http.ceiling = max(CEILING_MIN, CEILING_S * self._capacity_per_s)
+            trip_s = max(CEILING_S, QUEUED_S + LAGS_PER_TRIP * self._lag_s)
+            self.http.ceiling = max(CEILING_MIN, trip_s * self._capacity_per_s)
         else:
             self.http.ceiling += CEILING_STEP
         self.http.limit(now_s - ANSWER_S_MAX)  # Without notices, nothing else forgets old answers.

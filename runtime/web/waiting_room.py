@@ -98,6 +98,10 @@ class WaitingRoom:
         while self._answers_s and self._answers_s[0] < since_s:
             self._answers_s.popleft()
 
+    def widen(self, count: int, now_s: float) -> None:
+        """Allow this many more in flight, as if they had just been answered."""
+        self._answers_s.extend([now_s] * count)
+
     def lift_limit(self) -> None:
         """Let each request start at once again."""
         assert not self.waiting
@@ -105,8 +109,8 @@ class WaitingRoom:
         self._answers_s.clear()
 
     def pass_through(self) -> bool:
-        """Start a request without a ticket, unless the room is limited."""
-        if self.is_limited:
+        """Start a request without a ticket, if it need not wait."""
+        if self.is_limited and (self._lines or self.in_flight >= self.in_flight_max):
             return False
         self.in_flight += 1
         return True

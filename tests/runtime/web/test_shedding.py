@@ -236,3 +236,21 @@ def test_only_a_backlog_that_does_not_shrink_swamps_the_server(lengths, is_swamp
     for step, length in enumerate(lengths):
         watch.observe(length, 0.1 * step)
     assert bool(reports) == is_swamped
+
+
+@pytest.mark.parametrize("lag_s", [0.06, overload.LAG_S_MAX])
+def test_a_swamped_server_keeps_enough_in_flight_for_the_rate_that_it_had(lag_s):
+    rate_per_s = 3_000
+
+    async def main():
+        control = WebServer(WebConfig(app="whispers:app"), app).overload
+        control._clock = lambda: 0.0
+        for _ in range(round(rate_per_s * overload.EARLIER_S)):
+            await control.wait_for_turn("crowd")
+            control.end_turn(is_answered=True)
+        control.swamped()
+        control._tick(due_s=-lag_s)
+        assert control.http.in_flight_max >= overload.CEILING_S * rate_per_s
+        assert overload.LAGS_PER_TRIP * lag_s < control.http.ceiling / rate_per_s < 1
+
+    asyncio.run(main())
