@@ -11,7 +11,7 @@ and the reply (actors/machine_state/receipts.py), so any web server may get the 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
-from functools import cached_property
+from functools import cached_property, partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import parse_qsl, unquote
@@ -20,6 +20,7 @@ import msgspec
 from attrs import define, field
 from multidict import CIMultiDictProxy
 
+from ...actors.app import App
 from ...actors.codec.json_values import encode_json
 from ...actors.errors import Rejected
 from ...actors.limits import MESSAGE_BYTES_MAX
@@ -38,6 +39,7 @@ from .cluster_calls import (
     TurnedAway,
     system_reply,
 )
+from .dense_bodies import DenseBodies, check_value_count, is_dense
 from .exposure import Unreadable
 from .extreme_numbers import extreme_number, may_be_extreme
 from .http_messages import JSON, Problem, Request, Response, bad_request, busy, too_large, too_many
@@ -111,6 +113,7 @@ class HttpApi:
     def __init__(self, server: "WebServer") -> None:
         self._server, self._keys = server, IdempotencyKeys(server.calls)
         self._document: tuple[object, bytes] = None, b""
+        self._dense_bodies = DenseBodies()
 
     @cached_property
     def _clock(self) -> Callable[[], float]:
@@ -180,7 +183,7 @@ class HttpApi:
             return OVERLOADED
         if not server.caught_up.is_set():
             await self._wait_for_cluster()
-        waiting = len(server.calls) + overload.http.waiting
+        waiting = len(server.calls) + overload.http.waiting + self._dense_bodies.waiting
         if waiting >= WAITING_MAX or not server.writable.is_set():
             raise busy("Too many requests are waiting.")
         if overload.http.is_limited and not _idempotency_key(request):
@@ -215,12 +218,14 @@ class HttpApi:
 
     def _target(self, client: Client, verb: str, names: list[str]) -> tuple[Route, bytes]:
         """The route and the key that a path names in the current build."""
-        route, policy = self._route(verb, names), self._server.policy
-        if refusal := policy.check_call(
-            client.principal, route.message_id, is_command=verb == "ask"
-        ):
-            raise refused(refusal)
+        route = self._route(verb, names)
+        self._check_policy(client, route, is_command=verb == "ask")
         return route, _key_in(names, route)
+
+    def _check_policy(self, client: Client, route: Route, *, is_command: bool) -> None:
+        policy = self._server.policy
+        if refusal := policy.check_call(client.principal, route.message_id, is_command=is_command):
+            raise refused(refusal)
 
     async def _recall(
         self, client: Client, request: Request, names: list[str]
@@ -290,11 +295,11 @@ class HttpApi:
             raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
         return route
 
-    def _encoded(self, route: Route, key: bytes, message: object) -> EncodedCommand:
+    def _encoded(self, app: App, route: Route, key: bytes, message: object) -> EncodedCommand:
         if may_be_extreme(route.message) and (reason := extreme_number(message)):
             raise bad_request(reason)
         try:
-            id, body = self._server.exposure.app.encode(message)
+            id, body = app.encode(message)
         except (OverflowError, UnicodeError, RecursionError) as error:
             raise bad_request(str(error)) from None
         # Before cluster version 13, it is the frame's lower limit that the error must name.
@@ -309,7 +314,8 @@ class HttpApi:
         text = request.query_string
         parameters = parse_qsl(text, keep_blank_values=True) if text else ()
         message = message_of_parameters(route.message, parameters)
-        command, caller = self._encoded(route, key, message), client.principal.caller.encode()
+        command = self._encoded(self._server.exposure.app, route, key, message)
+        caller = client.principal.caller.encode()
         arguments = command.message_id, command.version, key, command.body
         answer = await self._server.calls.query(*arguments, caller, client.user)
         self._charge_bytes(client, len(answer.body))
@@ -318,6 +324,7 @@ class HttpApi:
     def _charged_body(self, client: Client, request: Request) -> bytes:
         body = body_of(request, self._server.limits.body_bytes_max)
         self._charge_bytes(client, len(body))
+        check_value_count(body)
         return body
 
     def _charge_bytes(self, client: Client, size: int) -> None:
@@ -330,9 +337,13 @@ class HttpApi:
         server, caller = self._server, client.principal.caller.encode()
         body = self._charged_body(client, request)
         idempotency_key = _idempotency_key(request)
+        read = partial(self._read, server.exposure.app, client, route, key, body, idempotency_key)
         try:
-            message, fields = message_of_body(route.message, body)
-            command = self._encoded(route, key, message)
+            if is_dense(body):
+                command, once = await self._dense_bodies.read(read)
+                self._check_policy(client, route, is_command=True)  # It may have changed meanwhile.
+            else:
+                command, once = read()
         except (Problem, Rejected):
             # An earlier attempt may have been valid, at another time or under another build.
             if not idempotency_key:
@@ -340,9 +351,6 @@ class HttpApi:
             if stored := await self._stored_outcome(client, route, key, body, idempotency_key):
                 return stored
             raise
-        once = (
-            self._once(client, route, command, fields, idempotency_key) if idempotency_key else None
-        )
         # A retry gets its stored reply, even if the first attempt has used up the quota.
         if (
             client.account
@@ -362,6 +370,16 @@ class HttpApi:
         outcome = system_reply(RunOnce, reply)
         tracing.note_reply(reply)
         return _outcome(reply) if outcome is None else (reply.index, outcome)
+
+    def _read(
+        self, app: App, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
+    ) -> tuple[EncodedCommand, RunOnce | None]:
+        """The command in a body. It may run in a thread."""
+        message, fields = message_of_body(route.message, body)
+        command = self._encoded(app, route, key, message)
+        if not idempotency_key:
+            return command, None
+        return command, self._once(client, route, command, fields, idempotency_key)
 
     def _once(
         self,

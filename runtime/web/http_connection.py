@@ -27,9 +27,11 @@ and a client that is still sending would not see the response."""
 STOP_S = 2.0
 """How long a server that stops waits for its last responses."""
 BODIES_BYTES_MAX = 128 * MIB
-"""For all bodies together, from their first byte until their requests are answered."""
+"""For all large bodies together, while they arrive and until their requests are answered."""
 SMALL_BODY_BYTES = 64 * KIB
-"""Up to this size, a body is accepted even if others have used up that room."""
+"""Up to this size, a body needs none of that room."""
+SLOW_UPLOAD_S = 2.0
+"""A large body that is still arriving after this time gives way to a later one that finds no room."""
 
 
 class Handler(Protocol):
@@ -59,7 +61,18 @@ class HttpServer:
     context: contextvars.Context = field(factory=contextvars.copy_context, init=False)
     connections: set["HttpConnection"] = field(factory=set, init=False)
     bodies_bytes: int = field(default=0, init=False)
+    uploads: dict["HttpConnection", float] = field(factory=dict, init=False)
+    """The connections on which a large body is arriving, and since when. The oldest comes first."""
     is_stopping: bool = field(default=False, init=False)
+
+    def make_room(self, size: int, connection: "HttpConnection") -> bool:
+        """Refuse slow uploads until so many more bytes fit. Returns whether they do."""
+        while self.bodies_bytes + size > BODIES_BYTES_MAX:
+            oldest = next(iter(self.uploads), connection)
+            if oldest is connection or self.loop.time() < self.uploads[oldest] + SLOW_UPLOAD_S:
+                return False
+            oldest.refuse_upload()
+        return True
 
     async def stop(self) -> None:
         """Let the requests that have begun finish, and close all connections."""
@@ -167,7 +180,6 @@ class HttpConnection(asyncio.Protocol):
             request = reader.next_request()
             if reader.body or self._reserved_bytes:
                 self._reserve_arriving_body()
-                request = request or reader.next_request()
             if request is None:
                 if reader.awaits_continue and not reader.has_ended:
                     reader.awaits_continue = False
@@ -187,17 +199,27 @@ class HttpConnection(asyncio.Protocol):
 
     def _reserve_arriving_body(self) -> None:
         if not self.reserve_body(len(self._reader.body)):
-            self._reader.refuse(no_room_for_body())
-            self.reserve_body(0)
+            self.refuse_upload()
+        elif self._reserved_bytes:
+            self._server.uploads.setdefault(self, self._server.loop.time())
+
+    def refuse_upload(self) -> None:
+        """Free the room of the body that is arriving, and answer with 503."""
+        self._reader.refuse(no_room_for_body())
+        self.reserve_body(0)
+        self._server.loop.call_soon(self._advance)
 
     def reserve_body(self, size: int) -> bool:
         """Set this connection's part of BODIES_BYTES_MAX, until its current request is answered.
         Returns False if there is no room."""
-        others_bytes = self._server.bodies_bytes - self._reserved_bytes
-        if size > max(SMALL_BODY_BYTES, BODIES_BYTES_MAX - others_bytes):
+        if size <= SMALL_BODY_BYTES:
+            size = 0
+            self._server.uploads.pop(self, None)
+        growth = size - self._reserved_bytes
+        if not self._server.make_room(growth, self):
             return False
         self._reserved_bytes = size
-        self._server.bodies_bytes = others_bytes + size
+        self._server.bodies_bytes += growth
         return True
 
     def _set_reading(self, should_read: bool) -> None:

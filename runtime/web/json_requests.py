@@ -41,8 +41,9 @@ NESTED = (
     inspect.TupleType,
     inspect.CustomType,  # A union of classes.
 )
-ESCAPE = re.compile(
-    rb"\\ud[89ab]..\\ud[c-f]..|(?P<lone_surrogate>\\ud[89a-f][0-9a-f]{2})|\\.", re.IGNORECASE
+HIGH_HALF, LOW_HALF = rb"\\ud[89ab][0-9a-f]{2}", rb"\\ud[c-f][0-9a-f]{2}"
+LONE_SURROGATE = re.compile(
+    b"%s(?!%s)|%s(?<!%s)" % (HIGH_HALF, LOW_HALF, LOW_HALF, HIGH_HALF + LOW_HALF), re.IGNORECASE
 )
 PLAIN_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,17}")
 ZLIB_OR_GZIP, BARE_DEFLATE = 32 + zlib.MAX_WBITS, -zlib.MAX_WBITS
@@ -116,12 +117,12 @@ def _decoded(decode: Callable[[bytes], Any], text: bytes) -> Any:
     try:
         return _validated(lambda: decode(text))
     except Problem:
-        for escape in ESCAPE.finditer(text):
-            if half := escape["lone_surrogate"]:
-                raise bad_request(
-                    f"The JSON has half of a character, the lone surrogate {half.decode()}, at byte "
-                    f"{escape.start()}: cut text only between whole characters."
-                ) from None
+        masked = text.replace(b"\\\\", b"__")  # An escaped backslash begins no escape.
+        if half := LONE_SURROGATE.search(masked):
+            raise bad_request(
+                f"The JSON has half of a character, the lone surrogate {half[0].decode()}, at byte "
+                f"{half.start()}: cut text only between whole characters."
+            ) from None
         raise
 
 

@@ -165,6 +165,7 @@ def test_a_client_is_asked_to_continue_only_if_its_body_fits(serve):
 
 def test_unfinished_large_bodies_share_a_limit_that_spares_small_ones(serve, monkeypatch):
     monkeypatch.setattr(http_connection, "BODIES_BYTES_MAX", 100 * KIB)
+    monkeypatch.setattr(http_connection, "SLOW_UPLOAD_S", 60)
     large, small = (request("POST /", body="a" * size * KIB) for size in (100, 60))
 
     async def talk(echo, client):
@@ -178,7 +179,28 @@ def test_unfinished_large_bodies_share_a_limit_that_spares_small_ones(serve, mon
     serve(talk, body_bytes_max=MIB)
 
 
+def test_the_oldest_slow_upload_gives_way_once_there_is_no_room(serve, monkeypatch):
+    monkeypatch.setattr(http_connection, "BODIES_BYTES_MAX", 250 * KIB)
+    monkeypatch.setattr(http_connection, "SLOW_UPLOAD_S", 0)
+    large = request("POST /", body="a" * 100 * KIB)
+
+    async def talk(echo, oldest):
+        small, second, third = [await echo.connect() for _ in range(3)]
+        await small.send(request("POST /", body="a" * 60 * KIB)[:-1])
+        await oldest.send(large[:-1])
+        await until(lambda: echo.server.uploads)
+        await second.send(large[:-1])
+        await until(lambda: echo.server.bodies_bytes == 200 * KIB - 2)
+        assert await third.status(large) == 200
+        assert await oldest.status() == 503
+        assert [await second.status(b"a"), await small.status(b"a")] == [200, 200]
+        assert not echo.server.uploads
+
+    serve(talk)
+
+
 def test_a_large_body_counts_until_its_request_is_answered(serve, monkeypatch):
+    monkeypatch.setattr(http_connection, "SLOW_UPLOAD_S", 0)
     monkeypatch.setattr(http_connection, "BODIES_BYTES_MAX", 150 * KIB)
     body = "a" * 100 * KIB
 

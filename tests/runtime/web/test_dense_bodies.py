@@ -1,0 +1,87 @@
+"""JSON with very many values is refused unread, or is read while other clients are served."""
+
+import asyncio
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from generated_apps.web_clients import fetch
+from processes.replica import replica, wait_until
+from processes.web_server import web_server
+
+from leftfold.runtime.web.dense_bodies import DENSE_VALUES, VALUES_MAX, DenseBodies, is_dense
+
+APP = """
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from leftfold import Actor, App, command
+
+@dataclass
+class Batch:
+    items: list[int]
+
+    def __post_init__(self):
+        while self.items and Path(__file__).with_name("hold").exists():
+            Path(__file__).with_name("held").touch()
+            time.sleep(0.01)
+
+class Store(Actor[str]):
+    count: int = 0
+
+    @command(web=True)
+    def put(self, batch: Batch) -> int:
+        self.count += len(batch.items)
+        return self.count
+
+app = App(actors=[Store])
+"""
+
+
+@pytest.mark.parametrize(
+    ("item", "values"), [(0, 1), ([], 1), ({}, 1), ('",[{\\', 1), ([""], 2), ({",": [[0]]}, 4)]
+)
+def test_values_are_counted_at_any_depth_but_not_in_strings(item, values):
+    items = [item] * (DENSE_VALUES // values)
+
+    assert not is_dense(json.dumps(items).encode())
+    assert is_dense(json.dumps([*items, 0]).encode())
+
+
+def test_a_client_that_hangs_up_keeps_its_turn_until_the_thread_is_free():
+    async def main():
+        bodies, go_on = DenseBodies(), threading.Event()
+        first, second = (asyncio.create_task(bodies.read(go_on.wait)) for _ in range(2))
+        await asyncio.sleep(0)
+        first.cancel()
+        await asyncio.wait([first])
+        waiting = bodies.waiting
+        go_on.set()
+        assert (waiting, await second, bodies.waiting) == (1, True, 0)
+
+    asyncio.run(main())
+
+
+@pytest.mark.campaign
+def test_other_clients_are_served_while_a_dense_body_is_read(tmp_path):
+    (tmp_path / "store.py").write_text(APP)
+    (tmp_path / "hold").touch()
+    items = [0] * DENSE_VALUES
+    with (
+        replica(tmp_path / "data", "store:app", app_directory=tmp_path) as running,
+        web_server(tmp_path, f"127.0.0.1:{running.port}", app="store:app", cwd=tmp_path) as web,
+        ThreadPoolExecutor() as pool,
+    ):
+
+        def put(items, key=""):
+            fields = {"batch": {"items": items}}
+            return fetch(web.port, "/ask/Store/s/put", fields, {"Idempotency-Key": key})
+
+        dense = pool.submit(put, items, "once")
+        wait_until((tmp_path / "held").exists, "the constructor runs")
+        assert put([]) == (200, "0")
+        assert put([0] * VALUES_MAX)[0] == 413
+        (tmp_path / "hold").unlink()
+        assert dense.result() == put(items, "once") == (200, str(len(items)))
+        assert put([*items, "text"])[0] == 400
