@@ -23,7 +23,8 @@ from .converting.stored_messages import UNREADABLE_VERSION
 from .inspecting.code_reading import applied_by
 
 CODE_COMPATIBLE_SINCE = 12
-"""Code that has run under this cluster version needs no change for any later one."""
+"""Code that has run under this cluster version needs no change for any later one. This decides
+replicated state, so another value needs a new rule."""
 
 
 @frozen
