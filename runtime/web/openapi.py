@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from copy import deepcopy
 from enum import Flag
 from typing import Any
+from uuid import UUID
 
 import msgspec
 from attrs import Factory, define
@@ -34,6 +35,12 @@ NON_FINITE = (
     'that is declared Unbounded also takes "nan", "inf" and "-inf".'
 )
 DECIMAL_PATTERN = r"^[+-]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?|Infinity|s?NaN[0-9]*)$"
+KEYS: dict[type, dict[str, str]] = {
+    str: {"type": "string"},
+    int: {"type": "integer", "format": "int64"},
+    bytes: {"type": "string", "pattern": "^([0-9a-fA-F]{2})*$"},
+    UUID: {"type": "string", "format": "uuid"},
+}
 PROBLEM: dict[str, Any] = {
     "type": "object",
     "properties": {
@@ -65,16 +72,19 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
     classes = dict.fromkeys(
         cls for route in exposure.routes.values() for cls in (route.message, *route.replies)
     )
-    classes |= dict.fromkeys(app.messages[id] for _, id in exposure.events.values())
+    emitted = dict.fromkeys(app.messages[id] for _, id in exposure.events.values())
+    classes |= emitted
     boxes = {name: boxes_of(cls) for name, cls in app.web_rejections.items()}
     classes |= dict.fromkeys(box for fields in boxes.values() for box in fields.values())
     requests = {route.message for route in exposure.routes.values()}
     replies = {cls for route in exposure.routes.values() for cls in route.replies}
-    closed = _classes_in(requests) - _classes_in(classes.keys() - requests | replies)
+    responses = (classes.keys() - requests) | replies | emitted.keys()
+    closed = _classes_in(requests) - _classes_in(responses)
     with plain_defaults(list(classes)):
         references, components = _schema_components(list(classes), closed)
     schemas = dict(zip(classes, references, strict=True))
-    _describe_numbers(components)
+    for schema in components.values():
+        _describe_numbers(schema, is_request=schema.get("additionalProperties") is False)
     for cls in filter(is_boxed, classes):
         schemas[cls] = components.pop(schemas[cls]["$ref"].rpartition("/")[2])["properties"][
             "value"
@@ -140,22 +150,28 @@ def _classes_in(messages: set[type]) -> set[type | None]:
     return {class_of(member.info) for member in inside}
 
 
-def _describe_numbers(schema: Any) -> None:
-    """Amend every float and Decimal in a schema, or in a list or dict of them."""
+def _describe_numbers(schema: Any, *, is_request: bool) -> None:
+    """Amend every float and Decimal in a schema, or in a list or dict of them. It `is_request` if
+    no response has it."""
     cls: type = schema.__class__
     if cls is dict and schema.get("type") == "number":
-        schema |= {"type": ["number", "null"], "description": NON_FINITE}
+        schema |= {
+            "type": "number" if is_request else ["number", "null"],
+            "description": NON_FINITE,
+        }
     elif cls is dict and schema.get("format") == "decimal":
         schema["pattern"] = DECIMAL_PATTERN
+        schema["type"] = ["string", "number"] if is_request else "string"
     elif cls is dict:
-        _describe_numbers([*schema.values()])
+        _describe_numbers([*schema.values()], is_request=is_request)
     elif cls is list:
         for part in schema:
-            _describe_numbers(part)
+            _describe_numbers(part, is_request=is_request)
 
 
 def _operation(route: Route, id: str, schemas: dict[type, Any]) -> dict[str, Any]:
-    replies = {"anyOf": [schemas[reply] for reply in route.replies]}
+    options = [schemas[reply] for reply in route.replies]
+    replies = options[0] if len(options) == 1 else {"anyOf": options}
     return {
         "operationId": id,
         "summary": (route.message.__doc__ or id).partition("\n")[0],
@@ -196,7 +212,7 @@ def _events(actor: ActorType, name: str, schema: Any, *, by_key: bool) -> dict[s
 
 
 def _key(actor: ActorType) -> dict[str, Any]:
-    schema = {"type": "integer", "format": "int64"} if actor.key is int else {"type": "string"}
+    schema = KEYS.get(actor.key, KEYS[str])
     return {"name": "key", "in": "path", "required": True, "schema": schema}
 
 

@@ -14,13 +14,14 @@ from itertools import count
 from pathlib import Path
 from types import new_class
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
+from uuid import UUID
 
 import attrs
 import jsonschema
 import pytest
 from samples.edge_values import SAMPLES, Cash, nestings
 
-from leftfold import App, Command, Context, Unbounded, Was, actor, handler, message, query
+from leftfold import Actor, App, Command, Context, Unbounded, Was, actor, handler, message, query
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json
 from leftfold.actors.protocol.slot_layout import RawEvent
@@ -104,6 +105,23 @@ def test_openapi_describes_what_is_sent(at):
         text = re.sub(r'"(nan|-?inf|-?0x\w+)"(?!:)', lambda _: str(next(numbers)), text)
     validator.validate(json.loads(text))
     assert not validator.is_valid(json.loads(text) | {"f0": [[[]]]})
+
+
+@pytest.mark.parametrize(("key", "valid"), [(bytes, "0aFF"), (UUID, str(UUID(int=1)))])
+def test_openapi_describes_the_keys_and_numbers_that_a_request_may_have(key, valid):
+    class Scale(Actor[key]):
+        @query(web=True)
+        def weigh(self, grams: float, price: Decimal) -> None: ...
+
+    document = openapi(Exposure(App(actors=[Scale])), WebConfig(app="scale:app"))
+    keys, grams, price = (
+        jsonschema.Draft202012Validator(each["schema"], format_checker=jsonschema.FormatChecker())
+        for each in document["paths"]["/query/Scale/{key}/weigh"]["get"]["parameters"]
+    )
+
+    assert keys.is_valid(valid) and not keys.is_valid("text")
+    assert grams.is_valid(1.5) and not grams.is_valid(None)
+    assert price.is_valid(1.5) and price.is_valid("1.5")
 
 
 def test_openapi_allows_the_null_of_a_non_finite_float():

@@ -652,5 +652,5 @@ def test_pages_use_the_marked_methods_of_plain_actors_by_name(
         assert call(web, "ann", "/ask/Jar/ann/tip", {"cents": 2}, Idempotency_Key="1") == (200, 3)
         assert call(web, "ann", "/ask/Jar/ann/empty", {})[0] == 404
         assert call(web, "ann", "/query/App/fullest") == (200, [["ann", 3]])
-        assert reply["application/json"]["schema"] == {"anyOf": [{"type": "integer"}]}
+        assert reply["application/json"]["schema"] == {"type": "integer"}
         assert "/query/App/fullest" in paths
