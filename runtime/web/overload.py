@@ -13,7 +13,7 @@ connections that it has not accepted, and it is *swamped*. That is a sustained o
 """
 
 import asyncio
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Hashable, Mapping
 from functools import cached_property
 from math import inf
@@ -55,8 +55,8 @@ this time, or in a round trip if the lag makes that longer. With fewer, a large 
 time for nothing but refusals."""
 CEILING_STEP = 4
 """How many more it tries in each tick in which it is not saturated."""
-EARLIER_S, EARLIER_ANSWERS_MAX = 1.0, 20_000
-"""The answers of this time before an overload give the first estimate of capacity. The rate under
+EARLIER_S, EARLIER_ANSWERS_MAX = 10, 20_000
+"""The best second of so many before an overload is the first estimate of capacity. The rate under
 a limit cannot: a low ceiling would cause a low rate, which would keep the ceiling low."""
 LOST_AFTER_S = 2.0
 """A page's requests stop counting as in flight once none has been answered for this long."""
@@ -160,8 +160,8 @@ class Overload:
 
     def _begin(self, now_s: float) -> None:
         if not self.http.is_limited:
-            answered = sum(each > now_s - EARLIER_S for each in self._earlier_answers_s)
-            self._capacity_per_s = answered / EARLIER_S
+            by_age_s = Counter(int(now_s - each) for each in self._earlier_answers_s)
+            self._capacity_per_s = max(by_age_s[age_s] for age_s in range(EARLIER_S))
             self.http.limit(now_s)
             self._period, self._ticked_s = Period(now_s), now_s
             self._tick_later()

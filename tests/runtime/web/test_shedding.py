@@ -244,10 +244,11 @@ def test_a_swamped_server_keeps_enough_in_flight_for_the_rate_that_it_had(lag_s)
 
     async def main():
         control = WebServer(WebConfig(app="whispers:app"), app).overload
-        control._clock = lambda: 0.0
-        for _ in range(round(rate_per_s * overload.EARLIER_S)):
+        control._clock = lambda: -3.0
+        for _ in range(rate_per_s):
             await control.wait_for_turn("crowd")
             control.end_turn(is_answered=True)
+        control._clock = lambda: 0.0
         control.swamped()
         control._tick(due_s=-lag_s)
         assert control.http.in_flight_max >= overload.CEILING_S * rate_per_s
