@@ -26,7 +26,7 @@ class Seat:
     stake: int = 0
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Won:
     winners: list[str]
     pot: int

@@ -19,6 +19,7 @@ from leftfold import (
     Context,
     Rejected,
     actor,
+    event,
     handler,
     message,
     on_timer,
@@ -91,7 +92,7 @@ class PlayersOf(Command[Players]):
     """Who is playing."""
 
 
-@message(id=8)
+@event(id=8, needs_key=False)
 class Painted:
     """The cells that changed in a tick, with their new contents."""
 
