@@ -467,6 +467,10 @@ class Machine:
         """Tell this witness what runs from now on (witness.py)."""
         self._executor.report_to(witness)
 
+    def use_memory_gauge(self, memory_percent: Callable[[], int]) -> None:
+        """Let web servers ask how full memory is. Replicas differ in that, so no command reads it."""
+        self._observers.memory_percent = memory_percent
+
     @property
     def context(self) -> Context:
         """The context that handlers see, for code that they call."""

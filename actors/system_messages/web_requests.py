@@ -147,6 +147,19 @@ class TrackQuery(Command[Tracked]):
 
 
 @system_message()
+class SharedUsage:
+    """How much of each limit that all clients share is in use, in percent."""
+
+    actors: int = 0
+    timers: int = 0
+    jobs: int = 0
+    wills: int = 0
+    memory: int = 0
+    sessions: int = 0
+    """Only those that cannot be evicted."""
+
+
+@system_message()
 class Changes:
     actors: list[int] | None
     """None if they are too many or no longer known: any actor of `actor_types` may have changed."""
@@ -159,6 +172,8 @@ class Changes:
     entries: tuple[tuple[int, list[bytes] | None], ...] = ()
     """For each changed index that a query has read: its number, and the entries that were added or
     removed, or None if they are too many."""
+    usage: SharedUsage | None = None
+    """If it was asked for. Replicas before 0.8.0 leave it out."""
 
 
 @system_message()
@@ -178,6 +193,7 @@ class ReadChanges(Command[Changes]):
     """None: the actors are of no interest, so the replica need not record them."""
     load: WebLoad | None = None
     """For the replica's metrics."""
+    with_usage: bool = False
 
 
 # The active build

@@ -76,6 +76,7 @@ def start_logic(
         )
         if first is not None and machine.build is None:
             machine.name_build(first)
+        machine.use_memory_gauge(position.memory_percent)
         return machine
 
     analyze_app(app)
@@ -85,8 +86,10 @@ def start_logic(
     digests = ReplayDigests(
         acknowledged.Acknowledged.read(config.directory), config.accept_difference
     )
+    machine = Machine(app, limits, seed, position=position.words, figures=figures, load=loader.load)
+    machine.use_memory_gauge(position.memory_percent)
     return Logic(
-        Machine(app, limits, seed, position=position.words, figures=figures, load=loader.load),
+        machine,
         BuildChanges(
             loader.offered,
             check,

@@ -5,8 +5,9 @@ Logic writes the position before it runs each command, which costs one store. Th
 the file regularly, to find a command or query that does not end (runtime/supervisor/stalls.py). If
 logic dies, the file still names what it was running.
 
-The supervisor writes the word OVERDUE, the gateway GATEWAY_TURNS, and logic all others. A reader may
-see the words of two commands mixed for a moment, so it must read twice before it acts.
+The supervisor writes the word OVERDUE, the gateway GATEWAY_TURNS, consensus MEMORY_PERCENT, and logic
+all others. A reader may see the words of two commands mixed for a moment, so it must read twice before
+it acts.
 
 The file ends with logic's table of what requests cost (request_costs.h).
 """
@@ -21,7 +22,7 @@ from attrs import define
 
 from ...actors.protocol.slot_layout import COMMAND, FRAME_BYTES_MAX, SlotType, Status, reply_slot
 
-WORDS = 10
+WORDS = 11
 (
     INDEX,
     ORDINAL,
@@ -33,6 +34,7 @@ WORDS = 10
     MAY_ARCHIVE,
     BUILD_ENTRY,
     GATEWAY_TURNS,
+    MEMORY_PERCENT,
 ) = range(WORDS)
 """EVENT_BYTES and MAY_ARCHIVE are for consensus/memory_room.py: the size of the retained events, and
 whether the app both emits events and has commands that free memory. BUILD_ENTRY is the index of the
@@ -82,6 +84,10 @@ class RunningCommand:
     def set_gateway_turns(self, turns: int) -> None:
         """Show the watchdog that the gateway is not spinning."""
         self.words[GATEWAY_TURNS] = turns
+
+    def memory_percent(self) -> int:
+        """How much memory is in use, where 100 is the amount at which commands are refused."""
+        return self.words[MEMORY_PERCENT]
 
     def running(self) -> tuple[int, int] | None:
         """Return (index, ordinal) of the command that is running, or None."""

@@ -17,7 +17,7 @@ from aiohttp import WSCloseCode, WSMsgType
 
 from ...actors.message import message_version
 from ...actors.post import EncodedCommand
-from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType, Status
+from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SessionKind, SlotType, Status
 from ...actors.schema.routes import encode_body
 from ...actors.system_messages.access_requests import FindSession
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
@@ -72,6 +72,7 @@ from .policy import Verdict
 from .presence import owner_of, page_owners
 from .principal import Principal
 from .quotas import BYTES_PER_REQUEST, HOUR_S
+from .user_reserve import NO_ROOM_FOR_GUESTS
 from .websocket import WebSocket
 
 if TYPE_CHECKING:
@@ -183,6 +184,9 @@ class BrowserConnection:
         if principal is None:
             reason = "The token is not accepted." if hello.token else "A token is needed."
             self.refuse(reason, login=True)
+            return False
+        if not server.has_connection_for(principal):
+            self.refuse(NO_ROOM_FOR_GUESTS, again=True)
             return False
         self._principal, self._account = principal, principal.account(session.hex())
         quota = server.quotas.connect(self._account)
@@ -348,6 +352,12 @@ class BrowserConnection:
         is_doubtful = not self._principal.owns(self.address)
         if is_doubtful and any(frame.kind not in SESSIONLESS for frame in requests):
             await self._check_session()
+        if server.reserve.applies_to(self._principal) and any(
+            map(_opens_lasting_session, requests)
+        ):
+            server.poll_soon()
+            if server.reserve.refuses_lasting_session(self._principal):
+                self.refuse(NO_ROOM_FOR_GUESTS, again=True)
         if self._closing is None:
             forwarded = [self._pass_on(frame, denied) for frame in requests]
             await self.requests.forward(forwarded, self._account or self)
@@ -394,11 +404,18 @@ class BrowserConnection:
 
     def _command(self, frame: Frame, denied: set[Sent]) -> bytes:
         kind, id, number, unanswered, version, key, body = frame
+        if self.server.reserve.delays_command(self._principal, unanswered):
+            status = Status.WINDOW_EXCEEDED
+            self.send_frame(reply_frame(SlotType.REPLY, number, (0, 0), status, 0, 0, b""))
+            return b""
         policy = self.server.policy
         if refusal := policy.check_call(self._principal, id, is_command=True):
             return self._fail_command(frame, *refusal)
         route = policy.exposure.commands[id]
         if kind != CANCEL_WILL:
+            is_leaving = route.method.leaves and kind not in (WILL, PRESENT)
+            if not self.server.admit_command(self._principal, is_leaving=is_leaving):
+                return self._fail_command(frame, TOO_MANY_REQUESTS, NO_ROOM_FOR_GUESTS)
             if isinstance(checked := checked_frame(route, frame, self._frame_bytes_max), Outcome):
                 return self._fail_command(frame, *self._failure(checked))
             version, body = checked.version, checked.body
@@ -468,6 +485,10 @@ class BrowserConnection:
             self._fail_query(
                 frame, TOO_MANY_REQUESTS, f"A user has at most {count_max} live queries."
             )
+        elif server.reserve.refuses_another(
+            self._principal, len(server.live), server.live.count_max
+        ):
+            self._fail_query(frame, TOO_MANY_REQUESTS, NO_ROOM_FOR_GUESTS)
         elif not server.live.watch(self, number, request):
             self._fail_query(frame, TOO_MANY_REQUESTS, "The web server has too many live queries.")
         else:
@@ -617,3 +638,7 @@ class BrowserConnection:
     def _send(self, kind: WSMsgType, message: bytes) -> None:
         if self._closing is None:
             self.socket.send(kind, message)
+
+
+def _opens_lasting_session(frame: Frame) -> bool:
+    return frame.kind == SlotType.OPEN and frame.session_kind != SessionKind.EVICTABLE

@@ -41,6 +41,8 @@ class WebLimits:
     """Idempotency keys within an hour, counted by the cluster."""
     anonymous_keys_max: int = 200_000
     """For all anonymous clients together."""
+    user_reserve_percent: int = 0
+    """The part of each shared limit that guests cannot use."""
     body_bytes_max: int = 2 * MIB
     """Per HTTP request. With its escapes, JSON can be six times as long as the arguments."""
     login_s_max: float = 10.0

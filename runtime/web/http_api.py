@@ -59,6 +59,7 @@ from .principal import Principal, digest
 from .quotas import BYTES_PER_REQUEST
 from .server_sent_events import ServerSentEvents
 from .time_limit import TimeLimit
+from .user_reserve import NO_ROOM_FOR_GUESTS
 
 if TYPE_CHECKING:
     from .process import WebServer
@@ -226,6 +227,9 @@ class HttpApi:
         policy = self._server.policy
         if refusal := policy.check_call(client.principal, route.message_id, is_command=is_command):
             raise refused(refusal)
+        is_leaving = route.method.leaves
+        if is_command and not self._server.admit_command(client.principal, is_leaving=is_leaving):
+            raise too_many(NO_ROOM_FOR_GUESTS, 10)
 
     async def _recall(
         self, client: Client, request: Request, names: list[str]

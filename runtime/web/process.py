@@ -21,7 +21,7 @@ from ...actors.protocol.failure import describe_error
 from ...actors.protocol.rejection import without_details
 from ...actors.protocol.slot_layout import REPLY, SlotType, Status
 from ...actors.system_messages.access_requests import ReadAccessRules
-from ...actors.system_messages.web_requests import Outcome, ReadChanges, WebLoad
+from ...actors.system_messages.web_requests import Outcome, ReadChanges, SharedUsage, WebLoad
 from ..client.reconnecting.reconnect import Addresses, parse
 from ..client.transport.credentials import accepts_older_members
 from ..client.transport.greeting import Trust
@@ -45,10 +45,12 @@ from .overload import Overload
 from .policy import Policy
 from .ports import listening
 from .presence import Presence
+from .principal import Principal
 from .quotas import Quotas
 from .reader_checks import ReaderChecks
 from .routes import Routes
 from .short_pauses import collect_in_steps
+from .user_reserve import NO_ROOM_FOR_GUESTS, UserReserve
 from .websocket import SilenceWatch
 
 K = TypeVar("K")
@@ -92,6 +94,7 @@ class WebServer:
         self.logins = Logins(config, self.warn)
         self.quotas = Quotas(self.limits)
         self.actor_quota = ActorQuota(self.calls, self.quotas)
+        self.reserve = UserReserve(self.limits.user_reserve_percent, self.warn)
         self.presence = Presence(self.calls, config.grace_s, on_lapse=self._welcome_all)
         self.welcome: frames.Welcome | None = None
         """From the last connection to the cluster."""
@@ -153,6 +156,20 @@ class WebServer:
         return self.welcome.cluster_id.hex() if self.welcome else ""
 
     # For the connections
+
+    def has_connection_for(self, principal: Principal) -> bool:
+        """Whether the reserve leaves this principal another WebSocket or stream of events."""
+        count = len(self.browsers) + len(self.streams)
+        return not self.reserve.refuses_another(principal, count, self.limits.connections_max)
+
+    def admit_command(self, principal: Principal, *, is_leaving: bool) -> bool:
+        """Whether the reserve lets a command pass. While guests write, the usage is polled often."""
+        if not self.reserve.applies_to(principal):
+            return True
+        if self.reserve.refuses_command(principal, is_leaving=is_leaving):
+            return False
+        self.poll_soon()
+        return True
 
     def greeted(self, connection: BrowserConnection) -> None:
         """A browser has named its session. Any earlier connection of that page is closed."""
@@ -427,11 +444,13 @@ class WebServer:
             polled_s = loop.time()
             after = self.live.results.index if self.live else None
             load = WebLoad(self.live.session, len(self.browsers), len(self.live))
-            index, changes = await self.calls.system_query(ReadChanges(after, load))
+            request = ReadChanges(after, load, with_usage=self.reserve.percent > 0)
+            index, changes = await self.calls.system_query(request)
             self._newest_index = max(self._newest_index, index)
             self.live.changed(index, changes)
             if changes is not None:
                 self.presence.cluster_has_wills(changes.has_wills)
+                self._follow_usage(changes.usage)
                 if changes.build != self._build:
                     is_release = self._build is not None
                     self._build = changes.build
@@ -450,6 +469,13 @@ class WebServer:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await self._poll.wait()
+
+    def _follow_usage(self, usage: SharedUsage | None) -> None:
+        """The commands that an overload holds back were admitted while there was room."""
+        if self.reserve.follow(usage):
+            for connection in [*self.browsers.values()]:
+                if not connection.caller and connection.requests.are_held:
+                    connection.revoke(NO_ROOM_FOR_GUESTS)
 
     def _checked(self, index: int) -> None:
         """The build that was active at this index is loaded, or cannot be."""

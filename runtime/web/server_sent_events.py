@@ -25,6 +25,7 @@ from .json_requests import key_of, refused
 from .logins import LoginWatch
 from .page_events import RUN_BYTES_MAX
 from .principal import Principal
+from .user_reserve import NO_ROOM_FOR_GUESTS
 
 if TYPE_CHECKING:
     from .http_api import Client
@@ -62,6 +63,8 @@ class ServerSentEvents:
         response = Response(HTTPStatus.OK, b"", "text/event-stream", {"X-Accel-Buffering": "no"})
         if request.method == "HEAD":
             return response
+        if not server.has_connection_for(principal):
+            raise too_many(NO_ROOM_FOR_GUESTS, 5)
         quota = server.quotas.connect(account)
         if quota is None:
             raise too_many("This caller has too many connections.", 5)

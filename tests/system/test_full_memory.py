@@ -259,6 +259,24 @@ def test_the_web_server_tells_programs_and_pages_that_memory_is_full(tmp_path):
         wait_until(lambda: retry()[0] == 200, "a refusal does not use up the key")
 
 
+@pytest.mark.parametrize(("percent", "for_users"), [("0", 503), ("25", 200)])
+def test_guests_who_fill_memory_leave_the_users_their_reserve(tmp_path, percent, for_users):
+    options = "--http", "0", "--caller", "crews:who", "--user-reserve-percent", percent
+    with (
+        replica(tmp_path / "data", APP, memory_bytes_max=OPTION_BYTES) as running,
+        web_server(tmp_path, f"127.0.0.1:{running.port}", *options, app=APP) as web,
+    ):
+
+        def store(key, **headers):
+            body = json.dumps({"size": MIB}).encode()
+            return request(web, "POST", f"/ask/Photo/{key}/store", body, **headers)[0]
+
+        statuses = [store(key) for key in range(OPTION_BYTES // MIB)]
+
+        assert statuses[0] == 200 != statuses[-1]
+        assert store(50_000, Authorization="Bearer ann") == for_users
+
+
 def test_a_fix_member_stays_until_it_sends_an_order_and_is_then_told_why(tmp_path):
     app = "photo_desk:app"
     with (

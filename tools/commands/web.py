@@ -68,6 +68,7 @@ def web(
     caller_live_queries: Limit = LIMITS.caller_live_queries_max,
     caller_keys: Limit = LIMITS.caller_keys_max,
     caller_actors: Limit = LIMITS.caller_actors_per_hour_max,
+    user_reserve_percent: Annotated[int, between(0, 99)] = LIMITS.user_reserve_percent,
     config: Path | None = None,
     json: bool = False,
     end_with: Pid = None,
@@ -151,6 +152,9 @@ def web(
     caller_actors
         The maximum number of actors that one caller may create in an hour, directly or through
         handlers.
+    user_reserve_percent
+        Keep this part of each shared limit, such as timers, actors, memory and connections, for
+        logged-in users and back ends. Guests are refused while no more than that is free.
     config
         The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     json
@@ -209,6 +213,7 @@ def web(
             caller_live_queries_max=caller_live_queries,
             caller_keys_max=caller_keys,
             caller_actors_per_hour_max=caller_actors,
+            user_reserve_percent=user_reserve_percent,
         ),
     )
     server = WebServer(options, loaded)

@@ -38,6 +38,7 @@ class Observers:
         self.reads: set[Any] | None = None
         self.changed: set[Any] | None = None
         self.on_change: Callable[[], None] | None = None
+        self.memory_percent: Callable[[], int] = lambda: 0
         self._watch = watch
 
     @property

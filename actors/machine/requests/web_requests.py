@@ -6,11 +6,11 @@ from zlib import crc32
 from attrs import define, evolve
 
 from ...app import App
-from ...limits import OUTSIDE_BYTES_MAX
+from ...limits import DEBTS_MAX, JOBS_MAX, OUTSIDE_BYTES_MAX
 from ...machine_state.receipts import GUEST, RETENTION_NS, Receipt
 from ...machine_state.sessions import Session
 from ...machine_state.state import State
-from ...machine_state.wills import Bequest, OnBehalf, bequest_of
+from ...machine_state.wills import OWNERS_MAX, Bequest, OnBehalf, bequest_of
 from ...post import EncodedCommand
 from ...protocol.rejection import without_details
 from ...protocol.slot_layout import REPLY, Status
@@ -157,6 +157,7 @@ class WebRequests:
         """What has changed since an index."""
         state, log = self.state, self.executor.change_log
         status = _checksum(state.build), bool(state.wills.by_owner), self._creations.last_index
+        usage = self._usage() if request.with_usage else None
         batch = None
         log.note_load(request.load)
         if request.after is not None:
@@ -165,9 +166,22 @@ class WebRequests:
                 self.executor.observe(None, log.changed)
             batch = log.since(request.after, state.index)
         if batch is None:
-            return requests.Changes(None, [*self.app.actor_types], *status)
+            return requests.Changes(None, [*self.app.actor_types], *status, usage=usage)
         actors = None if batch.actors is None else [*batch.actors]
-        return requests.Changes(actors, [*batch.actor_types], *status, (*batch.entries.items(),))
+        entries = tuple(batch.entries.items())
+        return requests.Changes(actors, [*batch.actor_types], *status, entries, usage)
+
+    def _usage(self) -> requests.SharedUsage:
+        state, jobs = self.state, self.state.jobs
+        limits = self.executor.context._limits  # pyright: ignore[reportPrivateUsage]
+        return requests.SharedUsage(
+            actors=100 * state.actors_count // limits.actors_max,
+            timers=100 * len(state.timers.by_id) // limits.timers_max,
+            jobs=max(100 * len(jobs.running) // JOBS_MAX, 100 * len(jobs.debts) // DEBTS_MAX),
+            wills=100 * len(state.wills.by_owner) // OWNERS_MAX,
+            memory=self.executor.observers.memory_percent(),
+            sessions=100 * state.sessions.lasting_count // limits.sessions_max,
+        )
 
     def read_build(self, request: requests.ReadBuild) -> requests.BuildPart:
         """A part of the active build's record."""

@@ -26,7 +26,7 @@ from ....actors.limits import Limits
 from ....shm import Counters, Producer
 from ...protocol.memory_slots import ASK_MEMORY
 from ...replica.memory_use import GIB, MemoryGauge, Usage, usage_text
-from ...replica.running_command import EVENT_BYTES, MAY_ARCHIVE, PID, RunningCommand
+from ...replica.running_command import EVENT_BYTES, MAY_ARCHIVE, MEMORY_PERCENT, PID, RunningCommand
 from .memory_growth import MemoryGrowth
 
 RESERVE_SHARE, RESERVE_BYTES_MAX = 10, 2 * GIB
@@ -237,6 +237,9 @@ class MemoryRoom:
         counters["memory_state_bytes"].set(logic_bytes)
         counters["memory_limit_bytes"].set(limit)
         counters["memory_full"].set(bool(self.refusal))
+        assert self.running is not None
+        full_bytes = max(1, Thresholds.of(limit).full)
+        self.running.words[MEMORY_PERCENT] = 100 * max(0, in_use_bytes) // full_bytes
         level = level_of(in_use_bytes, logic_bytes, limit)
         if level > self.level and not self.refusal:
             self.report({"warning": f"Memory is short: {amounts}. {WARNINGS[level]} {REMEDY}"})

@@ -21,7 +21,7 @@ LISTS = {"members": "self.members", "staff": "Desk.at(0).staff"}
 HEAD = """
 from simulated_cluster.costs import spend
 
-from leftfold import Actor, App, audience, command, event, query
+from leftfold import Actor, App, audience, command, event, query, timer
 
 
 class Ledger(Actor[int]):
@@ -30,6 +30,23 @@ class Ledger(Actor[int]):
     @command(internal=True)
     def add(self, text: str, caller: str | None) -> None:
         self.entries.append((text, caller or "", {build}, self.context.time_ns))
+
+
+class Clock(Actor[int]):
+    timers: int = 0
+
+    @command
+    def wind(self, up_to: int | None = None) -> None:
+        for _ in range(1 if up_to is None else up_to - self.timers):
+            self.context.set_timer(Clock.ring(), after_ns=10**13)
+            self.timers += 1
+
+    @timer
+    def ring(self) -> None: ...
+
+    @command
+    def stop(self) -> None:
+        self.context.delete()
 
 
 class Desk(Actor[int]):
@@ -62,8 +79,12 @@ class {cls}(Actor[str], emits=[{cls}Said], {options}):
         return text
 
     @command({say})
-    def say(self, text: str, to: list[str] | None = None, cost_ns: int = 0) -> str:
+    def say(
+        self, text: str, to: list[str] | None = None, cost_ns: int = 0, sets_timer: bool = False
+    ) -> str:
         spend(cost_ns)
+        if sets_timer:
+            Clock.at(0).wind()
         return self._note(text, to)
 
     @command({leave})
@@ -100,7 +121,7 @@ AUDIENCE = """
 
 TAIL = """
 
-app = alias = App(actors=[Ledger, Desk, Club, Team], strict_releases=True)
+app = alias = App(actors=[Ledger, Clock, Desk, Club, Team], strict_releases=True)
 """
 
 

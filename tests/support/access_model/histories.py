@@ -5,6 +5,7 @@ import random
 from simulated_cluster import Cluster
 
 from . import apps, steps
+from .model import TIMERS_MAX
 from .stage import ROOMS, Stage
 from .wire import Site
 
@@ -17,7 +18,8 @@ def run_history(seed, timeline=None):
     """Return how often each kind of verdict was checked. Raises Disagreement."""
     rng = random.Random(seed)
     releases = apps.draw_releases(seed // SEEDS_PER_APP)
-    with Cluster(apps.build(releases, 0), size=1, seed=seed, peer_address="") as cluster:
+    build, limits = apps.build(releases, 0), {"timers_max": TIMERS_MAX}
+    with Cluster(build, size=1, seed=seed, replicated=limits, peer_address="") as cluster:
         if timeline is not None:
             cluster.timeline = timeline
         site = Site(cluster)

@@ -7,7 +7,7 @@ from .judge import MISSING, REFUSED, Subscription, require
 from .pages import RETRY_S, TRANSIT_S
 from .wire import HttpConnection
 
-REFUSALS = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
+REFUSALS = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.TOO_MANY_REQUESTS)
 NO_VERDICT = (None, HTTPStatus.SERVICE_UNAVAILABLE)
 
 

@@ -189,7 +189,8 @@ class Judge:
 
     def may_be_logged(self, request):
         call = request.login, request.room, request.method
-        return any(world.may_send(*call) for world in self._worlds_of(request))
+        worlds = self._worlds_of(request)
+        return any(world.may_send(*call) and _has_room(world, request) for world in worlds)
 
     def has_run(self, request):
         self.read_ledger()
@@ -313,7 +314,11 @@ def _allows(world, request):
     login, room = request.login, request.room
     if request.method == "Said":
         return world.may_subscribe(login.caller, room) and world.is_in_audience(login.caller, room)
-    return world.may_call(login, room, request.method)
+    return world.may_call(login, room, request.method) and _has_room(world, request)
+
+
+def _has_room(world, request):
+    return world.has_room(request.login.caller, request.room, request.method, request.kind)
 
 
 def _accepts(world, subscription):

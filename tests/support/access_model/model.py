@@ -18,7 +18,10 @@ FUNCTIONS = ("members", "staff")
 RECHECK_S = 0.4
 """A revoked login ends its open connections within this time, plus that of the check itself."""
 RELEASE_S = 0.3
-"""A web server that reaches the cluster knows of a release within this time."""
+"""A web server that reaches the cluster knows of a release, or of a shortage, within this time."""
+
+TIMERS_MAX, GUEST_TIMERS_MAX = 8, 4
+"""The rest is the users' reserve."""
 
 
 class Room(NamedTuple):
@@ -83,6 +86,8 @@ class World:
     members: dict[Room, frozenset[str]]
     staff: frozenset[str]
     default_allow: str
+    is_short: bool = False
+    """Whether only the users' reserve is left of a shared limit."""
 
     def _listed(self, rule, room):
         members = self.members.get(room, frozenset())
@@ -101,6 +106,13 @@ class World:
         if method not in rules.exposed or not (login.may_write or method in ("read", "mine")):
             return False
         return login.caller != GUEST or self._admits(rules.for_method(method), room, GUEST)
+
+    def has_room(self, caller, room, method, kind):
+        """Whatever guests have done, users have room. During a shortage, a guest may only read.
+        Exception: a guest may still leave."""
+        if caller != GUEST or not self.is_short or kind in ("query", "live", "access"):
+            return True
+        return kind == "command" and method == "leave" and self.rules[room.cls].leaves
 
     def may_run(self, caller, room, method):
         """Whether a replica runs it. `--default-allow` is an option of the web server alone."""

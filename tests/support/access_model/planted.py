@@ -14,6 +14,7 @@ from leftfold.runtime.web.http_api import HttpApi
 from leftfold.runtime.web.policy import Policy, Verdict
 from leftfold.runtime.web.principal import Principal
 from leftfold.runtime.web.proxies import TrustedProxies
+from leftfold.runtime.web.user_reserve import UserReserve
 
 PLANTED = {}
 
@@ -72,6 +73,11 @@ def login_error_is_printed():
 @planted
 def guest_supplies_the_reply_for_a_key():
     return mock.patch.object(WebRequests, "_is_own", lambda *_: True)
+
+
+@planted
+def guests_take_all_timers():
+    return mock.patch.object(UserReserve, "applies_to", lambda self, principal: False)
 
 
 # Bugs that let too much through
@@ -188,3 +194,8 @@ def refusal_hides_a_stored_reply():
 @planted
 def addressed_events_need_membership():
     return mock.patch.object(event_stream, "is_from_class", bool)
+
+
+@planted
+def users_cannot_use_their_reserve():
+    return mock.patch.object(UserReserve, "applies_to", lambda self, principal: True)

@@ -13,7 +13,7 @@ from leftfold.runtime.web.principal import PAGE_MARK
 from . import apps
 from .judge import Judge, after, require
 from .logins import MARKER, SHARED_TOKENS, LoginService
-from .model import GUEST, RECHECK_S, RELEASE_S, Room, World
+from .model import GUEST, GUEST_TIMERS_MAX, RECHECK_S, RELEASE_S, TIMERS_MAX, Room, World
 from .wire import HttpConnection
 
 USERS = ("ann", "anna", "bob")
@@ -21,7 +21,11 @@ USERS = ("ann", "anna", "bob")
 ROOMS = [Room(cls, key) for cls in apps.CLASSES for key in ("ann", "bob")]
 GRACE_S = 0.75
 SETTLE_S_MAX = 8
-LIMITS = WebLimits(requests_burst_max=100_000, silence_s_max=600)
+LIMITS = WebLimits(
+    requests_burst_max=100_000,
+    silence_s_max=600,
+    user_reserve_percent=100 - 100 * GUEST_TIMERS_MAX // TIMERS_MAX,
+)
 
 
 class Stage:
@@ -66,6 +70,12 @@ class Stage:
         command = getattr(getattr(self.cluster.build, cls), method)(**request.fields)
         with self.judge.changing_to(after(self.judge.world, request)):
             self.cluster.complete(self._back_end.ask(key, command))
+
+    def set_clock(self, method, **fields):
+        """Let the back end change the number of timers, and the web server learn of it."""
+        command = getattr(self.cluster.build.Clock, method)(**fields)
+        self.cluster.complete(self._back_end.ask(0, command))
+        self.cluster.run(RELEASE_S)
 
     def settle(self):
         """Run until every client has all that the model says it must get."""

@@ -1,12 +1,15 @@
 """The steps that a history draws from. Traffic does not wait for its outcome, so it races the changes
 that follow, and each change has more of it in the middle."""
 
+from math import inf
+
+from attrs import evolve
 from simulated_cluster import MS, SECOND
 
 from . import forgeries
 from .http_clients import Call, EventSource
 from .judge import WILLS, require
-from .model import GUEST, RECHECK_S, Room
+from .model import GUEST, GUEST_TIMERS_MAX, RECHECK_S, TIMERS_MAX, Room
 from .pages import TRANSIT_S, Page
 from .stage import ROOMS, USERS
 from .subscribers import Subscriber
@@ -411,3 +414,44 @@ def restart_web_server(stage):
         stage.cluster.run(stage.rng.choice((0, 0.1)))
         stage.cluster[1].resume()
         stage.wait_for_web_server()
+
+
+# Shared limits
+
+
+def _use_timers(stage, caller, count):
+    """A new visitor asks for timers, by page and by HTTP, in a room that admits it if any does."""
+    visitor = stage.logins.visitor(caller)
+    visitor.login.expires_s = inf
+    rooms = [room for room in ROOMS if stage.judge.world.may_call(visitor.login, room, "say")]
+    room = stage.rng.choice(rooms or ROOMS)
+    page = Page(stage, visitor, stage.new_session())
+    stage.pages.append(page)
+    for _ in range(count):
+        if stage.rng.random() < 0.5:
+            page.request("command", room, "say", sets_timer=True)
+        else:
+            request = stage.judge.request("command", visitor.login, room, "say", sets_timer=True)
+            stage.calls.append(Call(stage, visitor, request))
+            stage.calls[-1].send()
+        stage.settle()
+    if room in stage.judge.world.members:
+        page.request("command", room, "leave")
+    page.repeat_commands()
+    stage.settle()
+    page.close()
+
+
+@step(CHANGES, 3)
+def fill_timers(stage):
+    """A guest tries to take all timers. Where no rule admits guests, the back end takes their part."""
+    judge = stage.judge
+    with judge.changing_to(evolve(judge.world, is_short=True)):
+        _use_timers(stage, GUEST, TIMERS_MAX)
+        stage.set_clock("wind", up_to=GUEST_TIMERS_MAX)
+    traffic(stage, 6)
+    stage.rng.choice((_use_what_is_held, restart_web_server, restart_replica, release))(stage)
+    _use_timers(stage, GUEST, 2)
+    _use_timers(stage, stage.rng.choice(USERS), 1)
+    with judge.changing_to(evolve(judge.world, is_short=False)):
+        stage.set_clock("stop")

@@ -1,0 +1,245 @@
+"""Guests who fill a shared limit lock users out, unless the web server keeps a reserve."""
+
+import json
+from contextlib import contextmanager
+
+import msgspec
+import pytest
+from access_model.pages import split
+from access_model.wire import Site, WebSocket
+from simulated_cluster import MS, Cluster
+from simulated_cluster.builds import Loader
+
+from leftfold import Guest
+from leftfold.actors.machine.requests import web_requests
+from leftfold.actors.machine_state import receipts, wills
+from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, SessionKind, SlotType, Status
+from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.web import browser_protocol as protocol
+from leftfold.runtime.web.config import WebConfig, WebLimits
+from leftfold.runtime.web.principal import PAGE_MARK
+from leftfold.runtime.web.process import POLL_IDLE_S
+
+APP = """
+from simulated_cluster.costs import spend
+
+from leftfold import Actor, App, command, event, query, timer
+
+
+@event(web=True, needs_key=False)
+class Held: ...
+
+
+class Cart(Actor[str], allow="anyone"):
+    @command(web=True)
+    def hold(self, cost_ns: int = 0) -> None:
+        spend(cost_ns)
+        self.context.set_timer(Cart.expire(), after_ns=600 * 10**9)
+        self.context.emit(Held())
+
+    @timer
+    def expire(self) -> None: ...
+
+    @command(web=True, leaves=True)
+    def leave(self) -> None: ...
+
+    @command
+    def remove(self) -> None:
+        self.context.delete()
+
+    @query(web=True)
+    def look(self) -> int:
+        return 1
+
+
+app = App(actors=[Cart])
+"""
+LIMIT = 20
+GUEST = ""
+with_and_without = pytest.mark.parametrize("percent", [0, 25])
+
+
+async def who(token):
+    return token or Guest()
+
+
+class Shop(Site):
+    @property
+    def state(self):
+        return self.cluster[1].machine.state
+
+    def http(self, caller, path, *, key="", peer="127.0.0.1"):
+        """The status of the response."""
+        statuses = []
+        headers = {"Authorization": f"Bearer {caller}", "Idempotency-Key": key}
+        body = "{}" if path.startswith("/ask") else ""
+        self.idle_connection(peer).send(path, headers, body, lambda got, _: statuses.append(got))
+        self.cluster.run_until(lambda: statuses)
+        self.cluster.run(0.01)
+        return statuses[0]
+
+
+class Page:
+    def __init__(self, shop, caller, kind=SessionKind.EVICTABLE):
+        self._cluster = shop.cluster
+        self.session = PAGE_MARK + shop.cluster.rng.randbytes(12)
+        self.statuses = {}
+        self.refusal = None
+        self._socket = WebSocket(shop, "127.0.0.1", {}, self._take)
+        hello = {"version": protocol.VERSION, "session": self.session.hex(), "token": caller}
+        self._socket.send(json.dumps({"type": "hello", **hello}))
+        self._socket.send(json.dumps({"type": "page", "id": self.session.hex()}))
+        self._socket.send(frames.open_session(self.session, b"", kind, shop.state.index))
+        self._cluster.run(0.02)
+
+    def _take(self, message):
+        if isinstance(message, bytes):
+            for _, frame in split(message):
+                *_, number, _, _, status, _ = REPLY.unpack_from(frame)
+                self.statuses[number] = status
+        elif message and json.loads(message)["type"] == "refused":
+            self.refusal = json.loads(message)
+
+    def send(self, number, method, kind=SlotType.COMMAND, *, key=b"a", confirmed=0, **fields):
+        """The status of the reply, if that comes at once."""
+        build = self._cluster.build
+        id, _ = build.app.encode(getattr(build.Cart, method)())
+        rest = key + msgspec.msgpack.encode(fields)
+        unanswered = 0 if kind == protocol.LIVE else number - confirmed
+        head = COMMAND.size + len(rest), kind, id, self.session, number, unanswered, len(key), 0
+        self._socket.send(COMMAND.pack(*head) + rest)
+        self._cluster.run(0.02)
+        return self.statuses.pop(number, None)
+
+
+@contextmanager
+def open_shop(percent, replicated=None, **limits):
+    with Cluster(APP, size=1, peer_address="", replicated=replicated) as cluster:
+        build, shop = cluster.build, Shop(cluster)
+        config = WebConfig(
+            app=build.name,
+            app_build=Loader(build, cluster[1].config.limits.entry_bytes_max, {}).offered.names,
+            app_directory=build.directory,
+            caller_of=who,
+            limits=WebLimits(**({"user_reserve_percent": percent} if percent else {}), **limits),
+        )
+        with shop.installed():
+            shop.start(config, build.app)
+            cluster.run(1)
+            yield shop
+
+
+@with_and_without
+@pytest.mark.parametrize(("limit", "when_full"), [("timers_max", 409), ("actors_max", 503)])
+def test_guests_fill_timers_or_actors(percent, limit, when_full):
+    with open_shop(percent, {limit: LIMIT}) as shop:
+        statuses = [shop.http(GUEST, f"/ask/Cart/{key}/hold") for key in range(2 * LIMIT)]
+
+        assert statuses[-1] == (429 if percent else when_full)
+        assert shop.http("ann", "/ask/Cart/ann/hold") == (200 if percent else when_full)
+        assert shop.http(GUEST, "/query/Cart/0/look") == 200
+        assert shop.output.getvalue().count("Guests are refused") == bool(percent)
+
+
+@with_and_without
+def test_guests_fill_the_sessions_that_cannot_be_evicted(percent):
+    with open_shop(percent, {"sessions_max": LIMIT}) as shop:
+        for _ in range(2 * LIMIT):
+            Page(shop, GUEST, SessionKind.ORDINARY)
+
+        assert shop.http("ann", "/ask/Cart/ann/hold") == (200 if percent else 503)
+        assert (Page(shop, GUEST).send(1, "hold") == Status.OK) == bool(percent)
+
+
+@with_and_without
+def test_guests_fill_the_commands_for_leaving(percent, monkeypatch):
+    for module in wills, web_requests:
+        monkeypatch.setattr(module, "OWNERS_MAX", LIMIT)
+    with open_shop(percent) as shop:
+        for _ in range(2 * LIMIT):
+            Page(shop, GUEST).send(1, "leave", protocol.PRESENT)
+
+        status = Page(shop, "ann").send(1, "leave", protocol.PRESENT)
+        assert status == (Status.OK if percent else Status.REJECTED)
+
+
+@with_and_without
+def test_guests_fill_the_connections(percent):
+    with open_shop(percent, connections_max=LIMIT) as shop:
+        guests = [Page(shop, GUEST) for _ in range(2 * LIMIT)]
+
+        assert guests[-1].refusal["again"] == "later"
+        assert shop.http(GUEST, "/events/Cart/Held") == (429 if percent else 503)
+        assert (Page(shop, "ann").refusal is None) == bool(percent)
+
+
+@with_and_without
+def test_guests_fill_the_live_queries(percent):
+    with open_shop(percent, live_queries_max=LIMIT) as shop:
+        guest = Page(shop, GUEST)
+        for number in range(1, 2 * LIMIT):
+            guest.send(number, "look", protocol.LIVE, key=b"%d" % number)
+
+        status = Page(shop, "ann").send(1, "look", protocol.LIVE)
+        assert status == (Status.NO_SUCH_ACTOR if percent else 429)
+
+
+def test_idempotency_keys_events_and_evictable_sessions_need_no_reserve(monkeypatch):
+    monkeypatch.setattr(receipts, "UNITS_MAX", LIMIT)
+    with open_shop(0, {"sessions_max": LIMIT, "events_kept_max": LIMIT}) as shop:
+        for number in range(2 * LIMIT):
+            status = shop.http(
+                GUEST, "/ask/Cart/a/hold", key=f"k{number}", peer=f"127.0.2.{number}"
+            )
+            assert Page(shop, GUEST).send(1, "hold") == Status.OK
+
+        assert status == 429
+        assert shop.http("ann", "/ask/Cart/ann/hold", key="first") == 200
+        assert Page(shop, "ann").send(1, "hold") == Status.OK
+
+
+def test_a_refused_guest_gets_earlier_replies_may_leave_and_is_admitted_again():
+    with open_shop(50, {"timers_max": 4}) as shop:
+        cluster, page = shop.cluster, Page(shop, GUEST)
+        assert page.send(1, "hold") == Status.OK
+        assert shop.http(GUEST, "/ask/Cart/a/hold", key="first") == 200
+        cluster.run(2 * POLL_IDLE_S)
+
+        assert page.send(1, "hold") == Status.OK
+        assert page.send(2, "hold") == 429
+        assert page.send(3, "hold", protocol.ABSENT) == 429
+        assert page.send(4, "leave", protocol.ABSENT) == Status.OK
+        assert page.send(5, "hold", protocol.CANCEL_WILL) == Status.OK
+        assert shop.http(GUEST, "/ask/Cart/a/hold", key="first") == 200
+        assert shop.http(GUEST, "/ask/Cart/a/hold", key="second") == 429
+        assert len(shop.state.timers.by_id) == 2
+
+        cluster.ask("a", cluster.build.Cart.hold())
+        cluster.ask("a", cluster.build.Cart.remove())
+        cluster.run(2 * POLL_IDLE_S)
+        assert page.send(6, "hold") == Status.OK
+        assert shop.http(GUEST, "/ask/Cart/a/hold", key="second") == 200
+
+
+def test_refusals_do_not_pile_up_in_a_session_while_memory_is_short():
+    with open_shop(25) as shop:
+        shop.cluster[1].machine.use_memory_gauge(lambda: 75)
+        shop.cluster.run(2 * POLL_IDLE_S)
+        guest, user = Page(shop, GUEST), Page(shop, "ann")
+
+        statuses = [guest.send(number, "hold") for number in range(1, 7)]
+        assert statuses == [429] * 4 + [Status.WINDOW_EXCEEDED] * 2
+        assert guest.send(5, "hold", confirmed=4) == 429
+        assert len(shop.state.sessions.find(guest.session).replies) == 1
+        assert {user.send(number, "hold") for number in range(1, 7)} == {Status.OK}
+
+
+def test_commands_that_an_overload_holds_back_do_not_use_up_the_reserve():
+    with open_shop(50, {"timers_max": 200}) as shop:
+        page = Page(shop, GUEST)
+        for number in range(1, 300):
+            page.send(number, "hold", cost_ns=100 * MS)
+        shop.cluster.run(30)
+
+        assert page.refusal["again"] == "later"
+        assert 100 <= len(shop.state.timers.by_id) < 120
