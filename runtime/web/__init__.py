@@ -28,6 +28,7 @@ reader_checks.py       asks the cluster who is in an audience now
 quotas.py              what each caller has used
 actor_quota.py         charges callers for new actors
 user_reserve.py        keeps a part of each shared limit from guests
+guest_window.py        bounds guests' commands that are under way
 idempotency_keys.py    refuses the keys of a caller who has none left
 overload.py            what happens while the leader has more than it can do
 waiting_room.py        where users' requests then take turns; page_requests.py holds those of a page

@@ -81,6 +81,8 @@ if TYPE_CHECKING:
 SESSION = slice(8, 24)
 SESSIONLESS = SlotType.PING, LIVE, PATCHED
 """The frames that do not reach the cluster in the page's session."""
+NUMBERED = SlotType.COMMAND, WILL, CANCEL_WILL, PRESENT, ABSENT
+"""The frames that become commands of that session."""
 FRAMES_PER_STEP = 256
 SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
@@ -349,19 +351,25 @@ class BrowserConnection:
             }
             if (unknown := server.actor_quota.unknown(sent)) and server.link.connected:
                 denied = await server.actor_quota.charge(self._quota, self.caller.decode(), unknown)
+        if server.reserve.applies_to(self._principal):
+            await self._make_way_for_users(requests)
         is_doubtful = not self._principal.owns(self.address)
         if is_doubtful and any(frame.kind not in SESSIONLESS for frame in requests):
             await self._check_session()
-        if server.reserve.applies_to(self._principal) and any(
-            map(_opens_lasting_session, requests)
-        ):
-            server.poll_soon()
-            if server.reserve.refuses_lasting_session(self._principal):
-                self.refuse(NO_ROOM_FOR_GUESTS, again=True)
         if self._closing is None:
             forwarded = [self._pass_on(frame, denied) for frame in requests]
             await self.requests.forward(forwarded, self._account or self)
         await self._spend(sum(1 + len(frame.body) // BYTES_PER_REQUEST for frame in requests))
+
+    async def _make_way_for_users(self, requests: list[Frame]) -> None:
+        """Wait until a guest's commands can be judged by a recent usage, and judge its session."""
+        server = self.server
+        if sizes := [len(frame.body) for frame in requests if frame.kind in NUMBERED]:
+            await server.guest_window.enter(self.address, sizes)
+        if any(map(_opens_lasting_session, requests)):
+            server.poll_soon()
+            if server.reserve.refuses_lasting_session(self._principal):
+                self.refuse(NO_ROOM_FOR_GUESTS, again=True)
 
     def _pass_on(self, frame: Frame, denied: set[Sent]) -> bytes:
         """The frame to forward to the cluster. The caller is set here, whatever the browser claims."""
@@ -404,7 +412,8 @@ class BrowserConnection:
 
     def _command(self, frame: Frame, denied: set[Sent]) -> bytes:
         kind, id, number, unanswered, version, key, body = frame
-        if self.server.reserve.delays_command(self._principal, unanswered):
+        if self.server.reserve.needs_confirmation(self._principal, unanswered):
+            self.server.guest_window.answered(self.address)
             status = Status.WINDOW_EXCEEDED
             self.send_frame(reply_frame(SlotType.REPLY, number, (0, 0), status, 0, 0, b""))
             return b""

@@ -38,6 +38,7 @@ from .cluster_link import ClusterLink
 from .config import WebConfig
 from .event_feed import EventFeed
 from .exposure import INTERNAL_ERROR, DeclaredOutcome, Exposure, Unreadable, is_internal
+from .guest_window import GuestWindow
 from .live_answers import RecentPatches
 from .live_queries import INTERVAL_S, LiveQueries
 from .logins import Logins
@@ -95,6 +96,7 @@ class WebServer:
         self.quotas = Quotas(self.limits)
         self.actor_quota = ActorQuota(self.calls, self.quotas)
         self.reserve = UserReserve(self.limits.user_reserve_percent, self.warn)
+        self.guest_window = GuestWindow()
         self.presence = Presence(self.calls, config.grace_s, on_lapse=self._welcome_all)
         self.welcome: frames.Welcome | None = None
         """From the last connection to the cluster."""
@@ -407,6 +409,9 @@ class WebServer:
     def _send_reply(self, connection: BrowserConnection, kind: int, frame: bytes) -> None:
         _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)
         self._newest_index = max(self._newest_index, index)
+        if self.reserve.percent and not connection.caller and kind == SlotType.REPLY and number:
+            self.guest_window.answered(connection.address)
+            self.poll_soon()
         visible = frame
         if status or id:
             outcome = Outcome(status, id, version, frame[REPLY.size :])
@@ -458,6 +463,7 @@ class WebServer:
                     for connection in [*self.browsers.values()]:
                         self.send_build(connection)
             self._checked(index)
+            self.guest_window.reported(loop.time())
             self._run_live()
             if changes is not None and self.config.caller_of is not None:
                 commands = self.exposure.commands
@@ -471,8 +477,8 @@ class WebServer:
                     await self._poll.wait()
 
     def _follow_usage(self, usage: SharedUsage | None) -> None:
-        """The commands that an overload holds back were admitted while there was room."""
         if self.reserve.follow(usage):
+            # The commands that an overload holds back were admitted while there was room.
             for connection in [*self.browsers.values()]:
                 if not connection.caller and connection.requests.are_held:
                     connection.revoke(NO_ROOM_FOR_GUESTS)

@@ -4,7 +4,8 @@ Guests can take any number of identities, so no quota per caller bounds them all
 say whose timer or byte it holds. So only the total counts, which the leader reports at each poll.
 
 Guarantees: a refused command never reaches the log, so no replicated verdict depends on this. One that
-has run still gets its reply. What is sent before the next report runs, and comes out of the reserve.
+has run still gets its reply. What is sent before the next report runs, and comes out of the reserve;
+guest_window.py bounds that.
 """
 
 from collections.abc import Callable
@@ -55,11 +56,10 @@ class UserReserve:
         """Only older scripts ask for a session that cannot be evicted."""
         return self.applies_to(principal) and "sessions" in self._scarce
 
-    def delays_command(self, principal: Principal, unanswered: int) -> bool:
-        """Whether a page has to confirm earlier replies first."""
-        return (
-            "memory" in self._scarce and self.applies_to(principal) and unanswered > UNANSWERED_MAX
-        )
+    def needs_confirmation(self, principal: Principal, unanswered: int) -> bool:
+        """Whether a page has to confirm earlier replies before its next command."""
+        is_limited = "memory" in self._scarce and self.applies_to(principal)
+        return is_limited and unanswered > UNANSWERED_MAX
 
     def refuses_another(self, principal: Principal, count: int, count_max: int) -> bool:
         """For a limit of the web server itself, of which `count` are in use."""

@@ -16,6 +16,7 @@ from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, SessionKind, SlotType, Status
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web import browser_protocol as protocol
+from leftfold.runtime.web import guest_window
 from leftfold.runtime.web.config import WebConfig, WebLimits
 from leftfold.runtime.web.principal import PAGE_MARK
 from leftfold.runtime.web.process import POLL_IDLE_S
@@ -85,11 +86,11 @@ class Page:
         self.session = PAGE_MARK + shop.cluster.rng.randbytes(12)
         self.statuses = {}
         self.refusal = None
-        self._socket = WebSocket(shop, "127.0.0.1", {}, self._take)
+        self.socket = WebSocket(shop, "127.0.0.1", {}, self._take)
         hello = {"version": protocol.VERSION, "session": self.session.hex(), "token": caller}
-        self._socket.send(json.dumps({"type": "hello", **hello}))
-        self._socket.send(json.dumps({"type": "page", "id": self.session.hex()}))
-        self._socket.send(frames.open_session(self.session, b"", kind, shop.state.index))
+        self.socket.send(json.dumps({"type": "hello", **hello}))
+        self.socket.send(json.dumps({"type": "page", "id": self.session.hex()}))
+        self.socket.send(frames.open_session(self.session, b"", kind, shop.state.index))
         self._cluster.run(0.02)
 
     def _take(self, message):
@@ -100,14 +101,17 @@ class Page:
         elif message and json.loads(message)["type"] == "refused":
             self.refusal = json.loads(message)
 
-    def send(self, number, method, kind=SlotType.COMMAND, *, key=b"a", confirmed=0, **fields):
-        """The status of the reply, if that comes at once."""
+    def post(self, number, method, kind=SlotType.COMMAND, *, key=b"a", confirmed=0, **fields):
         build = self._cluster.build
         id, _ = build.app.encode(getattr(build.Cart, method)())
         rest = key + msgspec.msgpack.encode(fields)
         unanswered = 0 if kind == protocol.LIVE else number - confirmed
         head = COMMAND.size + len(rest), kind, id, self.session, number, unanswered, len(key), 0
-        self._socket.send(COMMAND.pack(*head) + rest)
+        self.socket.send(COMMAND.pack(*head) + rest)
+
+    def send(self, number, *arguments, **options):
+        """The status of the reply, if that comes at once."""
+        self.post(number, *arguments, **options)
         self._cluster.run(0.02)
         return self.statuses.pop(number, None)
 
@@ -243,3 +247,29 @@ def test_commands_that_an_overload_holds_back_do_not_use_up_the_reserve():
 
         assert page.refusal["again"] == "later"
         assert 100 <= len(shop.state.timers.by_id) < 120
+
+
+def test_a_burst_from_many_pages_does_not_use_up_the_reserve(monkeypatch):
+    monkeypatch.setattr(guest_window, "PLACES_MAX", 5)
+    with open_shop(50, {"timers_max": LIMIT}) as shop:
+        pages = [Page(shop, GUEST) for _ in range(2 * LIMIT)]
+        for page in pages:
+            page.post(1, "hold")
+        shop.cluster.run(0.2)
+
+        assert {page.statuses[1] for page in pages} == {Status.OK, 429}
+        assert 10 <= len(shop.state.timers.by_id) < 15
+
+
+def test_a_page_that_has_left_does_not_keep_its_place(monkeypatch):
+    monkeypatch.setattr(guest_window, "PLACES_MAX", 1)
+    with open_shop(50) as shop:
+        gone, waiting = Page(shop, GUEST), Page(shop, GUEST)
+        gone.send(1, "hold", cost_ns=100 * MS)
+        gone.socket.close()
+        shop.cluster.run(0.5)
+
+        assert waiting.send(1, "hold") is None
+        assert Page(shop, "ann").send(1, "hold") == Status.OK
+        shop.cluster.run(guest_window.LOST_AFTER_S)
+        assert waiting.statuses[1] == Status.OK
