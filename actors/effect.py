@@ -99,7 +99,7 @@ class PermanentError(Exception):
 
 
 class RetryAfter(Exception):
-    """Raise this in an effect's function to fail the attempt and wait at least this many seconds.
+    """Raise this in an effect's function to fail the attempt and delay the next by at least `seconds`.
 
     ```python
     def check(status: int) -> None:
