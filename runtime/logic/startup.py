@@ -6,6 +6,7 @@ garbage collector. runtime/supervisor/child_main.py does that.
 
 import socket
 from collections.abc import Callable, Collection, Iterable
+from functools import partial
 
 import msgspec
 
@@ -53,14 +54,6 @@ def start_logic(
     figures = wiring.counters.words["times"] if recording.is_recording() else None
     check = BuildCheck(build, Build(), config.accept_build)
 
-    def on_build(machine: Machine) -> None:
-        names = {id: message.__qualname__ for id, message in machine.app.messages.items()}
-        report({"messages": names})
-        handlers = msgspec.to_builtins(handler_names(machine.app))
-        report({"ids": machine.app.ids if machine.state.ids else {}, "handlers": handlers})
-        if machine.build is not None and (changes := loader.changes(machine.build)):
-            report({"notice": f"Build {machine.build.name} of the app is active. {changes}"})
-
     def rebuild(content: Iterable[bytes]) -> Machine:
         first = loader.first_record(check.build)
         machine = Machine.restore(
@@ -98,7 +91,7 @@ def start_logic(
             wiring.counters,
             report,
             loader.first_record,
-            on_build,
+            partial(_report_build, loader, report),
         ),
         ReplayGuard(check, report, digests, loader.changes),
         rebuild,
@@ -128,6 +121,17 @@ def _snapshots(
     regular = SnapshotChild(packets, wiring.identity, build.text, child_for("snapshot"))
     interim = SnapshotChild(packets, wiring.identity, build.text, child_for("snapshot"))
     return Snapshots(regular, interim, wiring.counters, wiring.report)
+
+
+def _report_build(
+    loader: BuildLoader, report: Callable[[dict[str, object]], None], machine: Machine
+) -> None:
+    names = {id: message.__qualname__ for id, message in machine.app.messages.items()}
+    report({"messages": names})
+    handlers = msgspec.to_builtins(handler_names(machine.app))
+    report({"ids": machine.app.ids if machine.state.ids else {}, "handlers": handlers})
+    if machine.build is not None and (changes := loader.changes(machine.build)):
+        report({"notice": f"Build {machine.build.name} of the app is active. {changes}"})
 
 
 def _report_on_sources(loader: BuildLoader, report: Callable[[dict[str, object]], None]) -> None:
