@@ -17,6 +17,7 @@ VERDICTS = (
     *("command ran", "command refused", "command kept out of the log"),
     *("will ran", "presence ran", "live answered", "live refused"),
     *("subscription accepted", "subscription refused", "page logged out", "HTTP 401"),
+    *("removed user left", "logged-out user left"),
     *("addressed event", "listed event", "current event", "public event"),
 )
 

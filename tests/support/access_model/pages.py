@@ -8,6 +8,7 @@ import json
 from itertools import count
 
 import msgspec
+from attrs import evolve
 
 from leftfold.actors.protocol.slot_layout import COMMAND, EVENT, HEADER, REPLY, SlotType, Status
 from leftfold.runtime.protocol import client_frames as frames
@@ -22,6 +23,7 @@ FRAME_KINDS = {
     "live": protocol.LIVE,
     "will": protocol.WILL,
     "presence": protocol.PRESENT,
+    "absence": protocol.ABSENT,
 }
 OUTCOMES = {
     Status.FORBIDDEN: REFUSED,
@@ -145,6 +147,13 @@ class Page:
 
     def request(self, kind, room, method, **fields):
         request = self.judge.request(kind, self.login, room, method, **fields)
+        self._submit(request)
+        return request
+
+    def end_presence(self, presence):
+        self._submit(evolve(presence, kind="absence", outcome=None))
+
+    def _submit(self, request):
         if request.text:
             number = len(self.commands) + 1
             self.commands[number] = self.unanswered[number] = request
@@ -153,7 +162,6 @@ class Page:
             self.queries[number] = request
         if self._has_begun:
             self._send_request(number, request)
-        return request
 
     def repeat_commands(self):
         """Send all commands again, as if their replies had been lost."""
@@ -291,6 +299,8 @@ class Page:
             return
         if kind != protocol.LIVE:
             del waiting[number]
+        if request.kind == "absence":
+            return  # What counts is whether the presence's command runs.
         body = frame[REPLY.size :]
         if status:
             require(status in OUTCOMES, f"a request failed with {status} {body}", request)

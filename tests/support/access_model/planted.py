@@ -8,10 +8,13 @@ from leftfold.actors.access import Admits
 from leftfold.actors.machine.requests.access_verdicts import AccessRequests
 from leftfold.actors.machine.requests.tracked_queries import TrackedQueries
 from leftfold.actors.machine.requests.web_requests import WebRequests
+from leftfold.actors.machine_state.wills import Wills
 from leftfold.runtime.web import event_stream, logins, server_sent_events
 from leftfold.runtime.web.browser_connection import BrowserConnection
+from leftfold.runtime.web.browser_protocol import ABSENT, PRESENT
 from leftfold.runtime.web.http_api import HttpApi
 from leftfold.runtime.web.policy import Policy, Verdict
+from leftfold.runtime.web.presence import Presence
 from leftfold.runtime.web.principal import Principal
 from leftfold.runtime.web.proxies import TrustedProxies
 from leftfold.runtime.web.user_reserve import UserReserve
@@ -179,6 +182,34 @@ def every_peer_is_a_trusted_proxy():
 
 
 # Bugs that withhold too much
+
+
+@planted
+def removed_user_cannot_leave():
+    return mock.patch.object(WebRequests, "_is_admitted", lambda *_: False)
+
+
+@planted
+def ended_presence_forgets_its_admission():
+    return mock.patch.object(Wills, "has_admitted", lambda *_: False)
+
+
+@planted
+def ended_presence_waits_for_its_page():
+    def will_for(original, presence, kind, command, owner, page):
+        return original(presence, PRESENT if kind == ABSENT else kind, command, owner, page)
+
+    return wrapped(Presence, "will_for", will_for)
+
+
+@planted
+def logged_out_user_stays_present():
+    def revoke(original, connection, reason):
+        if reason == logins.EXPIRED:
+            connection._page = None
+        original(connection, reason)
+
+    return wrapped(BrowserConnection, "revoke", revoke)
 
 
 @planted

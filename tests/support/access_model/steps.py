@@ -6,7 +6,7 @@ from math import inf
 from attrs import evolve
 from simulated_cluster import MS, SECOND
 
-from . import forgeries
+from . import departures, forgeries
 from .http_clients import Call, EventSource
 from .judge import WILLS, require
 from .model import GUEST, GUEST_TIMERS_MAX, RECHECK_S, TIMERS_MAX, Room
@@ -222,7 +222,17 @@ def dissolve(stage):
     stage.manage(_room(stage), "dissolve")
 
 
+@step(CHANGES, 3)
+def remove_present_user(stage):
+    departures.remove_present_user(stage)
+
+
 # Logins
+
+
+@step(CHANGES, 1.5)
+def log_out_present_user(stage):
+    departures.log_out_present_user(stage)
 
 
 @step(CHANGES, 4)
