@@ -24,6 +24,7 @@ from ..replica.certificate_records import RECORD_S, record_certificate_end
 
 VERIFY_NO_CHECK_TIME = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name."""
+AEAD_CIPHERS = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"
 
 
 class _Relay(ssl.SSLContext):
@@ -46,6 +47,8 @@ class Certificate:
     """If given, each client needs a certificate from one of the authorities in this file."""
     server: str = field(default="web", kw_only=True)
     """Its name in certificate_records.py."""
+    needs_aead: bool = field(default=False, kw_only=True)
+    """Whether to refuse the CBC ciphers of TLS 1.2, which only old clients need."""
     end_s: int = field(default=0, init=False)
     """When it expires, as a Unix timestamp; 0 if that is unknown."""
     _warned_s: float = field(default=0.0, init=False)
@@ -89,6 +92,8 @@ class Certificate:
     def _load(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
+        if self.needs_aead:
+            context.set_ciphers(AEAD_CIPHERS)
         try:
             context.load_cert_chain(self.certificate, self.key, password="")
         except OSError as error:

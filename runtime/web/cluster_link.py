@@ -32,6 +32,7 @@ OUTPUT_BYTES_MAX = 1024 * 1024
 """Once this much is queued for the leader, the server stops reading from browsers."""
 BATCH_WRITES_MAX = 32
 """So many requests go out without waiting for the rest, so that the leader can start on them."""
+WITHHELD_REASON = "no replica is serving, and the web server prints why if this lasts"
 
 
 class ClusterListener(Protocol):
@@ -154,8 +155,10 @@ class ClusterLink:
     addresses: Addresses
     credentials: Credentials
     listener: ClusterListener
+    is_public: bool = field(default=False, kw_only=True)
+    """Whether to withhold the reasons for an outage, which name the replicas' addresses."""
     disconnect_reason: str = field(default="it has not been reached yet", init=False)
-    """Why there is no connection, or why its replica refuses requests."""
+    """For visitors: why there is no connection, or why its replica refuses requests."""
     _connection: _Connection | None = field(default=None, init=False)
     _liveness: Liveness = field(factory=Liveness, init=False)
     _watcher: Watcher = field(init=False)
@@ -199,7 +202,7 @@ class ClusterLink:
                     self._left(connection)
         finally:
             self._watcher.close(self._lookout)
-        raise OperatorError(f"No replica to talk to: {self.disconnect_reason}.")
+        raise OperatorError(f"No replica to talk to: {self.addresses.report()}.")
 
     def _check(self, now_s: float) -> tuple[failover.Departure | None, bool, float]:
         return self._lookout.check(now_s, waiting=self._waiting, listening=True)
@@ -211,10 +214,13 @@ class ClusterLink:
         departure = connection.departure or failover.CLOSED
         now_s = asyncio.get_running_loop().time()
         self._lookout.depart(departure, now_s)
-        self.disconnect_reason = self.addresses.report()
-        self._outage.note(now_s, DEADLINE_S, lambda: self.disconnect_reason)
+        self.disconnect_reason = self._for_visitors(self.addresses.report())
+        self._outage.note(now_s, DEADLINE_S, self.addresses.report)
         if was_connected:
-            self.listener.cluster_lost(departure.reason)
+            self.listener.cluster_lost(self._for_visitors(departure.reason))
+
+    def _for_visitors(self, reason: str) -> str:
+        return WITHHELD_REASON if self.is_public else reason
 
     def received(self, connection: _Connection, batch: list[tuple[int, bytes]]) -> None:
         """Handle a connection's frames, and pass on those that are for the listener."""
@@ -273,7 +279,7 @@ class ClusterLink:
         if not isinstance(decision, failover.Retry):
             connection.leave(decision)
             return True
-        self.disconnect_reason = why(refused)
+        self.disconnect_reason = self._for_visitors(why(refused))
         now_s = asyncio.get_running_loop().time()
         if now_s >= connection.retry_at_s:
             connection.retries += 1

@@ -78,7 +78,8 @@ class WebServer:
         self.config, self.limits = config, config.limits
         self.policy = Policy.of(Exposure(app), config.default_allow)
         addresses = Addresses([*parse(config.connect)], trust=Trust(accepts_older_members()))
-        self.link = ClusterLink(addresses, config.credentials, self)
+        is_public = bool(config.trusted_proxies)
+        self.link = ClusterLink(addresses, config.credentials, self, is_public=is_public)
         self.calls = ClusterCalls(self.link.send)
         self.feed = EventFeed(self.policy, config, self.link.send, self.may_skip, self._caught_up)
         self.reader_checks = ReaderChecks(self.calls, self.warn)
@@ -542,7 +543,8 @@ class WebServer:
         work += [self.logins.follow_token_file, self._pass_on_progress, self.reader_checks.run]
         tls = None
         if config.tls_certificate:
-            certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))
+            files = Path(config.tls_certificate), Path(config.tls_key)
+            certificate = Certificate(*files, needs_aead=config.security_headers)
             tls = certificate.context
             work.append(certificate.follow)
         tasks: list[asyncio.Task[None]] = []

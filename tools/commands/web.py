@@ -111,7 +111,7 @@ def web(
         Without this option, all clients of a proxy have the proxy's address. May be repeated.
     security_headers
         Tell browsers to use only https for a year, to let no other site frame the pages, and to
-        send no referrer to other sites.
+        send no referrer to other sites. Also refuse the CBC ciphers of TLS 1.2.
     token
         A secret that browsers must send first. To rotate it, pass both the old and the new one.
     token_file

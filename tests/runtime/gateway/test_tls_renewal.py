@@ -128,3 +128,13 @@ def test_a_web_server_reports_its_own_certificate(
     }
     printed = capsys.readouterr().err
     assert warning in printed and bool(warning) == bool(printed)
+
+
+@pytest.mark.parametrize("needs_aead", [False, True])
+def test_a_server_refuses_cbc_ciphers_only_on_request(needs_aead: bool, tmp_path: Path) -> None:
+    files = Authority(tmp_path, "ca").issue("web", "example.com")
+    certificate = Certificate(files.certificate, files.key, needs_aead=needs_aead)
+    ciphers = certificate.context.newest.get_ciphers()
+
+    assert all(cipher["aead"] for cipher in ciphers) == needs_aead
+    assert any(cipher["protocol"] == "TLSv1.2" for cipher in ciphers)

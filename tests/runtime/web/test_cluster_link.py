@@ -1,11 +1,13 @@
 """The web server's link follows the same failover rule as the clients."""
 
 import asyncio
+import socket
 
 import pytest
 import uvloop
 from aiohttp import ClientSession
 from harnesses.scripted_replicas import ScriptedCluster
+from processes.replica import wait_until
 
 from leftfold.actors import exchange
 from leftfold.actors.ledger import app
@@ -62,6 +64,24 @@ def test_the_link_leaves_a_replica_that_stays_not_ready() -> None:
         starting.refuses = (NOT_READY, "")
         asyncio.run(run())
         assert len(starting.asked) > 3, "it is retried first"
+
+
+@pytest.mark.parametrize("proxies", [(), ("127.0.0.1",)])
+def test_visitors_behind_a_proxy_learn_no_address_of_a_replica(proxies) -> None:
+    async def reason_for(host, port) -> str:
+        config = WebConfig(app="", connect=f"{host}:{port}", trusted_proxies=proxies)
+        link = WebServer(config, exchange.app).link
+        initial = link.disconnect_reason
+        running = asyncio.create_task(link.run())
+        await asyncio.to_thread(wait_until, lambda: link.disconnect_reason != initial, "a failure")
+        running.cancel()
+        return link.disconnect_reason
+
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        reason = asyncio.run(reason_for(*refusing.getsockname()))
+
+    assert ("127.0.0.1" in reason) == (not proxies)
 
 
 def test_under_uvloop_a_request_on_a_just_closed_connection_is_dropped() -> None:
