@@ -12,7 +12,8 @@ from .stage import GRACE_S, ROOMS, USERS
 def remove_present_user(stage):
     """The script ends the presence when it learns of the removal, unless the page is gone."""
     rules = stage.judge.world.rules
-    rooms = [room for room in ROOMS if rules[room.cls].for_method("leave") in FUNCTIONS]
+    marked = [room for room in ROOMS if rules[room.cls].leaves]
+    rooms = [room for room in marked if rules[room.cls].for_method("leave") in FUNCTIONS]
     if (entered := _enter(stage, rooms)) is None:
         return
     page, presence = entered

@@ -222,7 +222,7 @@ def dissolve(stage):
     stage.manage(_room(stage), "dissolve")
 
 
-@step(CHANGES, 3)
+@step(CHANGES, 6)
 def remove_present_user(stage):
     departures.remove_present_user(stage)
 
