@@ -16,7 +16,7 @@ page_arguments.py      the arguments of its requests, as a Python caller would b
 page_events.py         its subscriptions to events
 page_spans.py          OpenTelemetry spans for its commands and queries
 http_api.py            commands, queries and events as JSON; json_requests.py validates them
-dense_bodies.py        reads JSON with very many values, without stalling other clients
+dense_bodies.py        reads requests with very many values, without stalling other clients
 server_sent_events.py  the streams of that API
 extreme_numbers.py     NaN and other numbers that a stranger may not send
 openapi.py             the description of that API; openapi_constraints.py adds the constraints

@@ -18,7 +18,7 @@ from aiohttp import WSCloseCode, WSMsgType
 from ...actors.message import message_version
 from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SessionKind, SlotType, Status
-from ...actors.schema.routes import encode_body
+from ...actors.schema.routes import Route, encode_body
 from ...actors.system_messages.access_requests import FindSession
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...actors.system_messages.web_requests import FindActor, Outcome, SetWill
@@ -61,10 +61,11 @@ from .browser_protocol import (
     text_of,
 )
 from .cluster_calls import NO_ROOM
+from .dense_bodies import DENSE_VALUES, are_dense
 from .live_answers import LiveAnswers
 from .live_queries import Request
 from .logins import LoginFailed, LoginRequest, LoginWatch
-from .page_arguments import TOO_LARGE, checked_frame
+from .page_arguments import TOO_LARGE, CheckedFrames, checked_frame, checked_frames, needs_check
 from .page_events import PageEvents
 from .page_requests import PageRequests
 from .page_spans import PageSpans
@@ -83,7 +84,10 @@ SESSIONLESS = SlotType.PING, LIVE, PATCHED
 """The frames that do not reach the cluster in the page's session."""
 NUMBERED = SlotType.COMMAND, WILL, CANCEL_WILL, PRESENT, ABSENT
 """The frames that become commands of that session."""
+QUERIES = SlotType.QUERY, LIVE, PATCHED
 FRAMES_PER_STEP = 256
+BYTES_PER_TURN = 8 * 1024
+"""After reading this much, a page lets others run. Receiving a buffered message does not yield."""
 SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
 FAILURES_MAX = 4_096
@@ -256,6 +260,7 @@ class BrowserConnection:
         return message if self._closing is None else None
 
     async def _read(self) -> None:
+        turn_bytes = 0
         while (message := await self._receive()) is not None:
             if isinstance(message, str):
                 await self._spend(await self._take_text(message))
@@ -263,9 +268,15 @@ class BrowserConnection:
             key_bytes_max = self.server.calls.key_bytes_max
             requests = frames_of(message, self.session, self._frame_bytes_max, key_bytes_max)
             for at in range(0, len(requests), FRAMES_PER_STEP):
-                await self._take_frames(requests[at : at + FRAMES_PER_STEP])
+                step = requests[at : at + FRAMES_PER_STEP]
+                ready = await self._check_if_dense(step) if len(message) > DENSE_VALUES else {}
+                await self._take_frames(step, ready)
             if not requests:
                 await self._spend(1)
+            turn_bytes += len(message)
+            if turn_bytes >= BYTES_PER_TURN:
+                turn_bytes = 0
+                await asyncio.sleep(0)
 
     async def _spend(self, count: int) -> None:
         """Count requests, and wait until the caller, the browser and the cluster have room for more."""
@@ -328,7 +339,39 @@ class BrowserConnection:
         if not self._quota.take_session(self._page[0], asyncio.get_running_loop().time()):
             self.refuse(TOO_MANY_PAGES, again=True)
 
-    async def _take_frames(self, requests: list[Frame]) -> None:
+    async def _check_if_dense(self, requests: list[Frame]) -> CheckedFrames:
+        """Check the arguments in a thread, if they have very many values. This admits nothing,
+        since the login or the policy may end meanwhile."""
+        await self.server.has_policy.wait()
+        costly = [
+            (route, frame)
+            for frame in requests
+            if (route := self._allowed_route(frame)) and needs_check(route)
+        ]
+        if not are_dense(frame.body for _, frame in costly):
+            return {}
+        check = partial(checked_frames, costly, self._frame_bytes_max)
+        exposure = self.server.exposure
+        ready = await self.server.dense_bodies.read(check)
+        return ready if self.server.exposure is exposure else await self._check_if_dense(requests)
+
+    def _allowed_route(self, frame: Frame) -> Route | None:
+        """None if the frame has no arguments, or if the policy refuses it."""
+        policy, id = self.server.policy, frame.message_id
+        is_command = frame.kind in NUMBERED and frame.kind != CANCEL_WILL
+        if not is_command and frame.kind not in QUERIES:
+            return None
+        if policy.check_call(self._principal, id, is_command=is_command):
+            return None
+        return policy.exposure.commands[id] if is_command else policy.exposure.queries[id]
+
+    def _checked(self, route: Route, frame: Frame, ready: CheckedFrames) -> Frame | Outcome:
+        """A release has new routes, so nothing that the former build has checked is used."""
+        if ready and (route, frame) in ready:
+            return ready[route, frame]
+        return checked_frame(route, frame, self._frame_bytes_max)
+
+    async def _take_frames(self, requests: list[Frame], ready: CheckedFrames) -> None:
         server = self.server
         denied: set[Sent] = set()
         if not server.has_policy.is_set() and any(
@@ -357,7 +400,7 @@ class BrowserConnection:
         if is_doubtful and any(frame.kind not in SESSIONLESS for frame in requests):
             await self._check_session()
         if self._closing is None:
-            forwarded = [self._pass_on(frame, denied) for frame in requests]
+            forwarded = [self._pass_on(frame, denied, ready) for frame in requests]
             await self.requests.forward(forwarded, self._account or self)
         await self._spend(sum(1 + len(frame.body) // BYTES_PER_REQUEST for frame in requests))
 
@@ -371,7 +414,7 @@ class BrowserConnection:
             if server.reserve.refuses_lasting_session(self._principal):
                 self.refuse(NO_ROOM_FOR_GUESTS, again=True)
 
-    def _pass_on(self, frame: Frame, denied: set[Sent]) -> bytes:
+    def _pass_on(self, frame: Frame, denied: set[Sent], ready: CheckedFrames) -> bytes:
         """The frame to forward to the cluster. The caller is set here, whatever the browser claims."""
         kind, id, body = frame.kind, frame.message_id, frame.body
         if kind == SlotType.PING:
@@ -380,19 +423,19 @@ class BrowserConnection:
             return frames.open_session(self.address, self.caller, frame.session_kind, frame.number)
         elif kind == SlotType.CLOSE:
             return frames.close_session(self.address)
-        elif kind not in (SlotType.QUERY, LIVE, PATCHED):
-            return self._command(frame, denied)
+        elif kind not in QUERIES:
+            return self._command(frame, denied, ready)
         else:
-            return self._query(frame)
+            return self._query(frame, ready)
         return b""
 
-    def _query(self, frame: Frame) -> bytes:
+    def _query(self, frame: Frame, ready: CheckedFrames) -> bytes:
         policy, id = self.server.policy, frame.message_id
         if refusal := policy.check_call(self._principal, id, is_command=False):
             self._fail_query(frame, *refusal)
             return b""
         route = policy.exposure.queries[id]
-        if isinstance(checked := checked_frame(route, frame, self._frame_bytes_max), Outcome):
+        if isinstance(checked := self._checked(route, frame, ready), Outcome):
             self._fail_query(frame, *self._failure(checked))
         elif frame.kind != SlotType.QUERY:
             self._watch(checked)
@@ -410,7 +453,7 @@ class BrowserConnection:
         details = rejection_frame(self.server.exposure.rejection(status, body))
         return status, self.server.reason(status, body).decode(), details
 
-    def _command(self, frame: Frame, denied: set[Sent]) -> bytes:
+    def _command(self, frame: Frame, denied: set[Sent], ready: CheckedFrames) -> bytes:
         kind, id, number, unanswered, version, key, body = frame
         if self.server.reserve.needs_confirmation(self._principal, unanswered):
             self.server.guest_window.answered(self.address)
@@ -425,7 +468,7 @@ class BrowserConnection:
             is_leaving = route.method.leaves and kind not in (WILL, PRESENT)
             if not self.server.admit_command(self._principal, is_leaving=is_leaving):
                 return self._fail_command(frame, TOO_MANY_REQUESTS, NO_ROOM_FOR_GUESTS)
-            if isinstance(checked := checked_frame(route, frame, self._frame_bytes_max), Outcome):
+            if isinstance(checked := self._checked(route, frame, ready), Outcome):
                 return self._fail_command(frame, *self._failure(checked))
             version, body = checked.version, checked.body
         is_overdrawn = kind != CANCEL_WILL and self.server.actor_quota.is_overdrawn(

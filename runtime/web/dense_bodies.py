@@ -1,4 +1,4 @@
-"""JSON bodies with very many values. Checking a value or calling its constructor takes microseconds,
+"""Requests with very many values. Checking a value or calling its constructor takes microseconds,
 so one such body could stall the event loop for seconds.
 
 Guarantees: a body with more values than a message can hold is never parsed. Other dense bodies are read
@@ -7,11 +7,12 @@ in a thread, one at a time, since their values take far more memory than their t
 
 import asyncio
 import sys
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
 
 from attrs import define, field
 
+from ...actors.codec.integers import decode_untyped
 from ...actors.limit_warnings import REQUEST_REMEDY
 from ...actors.limits import MESSAGE_BYTES_MAX
 from .http_messages import too_large
@@ -25,8 +26,28 @@ SWITCH_S = 0.0002
 
 
 def is_dense(body: bytes) -> bool:
-    """Whether a body should be read in the thread."""
+    """Whether a JSON body should be read in the thread."""
     return len(body) > DENSE_VALUES and _count_values(body) > DENSE_VALUES
+
+
+def are_dense(bodies: Iterable[bytes]) -> bool:
+    """Whether these msgpack bodies, taken together, should be read in the thread."""
+    count = 0
+    for body in bodies:
+        try:
+            values: list[Any] = [decode_untyped(body)]
+        except Exception:  # noqa: BLE001 (only a slower decoder reads objects as keys)
+            return True
+        while values:
+            value = values.pop()
+            if value.__class__ in (dict, list, tuple):
+                count += len(value)
+                if count > DENSE_VALUES:
+                    return True
+                values += value
+                if value.__class__ is dict:
+                    values += value.values()
+    return False
 
 
 def check_value_count(body: bytes) -> None:
@@ -45,7 +66,7 @@ def _count_values(body: bytes) -> int:
 
 @define(eq=False)
 class DenseBodies:
-    """The line for the thread. Its caller limits how many are `waiting`."""
+    """The line for the thread. A page has at most one place in it, and HTTP limits `waiting`."""
 
     waiting: int = field(default=0, init=False)
     _turn: asyncio.Lock = field(factory=asyncio.Lock, init=False)

@@ -39,7 +39,7 @@ from .cluster_calls import (
     TurnedAway,
     system_reply,
 )
-from .dense_bodies import DenseBodies, check_value_count, is_dense
+from .dense_bodies import check_value_count, is_dense
 from .exposure import Unreadable
 from .extreme_numbers import extreme_number, may_be_extreme
 from .http_messages import JSON, Problem, Request, Response, bad_request, busy, too_large, too_many
@@ -114,7 +114,6 @@ class HttpApi:
     def __init__(self, server: "WebServer") -> None:
         self._server, self._keys = server, IdempotencyKeys(server.calls)
         self._document: tuple[object, bytes] = None, b""
-        self._dense_bodies = DenseBodies()
 
     @cached_property
     def _clock(self) -> Callable[[], float]:
@@ -184,7 +183,7 @@ class HttpApi:
             return OVERLOADED
         if not server.caught_up.is_set():
             await self._wait_for_cluster()
-        waiting = len(server.calls) + overload.http.waiting + self._dense_bodies.waiting
+        waiting = len(server.calls) + overload.http.waiting + server.dense_bodies.waiting
         if waiting >= WAITING_MAX or not server.writable.is_set():
             raise busy("Too many requests are waiting.")
         if overload.http.is_limited and not _idempotency_key(request):
@@ -344,7 +343,7 @@ class HttpApi:
         read = partial(self._read, server.exposure.app, client, route, key, body, idempotency_key)
         try:
             if is_dense(body):
-                command, once = await self._dense_bodies.read(read)
+                command, once = await server.dense_bodies.read(read)
                 self._check_policy(client, route, is_command=True)  # It may have changed meanwhile.
             else:
                 command, once = read()

@@ -33,6 +33,18 @@ REASON_BYTES_MAX = Limits().reason_bytes_max
 TOO_LARGE = "the request is too large"
 UTC_OFFSET = re.compile(rb":\d\d(\.\d+)?[+-]\d\d")
 """A page sends a datetime as text, and a replica's decoder would keep its offset."""
+CheckedFrames = dict[tuple[Route, Frame], Frame | Outcome]
+
+
+def needs_check(route: Route) -> bool:
+    """Whether `checked_frame` may have to visit each value of such a request."""
+    cls = route.message
+    return needs_constructors(cls) or may_be_extreme(cls) or _holds_datetimes(cls)
+
+
+def checked_frames(requests: list[tuple[Route, Frame]], bytes_max: int) -> CheckedFrames:
+    """The result of `checked_frame` for each. It may run in a thread."""
+    return {request: checked_frame(*request, bytes_max) for request in requests}
 
 
 def checked_frame(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:

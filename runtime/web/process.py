@@ -36,6 +36,7 @@ from .browser_protocol import LIVE, Build, Lost, Welcome, rejection_frame, reply
 from .cluster_calls import ClusterCalls
 from .cluster_link import ClusterLink
 from .config import WebConfig
+from .dense_bodies import DenseBodies
 from .event_feed import EventFeed
 from .exposure import INTERNAL_ERROR, DeclaredOutcome, Exposure, Unreadable, is_internal
 from .guest_window import GuestWindow
@@ -98,6 +99,7 @@ class WebServer:
         self.actor_quota = ActorQuota(self.calls, self.quotas)
         self.reserve = UserReserve(self.limits.user_reserve_percent, self.warn)
         self.guest_window = GuestWindow()
+        self.dense_bodies = DenseBodies()
         self.presence = Presence(self.calls, config.grace_s, on_lapse=self._welcome_all)
         self.welcome: frames.Welcome | None = None
         """From the last connection to the cluster."""

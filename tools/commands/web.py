@@ -118,19 +118,19 @@ def web(
         Read those secrets from this file, one per line. A secret with role=read permits no commands.
         The file is reloaded when it changes.
     caller
-        The function, as module:function, that maps a browser's token to the name in
-        `context.caller`, to Guest(), or to None to refuse the browser. It may be async, take the
-        request as a second argument, and return (name, expiry).
+        The function, as module:function, that identifies a browser by its token. It returns a name
+        for `context.caller`, Guest(), or None to refuse access. It may be async, take the request
+        as a second argument, and return (name, expiry).
     default_allow
-        Who may use the methods and events that have no `allow=`. With "users", guests may not.
+        Who may use the methods and events that have no `allow=`. "users" excludes guests.
     private_openapi
         Serve /openapi.json only to clients that are logged in.
     recheck_s
-        How often an open connection is checked again, by --caller and against --token-file.
+        How often to reauthenticate open connections with --caller and --token-file.
     grace_s
         How long a user may be disconnected before their `onLeave` commands run.
     silence_s
-        How long a browser may be silent, and answer no ping, before it counts as disconnected.
+        How long a browser may be silent, even when pinged, before it counts as disconnected.
     tls_certificate
         PEM file with the certificate for browsers, and its chain. A renewed file is reloaded
         without a restart.

@@ -1,16 +1,24 @@
-"""JSON with very many values is refused unread, or is read while other clients are served."""
+"""A request with very many values is refused unread, or is read while other clients are served."""
 
 import asyncio
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
+import msgspec
 import pytest
-from generated_apps.web_clients import fetch
+from generated_apps.web_clients import Page, fetch
 from processes.replica import replica, wait_until
 from processes.web_server import web_server
 
-from leftfold.runtime.web.dense_bodies import DENSE_VALUES, VALUES_MAX, DenseBodies, is_dense
+from leftfold.runtime.web.dense_bodies import (
+    DENSE_VALUES,
+    VALUES_MAX,
+    DenseBodies,
+    are_dense,
+    is_dense,
+)
 
 APP = """
 import time
@@ -47,6 +55,8 @@ def test_values_are_counted_at_any_depth_but_not_in_strings(item, values):
 
     assert not is_dense(json.dumps(items).encode())
     assert is_dense(json.dumps([*items, 0]).encode())
+    assert not are_dense([msgspec.msgpack.encode(items)])
+    assert are_dense(map(msgspec.msgpack.encode, (items, [0])))
 
 
 def test_a_client_that_hangs_up_keeps_its_turn_until_the_thread_is_free():
@@ -64,7 +74,7 @@ def test_a_client_that_hangs_up_keeps_its_turn_until_the_thread_is_free():
 
 
 @pytest.mark.campaign
-def test_other_clients_are_served_while_a_dense_body_is_read(tmp_path):
+def test_other_clients_are_served_while_a_dense_body_is_read(tmp_path, monkeypatch):
     (tmp_path / "store.py").write_text(APP)
     (tmp_path / "hold").touch()
     items = [0] * DENSE_VALUES
@@ -85,3 +95,14 @@ def test_other_clients_are_served_while_a_dense_body_is_read(tmp_path):
         (tmp_path / "hold").unlink()
         assert dense.result() == put(items, "once") == (200, str(len(items)))
         assert put([*items, "text"])[0] == 400
+
+        (tmp_path / "held").rename(tmp_path / "hold")
+        monkeypatch.chdir(tmp_path)
+        with closing(Page(web)) as page:
+            script = f'return app.actor("Store")("s").ask("put", {{ batch: {{ items: {items} }} }})'
+            dense = pool.submit(page.run, script)
+            wait_until((tmp_path / "held").exists, "the constructor runs for the page")
+            assert put([]) == (200, str(len(items)))
+            (tmp_path / "hold").unlink()
+            dense.result()
+        assert put([]) == (200, str(2 * len(items)))
