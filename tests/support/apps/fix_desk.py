@@ -20,6 +20,7 @@ class Party:
     id: str = fix.tag(448)
     source: str = fix.tag(447, default="")
     role: int | None = fix.tag(452, default=None)
+    qualifier: str = fix.tag(2376, default="a default that makes an order larger than its FIX text")
 
 
 @fix.message("D")
