@@ -143,13 +143,14 @@ class BrowserConnection:
     async def serve(self) -> None:
         """Read until the connection ends, or is refused."""
         with contextlib.suppress(TimeoutError), contextlib.ExitStack() as cleanup:
-            cleanup.callback(setattr, self, "_reading", None)
             async with asyncio.timeout(None) as self._reading:
                 try:
                     if self._closing is None and await self._greet(cleanup):
                         await self._read()
                 except Violation as violation:
                     self.refuse(str(violation))
+                finally:
+                    self._reading = None
         await self.socket.close(*(self._closing or (WSCloseCode.OK, "")))
 
     def refuse(self, reason: str, *, again: bool = False, login: bool = False) -> None:
@@ -176,9 +177,10 @@ class BrowserConnection:
         server, loop = self.server, asyncio.get_running_loop()
         late = "The browser did not name its session in time."
         timer = loop.call_later(server.limits.hello_s_max, lambda: self.refuse(late, again=True))
-        cleanup.callback(timer.cancel)
-        first = await self._receive()
-        timer.cancel()
+        try:
+            first = await self._receive()
+        finally:
+            timer.cancel()
         if first is None:
             return False
         hello, session = hello_of(first)

@@ -141,9 +141,10 @@ class HttpConnection(asyncio.Protocol):
         self._server.connections.remove(self)
         self.reserve_body(0)
         self._timer.cancel()
-        self._reader.close()
         self.closed.set_result(None)
-        if self._successor is not None:
+        if self._successor is None:
+            self._reader.close()
+        else:
             self._successor.connection_lost(exc)
         if self._task is not None:
             self._task.cancel()
@@ -317,6 +318,7 @@ class HttpConnection(asyncio.Protocol):
         """Pass everything that follows the current request to another protocol."""
         self._set_reading(True)
         self._successor = protocol
+        self._reader.close()
         protocol.connection_made(self.transport)
         protocol.data_received(first_data + self._reader.unread)
         self._reader.unread = b""

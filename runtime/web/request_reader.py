@@ -5,7 +5,6 @@ Guarantees: a request's head and body each have a limit. A request that is malfo
 large comes out with a `problem`, and nothing after it is read, so no part of it passes for another.
 """
 
-from collections import deque
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -40,7 +39,7 @@ class RequestReader:
         self._connection = connection
         self._body_bytes_max = body_bytes_max
         self._parser = HttpRequestParser(self)
-        self._complete = deque[Request]()
+        self._complete: list[Request] = []  # A deque would take 600 bytes for each connection.
         self._target = b""
         self._headers: CIMultiDict[str] = CIMultiDict()
         self._request: Request | None = None
@@ -54,7 +53,7 @@ class RequestReader:
             data = self.unread[:SLICE_BYTES]
             self.unread = self.unread[SLICE_BYTES:]
             self._parse(data)
-        return self._complete.popleft() if self._complete else None
+        return self._complete.pop(0) if self._complete else None
 
     def refuse(self, problem: Problem) -> None:
         """End with the request that is arriving."""
