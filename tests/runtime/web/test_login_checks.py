@@ -49,7 +49,7 @@ def test_a_failure_is_reported_by_its_class_and_place_alone(kind):
         asyncio.run(logins.check("SECRET", REQUEST))
 
     (line,) = lines
-    assert f"{kind.__name__} at test_logins.py:" in line
+    assert f"{kind.__name__} at test_login_checks.py:" in line
     assert "SECRET" not in line + repr(REQUEST) and ENCODED not in line
     assert raised.value.__context__ is None
 
