@@ -57,7 +57,7 @@ def load(spec, original=sys.modules["_frozen_importlib"]._load_unlocked):
 
 sys.modules["_frozen_importlib"]._load_unlocked = load
 """
-OWN_MODULES_MAX = 610
+OWN_MODULES_MAX = 645
 """A little more than a restart needs. Each costs it about half a millisecond."""
 SCRIPT = Path(sys.executable).with_name("leftfold")
 

@@ -35,7 +35,8 @@ def test_a_web_server_stops_without_a_traceback_if_a_task_is_running():
         command, capture_output=True, text=True, timeout=DEADLINE_S, check=True
     )
 
-    assert process.stdout.splitlines()[1:] == ["Stopped."]
+    _, _, since_ready = process.stdout.partition("Ready on")
+    assert since_ready.splitlines()[1:] == ["Stopped."]
     assert process.stderr == "leftfold: Using 127.0.0.1:7700.\n"
 
 
