@@ -175,6 +175,8 @@ export class LimitList extends List {
     const [part] = this.feeds;
     const { items } = part;
     if (!items) return part.answer;
+    // While the page waits for a longer part, new items may push all the known ones out of this one.
+    if (this.feeds.length > 1 && this.prepared === null) return null;
     const isFull = items.length >= part.limit;
     let count = this.countToKeep(items);
     const needed = count + (this.loading ?? 0);

@@ -116,7 +116,7 @@ def test_a_gap_is_filled_although_items_arrive_in_every_round_trip(run):
         assert.deepEqual(list.numbers, down(list.numbers[0], 3))""")
 
 
-def growing(query, options, count):
+def growing(query, options, count, after_adding=""):
     """Script that adds `count` items before each live query that a list opens, until it draws."""
     return f"""await toggle(down(30, 1));
         const list = await open("{query}", {options});
@@ -135,7 +135,9 @@ def growing(query, options, count):
           if (!opensQuery && waiting.length === 0) return send(data);
           if (waiting.push(data.slice()) > 1) return;
           roundTrips++;
+          const updated = new Promise(resolve => socket.addEventListener("message", resolve));
           await add({count});
+          {after_adding}
           waiting.splice(0).forEach(send);
         }};
         await add(6);
@@ -147,6 +149,11 @@ def growing(query, options, count):
 def test_a_list_that_grows_by_a_page_in_each_round_trip_soon_draws(run, options):
     run(f"""{growing("latest", options, 4)}
         assert(roundTrips >= 1 && roundTrips <= 5, `${{roundTrips}} round trips`);
+        assert.equal(list.numbers.at(-1), last)""")
+
+
+def test_a_list_keeps_its_items_if_all_are_pushed_out_while_it_waits_for_more(run):
+    run(f"""{growing("latest", "{ pageSize: 4 }", 4, after_adding="await updated;")}
         assert.equal(list.numbers.at(-1), last)""")
 
 
