@@ -360,6 +360,7 @@ def test_a_job_is_one_row_that_opens_into_its_visits(page: Page, tmp_path: Path)
         assert (earlier["state"], earlier["counts"]) == ("running", "99 of 250 done, 1 rejected")
 
         page.go(running.url)
+        page.wait("document.querySelector('#app').textContent")  # It moves the buttons.
         click(page, "nav button", "Commands")
         click(page, "#steps .job .row", "INCOMPLETE")
         shows(page, "#steps .visits", "settle(winner=")
