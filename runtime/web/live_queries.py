@@ -12,6 +12,8 @@ The exception is a round whose answers overflow the gateway's queue. They are fe
 time, and agree only if the first ones do not change meanwhile.
 
 Pages that start a round together share the runs of equal queries, even if their callers differ.
+A page that joins its caller's existing query shares that result, but only after a poll for changes
+that began later. Otherwise a caller who has just lost access could still get the answer.
 """
 
 import math
@@ -80,7 +82,7 @@ class LiveQuery:
     request: Request
     watches_count: int = 0
     newest: "Watch | None" = None
-    """The watch that was answered last. A new one starts with its result, if that is current."""
+    """The watch that was answered last. A new one may share its result."""
     is_personal: bool = False
     """Whether its last run could not be shared with other callers."""
 
@@ -221,6 +223,8 @@ class LiveQueries:
     """The pages that need a round, longest waiting first, with the time at which it is due."""
     _held: dict[Page, None] = field(factory=dict[Page, None], init=False)
     """The pages whose delivery waits for the next report of changes."""
+    _joining: dict[Watch, None] = field(factory=dict[Watch, None], init=False)
+    """The new watches that may share a result after the next poll."""
     _in_flight: dict[int, Run] = field(factory=dict[int, Run], init=False)
     _costs: LiveCosts = field(factory=LiveCosts, init=False)
     _rate: Bucket = field(factory=lambda: Bucket(RUNS_PER_S_MAX / 10, RUNS_PER_S_MAX), init=False)
@@ -261,13 +265,29 @@ class LiveQueries:
         page = self._pages.setdefault(connection, Page(connection))
         watch = page.watches[number] = Watch(page, number, query)
         page.pending[watch] = None
-        if (newest := query.newest) is not None:
-            watch.due_s = newest.due_s
-            if newest.is_current:
-                assert newest.result is not None and newest.outcome is not None
-                self._set_result(watch, newest.result, newest.outcome)
+        if query.newest is not None:
+            watch.due_s = math.inf
+            self._joining[watch] = None
         self._advance(page)
         return True
+
+    def take_joining(self) -> list[Watch]:
+        """Call this before a poll for changes, and pass the watches to `share_results` after it."""
+        watches = [*self._joining]
+        self._joining.clear()
+        return watches
+
+    def share_results(self, watches: list[Watch]) -> None:
+        """Give each watch its query's result if that is still current, or else let it run."""
+        for watch in watches:
+            if watch.is_stopped:
+                continue
+            newest = watch.query.newest
+            watch.due_s = 0.0 if newest is None else newest.due_s
+            if newest is not None and newest.is_current:
+                assert newest.result is not None and newest.outcome is not None
+                self._set_result(watch, newest.result, newest.outcome)
+            self._advance(watch.page)
 
     def unwatch(self, connection: Any, number: int) -> None:
         """Stop sending a page the answers."""
@@ -275,6 +295,7 @@ class LiveQueries:
         watch = page.watches.pop(number)
         watch.is_stopped = True
         page.pending.pop(watch, None)
+        self._joining.pop(watch, None)
         self._drop_result(watch)
         query = watch.query
         query.watches_count -= 1

@@ -453,6 +453,7 @@ class WebServer:
             after = self.live.results.index if self.live else None
             load = WebLoad(self.live.session, len(self.browsers), len(self.live))
             request = ReadChanges(after, load, with_usage=self.reserve.percent > 0)
+            joining = self.live.take_joining()
             index, changes = await self.calls.system_query(request)
             self._newest_index = max(self._newest_index, index)
             self.live.changed(index, changes)
@@ -466,6 +467,7 @@ class WebServer:
                     for connection in [*self.browsers.values()]:
                         self.send_build(connection)
             self._checked(index)
+            self.live.share_results(joining)
             self.guest_window.reported(loop.time())
             self._run_live()
             if changes is not None and self.config.caller_of is not None:

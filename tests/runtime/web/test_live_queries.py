@@ -56,6 +56,7 @@ class Pages:
             else None
         )
         self.live.changed(index, changes)
+        self.live.share_results(self.live.take_joining())
         self.live.run_due(self.now_s)
         sent, self.sent = self.sent, []
         for frame in sent:
@@ -79,6 +80,7 @@ def test_pages_of_one_caller_share_a_query_and_get_only_changed_answers() -> Non
     pages.fold.ask("other", Say("."))
     assert pages.step(CLOCK_S) == 0
     pages.watch("late", "hall")
+    assert pages.step() == 0
 
     assert pages.take_counts() == [
         ("one", None),
@@ -87,6 +89,32 @@ def test_pages_of_one_caller_share_a_query_and_get_only_changed_answers() -> Non
         ("two", 1),
         ("late", 1),
     ]
+
+
+def test_a_new_page_gets_no_shared_answer_from_before_it_asked() -> None:
+    pages = Pages()
+    pages.watch("one", "hall")
+    pages.step()
+    pages.take_counts()
+    of_earlier_poll = pages.live.take_joining()
+    pages.fold.ask("hall", Say("."))
+    pages.watch("late", "hall")
+    pages.live.share_results(of_earlier_poll)
+    assert pages.take_counts() == []
+
+    assert pages.step() == 1
+    assert sorted(pages.take_counts()) == [("late", 1), ("one", 1)]
+
+
+def test_a_new_page_is_answered_if_the_page_that_had_the_answer_leaves() -> None:
+    pages = Pages()
+    pages.watch("one", "hall")
+    pages.step()
+    pages.take_counts()
+    pages.watch("late", "hall")
+    pages.live.unwatch("one", 1)
+
+    assert (pages.step(), pages.take_counts()) == (1, [("late", None)])
 
 
 def test_a_query_is_rerun_for_every_actor_that_it_has_read_or_missed() -> None:

@@ -56,6 +56,7 @@ class LivePages:
         body = encode_body(ReadChanges(self.live.results.index))
         answer = self._answer(frames.query(0, SESSION, 1, b"", body, message_version(ReadChanges)))
         self.live.changed(answer.index, system_reply(ReadChanges, answer))
+        self.live.share_results(self.live.take_joining())
 
     def start_rounds(self):
         self.now_s += 2 * INTERVAL_S
