@@ -207,8 +207,8 @@ def on_result(method: F, /) -> F:
 
 
 def on_returned(method: F, /) -> F:
-    """Mark a method that receives a bounce, which is a cross-shard message (a post) that the other
-    cluster did not execute: `(self, command, returned, context) -> None`.
+    """Mark a method that gets a posted command back if the other cluster did not execute it:
+    `(self, command, returned, context) -> None`.
 
     ```python
     @message(id=1)
@@ -302,9 +302,7 @@ def actor(
     - `id`: a number from 1 to 65535, which must never change.
     - `key`: the key type: str, int (signed, 64 bits), bytes or UUID.
     - `emits`: the message classes that its handlers may emit as events.
-    - `version`: the version of its fields, including nested fields. Increase it by one when you add
-      an `@upcast` method, to convert stored values. A field that is renamed, widened, or added with
-      a default needs no new version.
+    - `version`: the version of its fields, including nested fields; see `@message`.
     - `oldest`: the oldest version that can still be read.
     - `allow`, `audience`: who may call it and receive its events, as for an `Actor`.
 

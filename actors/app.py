@@ -120,16 +120,17 @@ class App:
           modules.
         - `build`: a string that must change whenever the code's behavior does. By default, the
           build is computed from the sources.
-        - `outputs_per_command_max`, `timers_max`: raise the limits on one command's sends, events
-          and timers, and on the total of pending timers and effects, respectively.
+        - `outputs_per_command_max`: a higher limit on one command's sends, events and timers.
+        - `timers_max`: a higher limit on all pending timers and effects.
         - `corrections`: if False, operators cannot use `leftfold set` or call internal commands.
         - `strict_releases`: a release may drop stored values only if it declares the loss.
           Otherwise, leftfold infers from the code what you meant to drop.
-        - `removed`: removed actor classes and class members whose stored values may be dropped, as
-          in `["PickWave", "Parcel.scans"]`.
-        - `past_migrations`: the names of the migrations that a cluster with data must already have run.
-        - `packages`: your other top-level packages that handlers use, as in a workspace. Their modules
-          become part of the build.
+        - `removed`: the actor classes and class members that you have deleted, as in
+          `["PickWave", "Parcel.scans"]`. Their stored values may be dropped.
+        - `past_migrations`: the names of migrations that you have deleted. An existing cluster
+          refuses this build unless it has completed them.
+        - `packages`: if handlers import other top-level packages of your own, list them here. Their
+          modules become part of the build.
         """
         if build is not None and not (build.isprintable() and 0 < len(build) <= BUILD_MAX):
             raise DefinitionError(

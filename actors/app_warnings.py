@@ -1,4 +1,5 @@
-"""Warnings to an app's author: a handler did not behave as it would in plain Python.
+"""Warnings to an app's author: this warns that a handler did not behave as it would in plain
+Python.
 
 A warning has a code, a place in the author's code, and a remedy; docs/reference/warnings.md lists
 them. It is never state, and never changes a reply: `warn` only takes a note for whoever listens.
@@ -39,8 +40,8 @@ UNKNOWN = Place("<unknown>", 0)
 
 
 class AppWarning(UserWarning):
-    """In `Folded` and `simulate`, a handler did not behave as it would in plain Python. The message
-    starts with a `code`, and ends with the remedy; `file` and `line` say where.
+    """In `Folded` and `simulate`, this warns that a handler did not behave as it would in plain
+    Python. The message starts with a `code`, and ends with the remedy; `file` and `line` say where.
 
     ```python
     import warnings
@@ -61,8 +62,8 @@ class AppWarning(UserWarning):
 
 
 class ReleaseWarning(UserWarning):
-    """In `Folded`, a release has dropped values without declaring that, or may not do what its author
-    meant. It is not an `AppWarning`, so it needs its own filter to fail a test:
+    """`Folded` issues this warning if a release drops values without a declaration, or looks like a
+    mistake. A filter for `AppWarning` does not match it. To make it fail a test:
 
     ```python
     import warnings

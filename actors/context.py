@@ -219,7 +219,8 @@ class Context:
     # A handler may put its context's repr in a reply, so newer fields are left out of it.
     _rules: Rules = attrs.field(default=Rules(FIRST), alias="rules", kw_only=True, repr=False)
     time_ns: int = 0
-    """Log time in nanoseconds since 1970, the same for all commands of an entry."""
+    """The log entry's timestamp ("log time"), in nanoseconds since 1970. All commands in an entry
+    see the same time."""
     _index: int = 0
     _actor: ActorType | None = None
     _key: bytes = b""
@@ -278,7 +279,7 @@ class Context:
 
     @property
     def position(self) -> tuple[int, int]:
-        """(index, ordinal) of this command in the log."""
+        """The index of the log entry, and this command's ordinal within that entry."""
         return self._index, self._position[1]
 
     @property
@@ -290,7 +291,7 @@ class Context:
 
     @property
     def due(self) -> datetime:
-        """When the running timer, or this run of a schedule, was due. In other handlers, it equals
+        """In a timer method, the time for which this call was scheduled. Elsewhere, it equals
         `now`."""
         cause = self._cause
         return datetime_of(cause.deadline_ns if isinstance(cause, Timer) else self.time_ns)
@@ -340,15 +341,15 @@ class Context:
         return self._secure_rng
 
     def uuid(self) -> UUID:
-        """A version 4 UUID that clients cannot guess, and that a restored backup does not repeat.
-        In `Folded`, and before cluster version 13, it is drawn from `rng`."""
+        """A version 4 UUID that clients cannot guess. Restoring a backup does not cause UUIDs to
+        repeat. In `Folded`, and before cluster version 13, UUIDs come from `rng` instead."""
         return UUID(int=self.rng.getrandbits(128), version=4)
 
     def send(self, key: Key, message: object) -> None:
         """Send a message to the actor with this key. The message determines the actor's class.
 
-        It is delivered after this handler returns, within the same log entry, in the order of the
-        calls. Its reply is dropped. Its failure rolls back the whole command.
+        Messages are delivered in order after this handler returns, within the same log entry.
+        Replies are dropped. If a receiver fails, the whole command is rolled back.
         """
         self._check_handler("send")
         route = self._app.route_for(type(message))
@@ -380,7 +381,7 @@ class Context:
     def query(self, key: Command[R]) -> R: ...
     @abstractmethod
     def query(self, key: Any, query: Any = None) -> Any:
-        """Answer a query from the actor with this key. Raises `Rejected` if there is no such actor."""
+        """Run a query on the actor with this key. Raises `Rejected` if there is no such actor."""
         raise NotImplementedError
 
     @abstractmethod
@@ -391,15 +392,16 @@ class Context:
 
     @abstractmethod
     def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
-        """Start a job that sends the command to every actor of the command's class, or to those
-        that match the filters now. The filters are as in `find`, without `order_by`, `limit` and
-        `after`. If the command belongs to a base class that the App does not list, the job visits
-        the actors of its subclasses. Returns an id for `cancel_job`.
+        """Start a job that sends a command, such as `Account.deposit(5)`, to every actor of that
+        class. `filters` are conditions as in `find`, and limit the job to the actors that match
+        now. If the class is a base class that is not in `App(actors=...)`, the job visits the
+        actors of its subclasses. Returns an id for `cancel_job`.
 
         Each actor gets the command exactly once, in a later transaction of its own. A rejection or
-        a failure is counted, and does not stop the job. When the job ends for any reason, the
-        message `then` is sent to this actor or to a standalone function. Its handler, the job's
-        final method, should check `job.is_complete`.
+        a failure is counted, and does not stop the job.
+
+        `then` is the job's final method: a call to this actor or to a standalone function. It runs
+        even if the job ends early, so check `context.job.is_complete` there.
         """
         raise NotImplementedError
 
@@ -546,8 +548,8 @@ class Context:
         zone: str | None = None,
         catch_up: bool = True,
     ) -> int:
-        """Like `set_timer`, but recurring: by a `cron` expression in a `zone` (default: UTC), or at
-        the interval `every`, counted from now. Returns an id for `cancel_timer`.
+        """Set a recurring timer. Pass a `cron` expression and its time `zone` (default: UTC), or
+        pass `every` for a fixed interval from now. Returns an id for `cancel_timer`.
 
         Runs missed while the cluster was down are made up in order, each with its original `due`
         time. With `catch_up=False`, only the first missed run happens.
@@ -589,8 +591,9 @@ class Context:
         result.
 
         Returns the effect's key, a UUID that is passed to every attempt. If the effect moves money,
-        give it a name, as in `key=f"refund-{order}"`: the UUID then depends on that name alone,
-        even after a restore. Raises `EffectPending` if an effect with that name has not ended yet.
+        give it a name, as in `key=f"refund-{order}"`. The same name always gives the same UUID, so
+        the provider can detect a duplicate even after you restore a backup. Raises `EffectPending`
+        if an effect with that name has not ended yet.
         """
         self._check_handler("start")
         route, body = self._encode_outgoing(effect, "on_result")
@@ -628,7 +631,7 @@ class Context:
     def post(self, cluster: str, key: Key, command: object) -> None:
         """Send a command to an actor in another cluster, which executes it exactly once.
 
-        Its reply is dropped. If it fails there, this actor's @returned method gets it back.
+        Its reply is dropped. If the command fails, it is passed to this actor's @returned method.
         """
         self._check_handler("post")
         route, body = self._encode_outgoing(command, "on_returned")

@@ -118,8 +118,8 @@ class Retry:
     """An effect's retry policy: exponential backoff from `first_s`, doubling up to `most_s`.
 
     Workers add jitter by shortening each delay by up to a quarter. With `give_up_after_s=None`, the
-    effect is retried forever, which can repeat a payment once the provider has forgotten the
-    idempotency key.
+    effect is retried forever. Payment providers expire idempotency keys, so a late retry could pay
+    twice.
 
         @effect(retry=Retry(first_s=5, give_up_after_s=3600))
         class SendText(Effect[str]):
@@ -268,8 +268,9 @@ def effect_cancelled() -> bool:
                 raise PermanentError("cancelled")
             return "sent"
 
-    This call does not block, and sees a cancellation within about a second. If the effect's
-    function then raises, the actor gets `Cancelled`; a result that it returns is still delivered.
+    This call does not block, and sees a cancellation within about a second. If your function then
+    raises, the actor gets `Cancelled`. If the function returns a result, the actor gets that
+    result.
     """
     attempt = running_attempt.get(None)
     return attempt is not None and attempt.is_cancelled
@@ -283,8 +284,8 @@ def effect_attempt() -> int:
             provider = "main" if effect_attempt() <= 3 else "fallback"
             return f"sent by {provider}"
 
-    The count includes attempts whose worker died. It can restart, as after a restore, so use the
-    key to prevent duplicates. Outside a worker, as in a test, the number is 1.
+    The count includes attempts whose worker died. It can start over, as after a restore. To detect
+    duplicates, use the effect's key. Outside a worker, as in a test, the number is 1.
     """
     attempt = running_attempt.get(None)
     return 1 if attempt is None else attempt.number

@@ -29,8 +29,8 @@ class Rejected(Exception):
                     raise Rejected("already taken")
                 self.holder = name
 
-    The client raises it too, with the same `reason`. A subclass reaches the client as that class,
-    with its annotated fields. Pass those fields by keyword:
+    The client raises it too, with the same `reason`. If you raise a subclass, the client gets that
+    subclass and its annotated fields. Pass those fields by keyword:
 
         class TooLow(Rejected):
             minimum: int

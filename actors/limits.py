@@ -67,8 +67,8 @@ CHUNK_BYTES_MIN = 4_096
 class Limits:
     """The limits of a cluster, which a test can lower. Raises ValueError if they are inconsistent.
 
-    From cluster version 13 on, the defaults of `reply_bytes_max` and `message_bytes_max` are
-    interpreted as 256 KiB.
+    From cluster version 13 on, leaving `reply_bytes_max` or `message_bytes_max` at its default
+    gives a limit of 256 KiB.
 
     ```python
     fold = Folded(app, limits=Limits(actors_max=1))

@@ -122,7 +122,7 @@ def event(
     version: int = 0,
     oldest: int = 0,
 ) -> Any:
-    """Make the class an event, which any `Actor` may emit if its code mentions the class.
+    """Declare an event class. Any `Actor` whose code names the class may emit it.
 
         @event
         class Sold:
@@ -130,9 +130,8 @@ def event(
 
     - `web`: browsers may subscribe to it. If the class that emits it has `allow=` or an @audience
       method, the event still reaches only the permitted callers.
-    - `needs_key`: whether a browser must specify an actor's key to subscribe. If it need not, it
-      may subscribe to all actors of the class, and so learns their keys. Pass `True` if the keys
-      are secret.
+    - `needs_key`: whether a browser must specify an actor's key to subscribe. By default, a browser
+      can subscribe to a whole actor class and see the keys. Pass `True` if the keys are secret.
 
     The other options are those of `@message`.
     """

@@ -86,12 +86,11 @@ def migration(
 
     With `App(strict_releases=True)`, two more options permit a release that would otherwise be
     refused. `overtakes`: run without waiting for the backfills (background jobs) of the listed
-    migrations. `after_rollback`: whether to "run" this migration again or to "skip" it, if a build
-    brings it back after a rollback or a revert.
+    migrations. `after_rollback`: what to do if this migration is deployed again after a rollback or
+    a revert, either "run" or "skip".
 
-    `repeatable` is superseded by `after_rollback="run"`, and means the same in a strict app. In any
-    other app, it lets the migration run once more if a rollback has dropped the migration's
-    changes.
+    With strict releases, `repeatable` is an older spelling of `after_rollback="run"`. In other
+    apps, it lets the migration run once more if a rollback has dropped the migration's changes.
     """
     overtaken = listed_names(overtakes, "@migration(overtakes=...)")
     earlier = listed_names(after, "@migration(after=...)")
@@ -182,13 +181,12 @@ def former(actor: object) -> Any:
 
     Each value is a copy that uses the new build's classes, matched by name. An object becomes a
     `SimpleNamespace` if its class is gone or has lost fields. A member of a removed enum becomes
-    its plain value. If an upcaster has changed a field, read that field from the actor: reading it
-    through `former` causes the build to be refused.
+    its plain value. With strict releases, enum members and NamedTuple fields are matched by name
+    too.
 
-    In a strict app, the members of an enum and the fields of a NamedTuple are found by name.
-
-    Read unchanged fields from the actor too. If you read one through `former`, a strict app's build
-    is refused; other apps get the current value.
+    Read unchanged fields, and fields that an upcaster has converted, from the actor itself. Reading
+    them through `former` can cause the build to be refused. Without strict releases, reading an
+    unchanged field is allowed, and gives its current value.
     """
     return _previous("former").fields_of(actor)
 

@@ -98,8 +98,9 @@ START_NS = 1_700_000_000 * SECOND_NS
 
 
 class CommandFailed(ActorsError):
-    """In `Folded`, a command, query, timer or result failed with an error other than `Rejected`.
-    The exception is also an instance of the class that a client would raise, such as `ActorFailed`.
+    """`Folded` raises this if a command, query, timer or effect result fails with an error other
+    than `Rejected`. The exception is also an instance of the class that a client would raise, such
+    as `ActorFailed`.
 
     ```python
     with pytest.raises(CommandFailed, match="NO_SUCH_ACTOR"):
@@ -228,9 +229,9 @@ class Folded:
         rules: int = NEWEST,
         now: datetime | None = None,
     ) -> None:
-        """`rules`: the cluster (protocol) version, to see how an older leftfold behaves. `now`: the
-        log time at the start; by default 14 November 2023, 22:13:20 UTC. `limits`: lower
-        `Limits`, to test what the app does when it reaches one."""
+        """Set `rules` to an earlier cluster version to see how an older leftfold behaves. `now` is
+        the initial log time, by default 2023-11-14 22:13:20 UTC. Pass lower `limits` to test what
+        the app does at a limit."""
         self.app = app
         """The App, with the ids that this log has assigned."""
         self.apps = [app]
@@ -359,9 +360,8 @@ class Folded:
 
     @property
     def dropped(self) -> list[requests.ParkedRow]:
-        """The effect results and bounced cross-shard messages whose handlers raised `Rejected`,
-        oldest first. Each has a `message`, an `actor` and a `failure`, as `leftfold parked` shows
-        them."""
+        """The effect results and returned posts that a handler has rejected, oldest first. Each has
+        a `message`, an `actor` and a `failure`, as `leftfold parked` shows them."""
         rows: list[requests.ParkedRow] = []
         while len(rows) < len(self.machine.state.timers.dropped):
             rows += self.ask_system(requests.ListDropped(len(rows))).rows
@@ -385,8 +385,8 @@ class Folded:
     ) -> None:
         """Return to the App before the last `upgrade`, as `leftfold upgrade --back` does. Raises
         UpgradeRefused if that App cannot read the state or would lose a field's values.
-        `drop_values` accepts that loss. `drop_actors` lists the new classes (or class names) whose
-        actors may be dropped."""
+        `drop_values` accepts that loss. If the upgrade added actor classes, list them (or their
+        names) in `drop_actors` to accept losing their actors."""
         if not self.machine.state.previous_build:
             raise UpgradeRefused("the rollback is refused: there is no earlier App")
         body = DROPPING_ROLLBACK if drop_values else b""
@@ -507,8 +507,9 @@ class Folded:
         the end.
 
         Pending jobs also run to completion, taking no log time. If a timer's method fails, time
-        stops there, the timer is parked (kept for a retry), and CommandFailed is raised. An effect
-        that has no result by the end of its retry period gets `GaveUp`, so `finish` it first.
+        stops there, the timer is parked (kept for a retry), and CommandFailed is raised. If you
+        advance past a pending effect's retry deadline, its actor gets `GaveUp`. To avoid that, call
+        `finish` first.
         """
         before = self.machine.failures.counts.total()
         end_ns = (
@@ -534,8 +535,8 @@ class Folded:
 
     def run_jobs(self, steps: int | None = None, *, id: int | None = None) -> None:
         """Run the jobs until each has ended or has to wait, or for at most `steps` steps. A step
-        visits one actor or calls a final method. With `id`, only that job runs, so it can overtake
-        the others. If a step has failed, CommandFailed is raised afterwards."""
+        visits one actor or calls a final method. With `id`, only that job runs. If a step has
+        failed, CommandFailed is raised afterwards."""
         before = self.machine.failures.counts.total()
         left = inf if steps is None else steps
         while left > 0:
@@ -656,7 +657,7 @@ class Folded:
     def check_replay(self, every: int = 1) -> None:
         """Check determinism by replaying the log, restarting from a snapshot every `every` entries.
 
-        The outputs must match at each entry, and the state at the end.
+        Each entry must produce the same outputs as before, and the final state must match.
         """
         with ReversedSets():
             self._replay(every)

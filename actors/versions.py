@@ -58,8 +58,6 @@ def split_name(fields: Fields) -> Fields:
     first, _, last = fields.pop("name").partition(" ")
     return fields | {"first_name": first, "last_name": last}
 ```
-
-A Decimal, a date or a UUID is a string here, unless the upcaster gives its type in `types`.
 """
 Lift = Callable[[Fields], Fields]
 L = TypeVar("L", bound=Lift)
@@ -91,13 +89,13 @@ def upcast(
     The fields are plain values, so a Decimal, a date or a UUID is a string, and an object is a dict.
     If you do arithmetic on such a field, give its type in `types`.
 
-    Data that is several versions old passes through each upcaster in turn. `after` names a migration
-    of an earlier release that this upcaster relies on: a cluster that has not run that migration
-    refuses the build.
+    Data that is several versions old passes through each upcaster in turn. If this upcaster relies
+    on an earlier release's migration, name the migration in `after`. A cluster that has not run it
+    then refuses the build.
 
-    `drops` names the fields whose stored values may disappear, because the new class lacks them or
-    the result leaves them out. `reinterprets` names the fields whose values have another meaning in
-    the new version, as in a renumbered enum. A field of a nested record is written as "Line.price".
+    If the new class or the returned dict omits a field, list it in `drops` to accept losing its
+    values. If a field's stored values change meaning, as when you renumber an enum, list the field
+    in `reinterprets`. A field of a nested record is written as "Line.price".
     """
     if type(from_version) is not int or not 0 <= from_version < VERSION_MAX:
         raise DefinitionError(

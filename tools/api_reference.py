@@ -28,7 +28,7 @@ API_INTRODUCTION = """\
 This page lists every [public name](compatibility.md#what-is-public). Most apps begin with the
 [essentials](#essentials) and a [client](#clients).
 
-The examples leave out their imports. `client` is an open `BlockingClient`, and they share this app:
+The examples omit imports. They use an open `BlockingClient` named `client`, and this app:
 
     @event
     class Deposited:
@@ -59,14 +59,14 @@ CLIENT_INTRODUCTION = """\
 ## Options and methods of clients
 
 These apply to both clients, except where noted. Pass the options to `connect`. The examples are
-for asyncio: with a `BlockingClient`, leave out `await`, and `ask_many` returns a list."""
+for asyncio. A `BlockingClient` needs no `await`, and its `ask_many` returns a list."""
 ERROR_INTRODUCTION = """\
 ### ClientError
 
 {}
 
-These are the subclasses of `ClientError`. Decide what to do by `applied` and `may_retry`, and not
-by the class: `except` also catches subclasses, whose values may differ."""
+These are the subclasses of `ClientError`. Always check `applied` and `may_retry` on the exception
+that you catch, because it may be a subclass with different values."""
 SHOWN_WITH_ARGUMENTS = {"Guest", "Hours", "Index", "Limits", "Retry", "SqlLimits", "Webhook"}
 """The classes that users construct, but whose `__init__` attrs writes."""
 SECTION_NOTES = {

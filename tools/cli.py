@@ -97,7 +97,7 @@ TASKS = {
         "call": "Send a command or a query to an actor, or list the methods of its class.",
         "set": "Correct a field of one actor, or of many from a file.",
         "sql": "Query actors, commands and events with SQL: now, or at any position in the log.",
-        "kept": "List the states that are kept from before releases, or delete one.",
+        "kept": "List the states that were saved before releases, or delete one.",
         "snapshot": "Take a snapshot of a running replica now, and wait until it is written.",
         "backup": "Back up a running or stopped replica to a directory, a tar file or S3.",
         "restore": "Create a new replica from a backup, at any point in time that it covers.",

@@ -36,9 +36,10 @@ Each command below lists which of these options it takes.
 |---|---|
 {}
 
-With neither a directory nor `--connect`, a command uses the project's cluster. That is the one in
-`LEFTFOLD_DIR`, or else in `dir` under `[run]` in leftfold.toml, or else in `leftfold-data` or
-`leftfold-cluster`, whichever is running. See also the [exit codes](errors.md#exit-codes)."""
+With neither a directory nor `--connect`, a command uses the project's cluster. It takes the
+directory from `LEFTFOLD_DIR`, or else from `dir` under `[run]` in leftfold.toml. If neither is set,
+it uses `leftfold-data` or `leftfold-cluster`, whichever is running.
+See also the [exit codes](errors.md#exit-codes)."""
 DIRECTORY_HELP = "The data directory of a replica, or of `leftfold up`. Default: the project's."
 COMMON_OPTIONS = {
     "APP": "The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.",
@@ -46,6 +47,14 @@ COMMON_OPTIONS = {
     "--dir": DIRECTORY_HELP,
     "--connect": "Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.",
     "--config": "The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.",
+    "--app": (
+        "Replay all entries with this app, as module:attribute."
+        " Default: the build that was active at each entry."
+    ),
+    "--before": (
+        "Read the state saved before a release."
+        " Identify the release by build, log index or `last`; see `leftfold kept`."
+    ),
     "--json": "Print one JSON object.",
 }
 """A command describes one of these itself only if its help says something else."""

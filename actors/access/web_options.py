@@ -15,7 +15,7 @@ class Unbounded:
             def report(self, reading: Annotated[float, Unbounded]) -> None:
                 self.last = reading
 
-    The web server otherwise refuses them, since NaN passes checks such as `amount <= 0`.
+    The web server otherwise refuses them, since a check such as `if amount <= 0` would miss NaN.
     """
 
 
@@ -26,7 +26,8 @@ class Guest:
         def who(token: str) -> str | Guest | None:
             return user_of(token) if token else Guest()
 
-    For guests, `context.caller` is None. Limits apply per page, or over HTTP per IP address.
+    For guests, `context.caller` is None. Their limits apply per page, or per IP address for HTTP
+    requests.
     """
 
     group: str = ""

@@ -30,8 +30,8 @@ class Hours:
             hours = fix.Hours(time(8), time(17, 30), zone="Europe/London", weekdays=range(5))
 
     If `opens` is at or after `closes`, the trading day opens on the previous date. `weekdays` lists
-    the days on which trading closes, with 0 for Monday. Nobody can log on within `margin` of the
-    end, which lets members reset their sequence numbers that much earlier or later.
+    the days on which trading closes, with 0 for Monday. Members' clocks may differ from yours, so
+    logons are refused for `margin` before and after closing time.
 
     For one session a week, give the weekdays on which it opens and closes instead. With
     `week=(6, 4)`, a trading day lasts from `opens` on Sunday to `closes` on Friday.

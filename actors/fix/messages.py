@@ -226,8 +226,8 @@ def message(
     as quotes: they are dropped while the member is disconnected, and a resend skips them.
 
     Tags that the class does not declare are skipped. With `ignores`, only the listed tags and
-    header tags are skipped. Any other undeclared tag causes a Reject, so that no term of an order
-    is overlooked.
+    header tags are skipped. Any other undeclared tag causes a Reject, which keeps you from silently
+    ignoring part of an order.
     """
     if not (isinstance(type, str) and type.isascii() and type.isalnum()):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise DefinitionError('@fix.message takes the MsgType, as in @fix.message("D")')
@@ -251,7 +251,7 @@ def group(cls: C, /) -> C:
         class QuoteRequest:
             instruments: list[Instrument] = fix.tag(146)
 
-    Give the list the tag of the group's count field.
+    The list's tag, here 146, is the group's count field.
     """
     return _declare(cls, "", False, None)
 

@@ -65,8 +65,8 @@ class Session(Closing):
                 self.logons += 1
 
     A subclass may have fields and commands like any actor. Names that begin with `fix` or `_fix`
-    are reserved. Put `allow=` on methods: on the class, it would also apply to the acceptor
-    (`leftfold fix`).
+    are reserved. Put `allow=` on individual methods. A class-wide rule would also restrict the
+    acceptor (`leftfold fix`).
     """
 
     kept_max: ClassVar[int] = 100_000
@@ -92,7 +92,7 @@ class Session(Closing):
             self._fix_send(layout.type, body)
 
     def publish(self, topic: str, message: object) -> None:
-        """Send a message that replaces the previous one of its topic, such as a price.
+        """Send an update, such as a price, that supersedes the previous message on this topic.
 
         Only a topic's last message in each `conflation` interval is sent. Published messages are
         never resent.
@@ -126,8 +126,8 @@ class Session(Closing):
     def forget_sent(self, older_than: timedelta = timedelta(0)) -> int:
         """Drop the kept messages that are at least this old, and return how many there were.
 
-        The member stays logged on, and both sequences continue. A resend skips these messages, so
-        a member that has not received them never will.
+        The member stays logged on, and both sequences continue. Dropped messages cannot be resent,
+        even if the member never received them.
         """
         fix, count = self.fix, len(self.fix.kept) + len(self.fix.queued)
         cutoff_ns = self.context.time_ns - duration_ns(older_than)
@@ -153,8 +153,8 @@ class Session(Closing):
 
     @command(frees=True)
     def fix_sessions(self, after: str = "") -> list[SessionStatus]:
-        """The status of up to 200 sessions whose keys follow `after`. Send this query to the key
-        ""."""
+        """The status of up to 200 sessions whose keys follow `after`. Call it with an empty actor
+        key."""
         keys = sorted(each.key for each in self._fix_cls.all() if each.key > after)
         statuses = [self._fix_cls.at(key).fix_status() for key in keys[:LISTED_MAX]]
         if not self.key:
@@ -185,8 +185,8 @@ class Session(Closing):
 
     @command(internal=True)
     def fix_set_numbers(self, next_in: int | None = None, next_out: int | None = None) -> None:
-        """Log the member out, and set one or both sequence numbers. Kept messages from `next_out`
-        on are sent again."""
+        """Log the member out, and set one or both sequence numbers. Stored messages numbered
+        `next_out` or higher are sent again."""
         given = [number for number in (next_in, next_out) if number is not None]
         if not given or not all(1 <= number <= NUMBER_MAX for number in given):
             raise Rejected(f"give next_in, next_out or both, from 1 to {NUMBER_MAX:,}")

@@ -50,27 +50,27 @@ def index(default: Any = attrs.NOTHING, *, unique: bool = False, ordered: bool =
             cents: int = index(0, ordered=True)
             tags: tuple[str, ...] = index(())
 
-    `unique`: a command that leaves two actors with the same value, other than None, is rejected.
-    `ordered`: the index also supports ranges, `__startswith` and `order_by`.
-    An index on a `tuple[X, ...]` or a `frozenset[X]` holds each item, and supports `__contains`.
-    Each class that inherits the field has its own index.
+    `unique`: reject any command that would give two actors the same value. None is exempt.
+    `ordered`: the index also supports ranges, `__startswith` and `order_by`. An index on a
+    `tuple[X, ...]` or a `frozenset[X]` holds each item, and supports `__contains`. Each class that
+    inherits the field has its own index.
     """
     return attrs.field(default=default, metadata={Options: Options(unique, ordered)})
 
 
 @attrs.frozen(init=False)
 class Index:
-    """A compound index, for lookups by equality on its first fields, with a range or a sort on the
-    next field.
+    """A compound index. A lookup can match its leading fields exactly, and then sort or select a
+    range by the next field.
 
         class Bet(Actor[int], indexes=[Index("market", "placed")]):
             market: str = ""
             placed: int = 0
 
     `Index("key")` supports pagination and range lookups by key.
-    One of the fields may be a collection, for which `__contains` takes the place of equality.
-    `unique`: a command that leaves two actors with the same values is rejected, unless one of the
-    values is None. Subclasses inherit the index.
+    One of the fields may be a collection, which you match with `__contains`. `unique`: reject any
+    command that would give two actors the same combination of values. Combinations that include
+    None are exempt. Subclasses inherit the index.
     """
 
     fields: tuple[str, ...]

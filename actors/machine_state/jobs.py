@@ -98,9 +98,9 @@ class Job:
     assert fold.actor(Branch, "north").has_paid
     ```
 
-    Of the `total` actors, each is `done`, `rejected`, `failed`, `deleted` before its turn, or
-    `left` (not yet visited). `retries` counts how often an operator has retried the rejected and
-    failed visits.
+    `total` is the number of actors in the job. Each actor is counted in one of `done`, `rejected`,
+    `failed`, `deleted` (before its turn) and `left` (not yet visited). `retries` counts how often
+    an operator has retried the rejected and failed visits.
     """
 
     id: int

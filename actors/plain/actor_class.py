@@ -223,18 +223,19 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     has a `@command(creates=True)`. The class can inherit fields and methods from an `Actor` base,
     and from any number of ordinary classes. Options go after the base class:
 
-    - `allow`: which callers may send its commands and queries, and receive its events: "owner" (the
-      caller whose name is the key), "users" (any caller with a name), "anyone", or a function of
-      the actor that returns their names. Other clients get `Forbidden`.
-    - `audience`: by default ("stored"), each event stores the names that the `allow` function
-      returns. With "current", no names are stored: the function decides at delivery which pages get
-      the event.
+    - `allow`: who may call the actor and receive its events. Pass "owner" (the caller whose name is
+      the key), "users" (any named caller), "anyone", or a function that takes the actor and returns
+      the permitted names. Other clients get `Forbidden`.
+    - `audience`: by default ("stored"), the `allow` function chooses an event's recipients when it
+      is emitted. With "current", the function is called on delivery to pages, and no names are
+      stored.
     - `indexes`: a list of compound indexes; see `Index`.
-    - `emits`: event classes that it emits without referring to them by name.
+    - `emits`: event classes that its code selects dynamically, as with `getattr`.
     - `was`: its former name, after a rename.
-    - `removed`: the fields and methods that it no longer has, whose stored values may be dropped.
-    - `version`, `oldest`: its version, and the oldest that its upcasters can read. Both start at 0.
-    - `id`: the id of the `@actor` class that it replaces, to keep that class's data.
+    - `removed`: the fields and methods that you have deleted. Their stored values may be dropped.
+    - `version`, `oldest`: its current version, and the oldest version that `@upcast` methods can
+      convert. Both start at 0.
+    - `id`: when converting an `@actor` class, pass its id to keep its data.
     """
 
     __slots__ = ()
@@ -255,8 +256,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
         @classmethod
         def at(cls, key: K, /) -> Self:
             """The actor with this key. A missing actor is created. If the class has a
-            `@command(creates=True)`, only that command creates it, and any other use of a missing
-            actor raises `Rejected`."""
+            `@command(creates=True)`, only that command creates the actor. Any other use of a
+            missing actor then raises `Rejected`."""
             ...
 
     @classmethod
@@ -292,7 +293,7 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
 
         The result is sorted by the field or fields in `order_by`, and then by key. A leading `-`
         sorts a field in descending order. For the next page, set `after` to the last actor's
-        `(*sort_values, key)`, or to just its key if `order_by` is absent or `"key"`.
+        `(*sort_values, key)`. If you sort only by key, pass just the key.
         """
         return _context()._lookup(cls).find(conditions, order_by, limit, after)
 

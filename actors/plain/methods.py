@@ -125,7 +125,7 @@ def command(
     was: str | Iterable[str] = (),
     id: int | None = None,
 ) -> Any:
-    """Mark an `Actor` method, or a function in an actor's module, that changes the state.
+    """Mark an `Actor` method that changes the state.
 
         class Jar(Actor[str]):
             cents: int = 0
@@ -137,16 +137,17 @@ def command(
 
         assert Folded(App(actors=[Jar])).at(Jar, "bar").tip(50) == 50
 
-    It runs as a transaction. A standalone function is called without a key, and receives the
-    context if its first parameter is a `Context`.
+    It runs as a transaction. You can also mark a standalone function in an actor's module. That
+    function is called without a key, and receives the context if its first parameter is a
+    `Context`.
 
     - `internal`: only other actors may call it.
     - `web`: browsers may call it.
     - `allow`: who may call it. This overrides the class's `allow`; see `Actor`.
     - `creates`: it creates its actor, and is rejected if the actor exists. The class's other
       commands are then rejected if the actor does not exist.
-    - `frees`: it deletes state, so it is accepted even while other commands fail with `MemoryFull`.
-    - `leaves`: it records that a web page's user has left, so it runs even if that user has lost
+    - `frees`: accept it even when memory is full. Use this for commands that delete state.
+    - `leaves`: for the leave command of a page's `presence`. It runs even if the user has lost
       access. A client cannot create an actor by calling it.
     - `was`: its former name, after a rename.
     - `id`: the id of the message class that it replaces.

@@ -111,8 +111,8 @@ class Scenario(Folded):
         self._needs_checkpoint |= method.startswith("given")
 
     def connect(self, caller: str) -> None:
-        """Open a caller's session, as their first request would. This uses a log position, and so
-        changes the `context.rng` values in later commands."""
+        """Open a caller's session, as their first request would. This shifts the log positions of
+        later commands, which changes their `context.rng` values."""
         self._ensure_session(caller)
 
     def _warn_of_unanswered(self, next_ns: int) -> None:
@@ -138,9 +138,10 @@ class Scenario(Folded):
 
     def ask_trusted(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
         """Like `ask`, but skip the `allow=` check, as cross-shard messages and imported commands
-        do. The log does not record the exemption, so `check_replay` cannot replay the call. The
-        exception is an internal command listed in `App(imports=[...])`: it runs as if
-        `leftfold import` had sent it, so it has no reply and can be replayed."""
+        do. `check_replay` cannot replay such a call.
+
+        An internal command listed in `App(imports=[...])` runs as if `leftfold import` had sent it.
+        That command has no reply, and can be replayed."""
         if self._is_imported(key_and_message(key, command)[1]):
             return self._import(*key_and_message(key, command))
         self._note("ask_trusted", key, command, caller=caller)
@@ -287,8 +288,8 @@ class Scenario(Folded):
         *,
         gave_up: GaveUp | None = None,
     ) -> None:
-        """Give an actor a pending effect; `finish` delivers its result. With `gave_up`, the effect
-        is already abandoned or cancelled, and `advance()` delivers `gave_up` as the result."""
+        """Give an actor a pending effect; `finish` delivers its result. For an abandoned or
+        cancelled effect, pass the result as `gave_up`, and deliver it with `advance()`."""
         self._note("given_effect", cls, key, effect, effect_key, gave_up=gave_up)
         id, body = self.app.encode(effect)
         version = message_version(type(effect))
@@ -301,8 +302,8 @@ class Scenario(Folded):
         self._set_timer(cls, key, due_ns, EFFECT, encode_body(pending))
 
     def given_job(self, key: Key, message: object, *, ended: Job | None = None) -> None:
-        """Create a job that visits this actor when you call `run_jobs`. With `ended`, the message
-        calls the job's final method instead, which sees `ended` as `context.job`."""
+        """Create a job that visits this actor when you call `run_jobs`. To test a final method
+        (`then=`) instead, pass its call as `message`, and the value of `context.job` as `ended`."""
         self._note("given_job", key, message, ended=ended)
         state, route = self.machine.state, self.app.route_for(type(message))
         id, body = self.app.encode(message)

@@ -279,7 +279,7 @@ class Client(ClusterClient):
     ) -> tuple[Any, ClusterPosition]:
         """Like `query`, but also return the log position of the answer.
 
-        `subscribe(after=position)` yields exactly the events that the answer does not reflect.
+        `subscribe(after=position)` yields exactly the events emitted since that answer.
         """
         request = self._submit(key, query, True, deadline_s, caller)
         return await self._wait(request), position_of(request, self.cluster_id)
@@ -402,10 +402,10 @@ class Client(ClusterClient):
         """Iterate over the events after a position, each once and in order, even across reconnects:
         `async for event in client.subscribe(actor=Account, key="alice"): ...`.
 
-        `after=None` starts from now, which includes the events of this client's later commands.
-        `message` selects a class or a tuple of classes, and gives `event.message` its static type.
-        Raises EventsLost if the requested events are no longer retained, or if the cluster was
-        restored from a backup that ends before the position in `after`.
+        `after=None` starts from now: you get the events of any command that this client sends
+        afterwards. `message` selects a class or a tuple of classes, and gives `event.message` its
+        static type. Raises EventsLost if the requested events are no longer retained, or if the
+        cluster was restored to a point earlier than `after`.
 
         Private events arrive only if they are addressed to this client's caller. `all_private`
         requests every private event, for a service that acts on behalf of every user.

@@ -290,7 +290,7 @@ class BlockingClient(ClusterClient):
     ) -> tuple[Any, ClusterPosition]:
         """Like `query`, but also return the log position of the answer.
 
-        `events(after=position)` yields exactly the events that the answer does not reflect.
+        `events(after=position)` yields exactly the events emitted since that answer.
         """
         request = self._call(key, query, True, deadline_s, caller)
         return self._outcome(request), position_of(request, self.cluster_id)

@@ -113,8 +113,8 @@ class ClusterClient:
     history: "Recorder | Path | str | None" = field(default=None, kw_only=True)
     """A file in which to record all calls as JSON lines, for a consistency checker."""
     on_restore: "Callable[[], object] | None" = field(default=None, kw_only=True)
-    """If set, the client accepts a cluster restored from a backup, and calls this function after
-    switching."""
+    """Set this callback to let the client reconnect after the cluster is restored from a backup. It
+    is called once the client has reconnected."""
     _recorder: Recorder | None = field(default=None, init=False)
     _has_begun_recording: bool = field(default=False, init=False, repr=False)
     """Each process begins at its first call, since it may set a tracer provider until then."""
@@ -187,9 +187,9 @@ class ClusterClient:
         or `async with`, or else on first use.
 
         Pass `session` to resume the session of an earlier process, which must have exited. If the
-        session has expired, the client raises SessionExpired. Use `resolve` for the requests whose
-        outcome that process never learned. With `cluster`, the client connects only to the cluster
-        with that id.
+        session has expired, the client raises SessionExpired. Call `resolve` for the earlier
+        process's unanswered requests. With `cluster`, the client connects only to the cluster with
+        that id.
         """
         first, *others = addresses.parse(to)
         initial = Session(cluster_id=cluster)
@@ -199,8 +199,9 @@ class ClusterClient:
 
     @property
     def session_id(self) -> bytes:
-        """The id with which another process can resume the session. It changes when the client
-        replaces a session that has expired, so save the id along with each request number."""
+        """The id with which another process can resume the session. If the session expires, the
+        client opens a new session with a new id. Whenever you save a request number, save the
+        current id too."""
         self._check_process()
         self._ownership.reveal_id()
         return self.session.id
@@ -218,7 +219,8 @@ class ClusterClient:
 
     @property
     def applied_before(self) -> int:
-        """In a resumed session, the earlier process's last applied request."""
+        """After you resume a session: the number of the last request that was applied for the
+        earlier process."""
         self._check_process()
         return self.session.resumption.applied if self.session.resumption else 0
 

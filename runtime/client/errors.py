@@ -76,8 +76,8 @@ def _blank(cls: type[ClientError], args: tuple[object, ...]) -> ClientError:
 
 
 class Disconnected(ClientError):
-    """There is no connection to the cluster. Send the command again only if `may_retry` is true: if
-    the error is a `ClientClosed` or `WrongCluster`, the command may have been applied."""
+    """There is no connection to the cluster. Check `may_retry` before resending, because with the
+    subclasses `ClientClosed` and `WrongCluster` the command may have been applied."""
 
     applied = False
     may_retry = True
@@ -89,7 +89,7 @@ class Overloaded(Disconnected):
 
 
 class ClientClosed(Disconnected):
-    """The client was closed, or belongs to the parent process. A pending command may have been
+    """The client was closed, or was inherited through a fork. A pending command may have been
     applied."""
 
     applied = None
@@ -190,8 +190,8 @@ class RequestFailed(ClientError):
 
     @property
     def position(self) -> Position:
-        """Subscribe after this position to get the later events. A query's position follows all
-        commands of the same log entry."""
+        """Subscribe after this position to get the later events. For a query, it is the end of a
+        log entry."""
         return self.index, self.ordinal, END_OF_INDEX
 
 
@@ -205,9 +205,8 @@ class Quarantined(RequestFailed):
 
 
 class RequestRefused(RequestFailed):
-    """The error comes from the cluster rather than from a handler. Check `applied`: the subclasses
-    `AnswerForgotten` and `ReplyTooLarge` mean that the command ran, and `OutOfOrder` that it may
-    have."""
+    """The error comes from the cluster rather than from a handler. Check `applied`, because the
+    command may have run if the error is `AnswerForgotten`, `ReplyTooLarge` or `OutOfOrder`."""
 
 
 class OutOfOrder(RequestRefused):
@@ -295,8 +294,8 @@ class Skipped(RequestRefused):
 
 
 class EventsLost(ClientError):
-    """Events that a subscription asked for are no longer retained, or a restore has discarded the
-    position that it starts from. To accept the gap, subscribe with `after=error.floor`."""
+    """The requested events have expired, or the subscription's starting position was lost in a
+    restore. To accept the gap, subscribe with `after=error.floor`."""
 
     def __init__(self, floor: tuple[int, int, int], reason: str = "") -> None:
         super().__init__(reason or f"events up to {floor} are no longer kept")

@@ -6,16 +6,16 @@ ATTRIBUTE = "_leftfold_outcomes"
 
 
 def outcomes_of(error: BaseException) -> list[Any]:
-    """The outcomes of the commands in a call that this exception interrupted.
+    """If this exception interrupted a call, return what happened to each of the call's commands.
 
         try:
             client.ask_many(("alice", Account.deposit(int(text))) for text in ["1", "2", "x"])
         except ValueError as error:
             print(f"{len(outcomes_of(error))} rows were sent")
 
-    Use it after a cancellation, a signal, or an error in the input of `ask_many`. There is one
-    outcome for each command, in order: its reply or its error, `Unknown` if it is still in flight,
-    or `Disconnected` if it was never sent. The list is empty for an unrelated exception.
+    Use it after a cancellation, a signal, or an error in the input of `ask_many`. The list holds
+    each command's reply or error, in order. A command still in flight appears as `Unknown`, and an
+    unsent command as `Disconnected`. The list is empty for an unrelated exception.
     """
     seen: set[int] = set()
     cause: BaseException | None = error

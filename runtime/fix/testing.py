@@ -133,8 +133,8 @@ class FixMember:
     def receive(self) -> list[Any]:
         """The messages since the last call, except for logons, heartbeats and resend requests.
 
-        If a message's class is not in `reads`, as with a reject or a Logout, read its MsgType from
-        `type` and its fields by tag: `reject[58]`.
+        Messages without a class in `reads`, such as rejects, arrive untyped: `message.type` is the
+        MsgType, and `message[58]` reads tag 58.
         """
         self._exchange()
         messages, self._inbox = self._inbox, []

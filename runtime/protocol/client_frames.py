@@ -80,8 +80,8 @@ FRAME_LIMIT = Struct("<IHHI4x")
 RECALL = Struct("<IHH16sQQ")
 
 Position: TypeAlias = tuple[int, int, int]
-"""The position of an event: the log index of its entry, the ordinal of the command in the entry,
-and the number of the event in the command's output.
+"""The position of an event, as three numbers: the log entry, the command within that entry, and the
+event within that command.
 
 ```python
 position: Position = next(client.events(actor=Account)).position

@@ -121,7 +121,7 @@ def backup(
         NAME.tar.age. Default: the setting `backup-encrypt-to`, from the environment, leftfold.toml
         or the replica's last start.
     no_encryption
-        Write a plain backup despite `backup-encrypt-to`, to restore it here without the secret key.
+        Ignore `backup-encrypt-to`, so that you can restore this backup without the secret key.
     json
         Print what was written as one JSON object (on stderr if the target is -).
     end_with

@@ -50,10 +50,10 @@ def console(
     port
         The port to listen on, at 127.0.0.1; 0 picks a free one. Default: 7780 if it is free.
     before
-        Browse the state saved before a release. Identify the release by build, log index or `last`;
+        Read the state saved before a release. Identify the release by build, log index or `last`;
         see `leftfold kept`.
     since
-        Skip the history before this entry or time, such as '2026-12-23 14:00', which makes indexing
+        Skip the history before this entry or time, such as '2026-12-23 14:00'. This makes indexing
         faster. Default: all that is kept.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at

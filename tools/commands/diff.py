@@ -90,8 +90,8 @@ def diff(
     app_b
         Replay the second side with this app.
     path_a
-        Replay the first side with the sources in this directory. Default: the current directory
-        with --app-a, or else the sources in the log.
+        Replay the first side with the sources in this directory. The default is the sources stored
+        in the log. With --app-a, it is the current directory.
     path_b
         Replay the second side with the sources in this directory.
     json

@@ -57,8 +57,8 @@ def export(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     stream
-        The name of the stream or table. Default: the app's name and `_events`; for posts, the names
-        of both clusters, as in `east_to_west`.
+        The name of the stream or table. Default: `bank_events` for an app named bank, or
+        `east_to_west` for posts from cluster east to west.
     format
         The function, as module:function, that turns an event into what is written: bytes, a string
         or any JSON value. If it returns None, the event is skipped.

@@ -82,8 +82,8 @@ def fix(
     dictionary
         Also validate messages against this data dictionary, in QuickFIX's XML format.
     grace_s
-        How long this acceptor may be silent before the cluster disconnects the acceptor's FIX
-        members.
+        If the cluster hears nothing from this acceptor for this long, it disconnects the acceptor's
+        FIX members.
     tls_certificate
         PEM file with the certificate for members, and its chain. A renewed file is reloaded
         without a restart.
@@ -91,7 +91,7 @@ def fix(
         PEM file with the private key of that certificate.
     tls_client_authority
         PEM file with the authorities of members' certificates. Every member must then present a
-        certificate, issued to its CompID or to the name under `certificate` in the members file.
+        certificate. Its name must match the member's CompID, or `certificate` in the members file.
     insecure_i_know
         Serve other machines without TLS. Anyone in between can then read and write.
     message_log
@@ -105,7 +105,7 @@ def fix(
     sessions
         List the FIX sessions with their sequence numbers, and exit.
     report_to
-        A replica's data directory, whose `status` and `metrics` then include this acceptor.
+        Show this acceptor in the `status` and `metrics` of the replica in this directory.
     config
         The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     json

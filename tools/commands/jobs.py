@@ -74,8 +74,8 @@ def jobs(
         Stop the job with this id from visiting more actors. Its final method (`then=`) is still
         called.
     resume
-        Resume this cancelled job on its remaining actors. The job's final method is then called
-        again, unless the method has already run without reading `context.job`.
+        Resume this cancelled job on its remaining actors. Its final method then runs again, unless
+        the earlier call ignored `context.job`.
     retry
         Rerun this ended job on the actors where it failed or was rejected, and then call
         its final method again.

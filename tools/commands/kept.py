@@ -12,7 +12,7 @@ from ..terminal.spellings import Directory
 
 
 def kept(*, directory: Directory = None, discard: str | None = None, json: bool = False) -> None:
-    """List the states that are kept from before releases, or delete one.
+    """List the states that were saved before releases, or delete one.
 
     A replica keeps the state from before a release that converts, migrates or drops stored values.
     `state`, `sql`, `diff` and `console` open it with --before, and `diff --release` lists what the

@@ -52,8 +52,8 @@ def log(
     to
         The last position to print: INDEX or INDEX.ORDINAL.
     type
-        Print only calls of this method (Account.deposit), messages of this class or with this
-        number, or entries of this kind: open, close, time, term_start, upgrade, skip.
+        Filter by method (Account.deposit), message class, message id or entry kind. The kinds are
+        open, close, time, term_start, upgrade, skip.
     app
         Decode all commands with this app, as module:attribute. Default: the build that was active
         at each entry.

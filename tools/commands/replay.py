@@ -89,14 +89,14 @@ def replay(
         The last command to apply: INDEX or INDEX.ORDINAL. Default: the end of the log.
     until
         Stop at the first command after which this Python expression is true, for example
-        'Account["alice"].cents < 0'. It can use the app's actors and messages, the types of their
-        fields (such as enums, Decimal and datetime), and the command's index, ordinal, time_ns,
-        actor, key, message, status, reply and reason.
+        'Account["alice"].cents < 0'. It can use the app's actor classes, message classes and field
+        types. These variables describe the command: index, ordinal, time_ns, actor, key, message,
+        status, reply and reason.
     invariants
         Stop after a command that breaks an @invariant. Add --exact to find the first such command.
     exact
-        Check after every command. Without it, invariants and expressions that scan the state are
-        checked at intervals first, which can miss a brief violation or match.
+        Check after every command. Otherwise, checks that scan the state run at intervals, and can
+        miss a short-lived violation or match.
     from_
         With --until or --invariants: the first command to check. Default: the first that can be
         replayed.

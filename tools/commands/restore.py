@@ -97,16 +97,15 @@ def restore(
         stdin. For a series of backups: its directory, or s3://BUCKET/PREFIX.
     directory
         The new replica's data directory, which must be empty or not exist yet. Omit it to list the
-        backups in the series. With --later or --forgotten, omitting it shows what a restore would
-        lose.
+        backups in the series. To preview what a restore would lose, omit it and pass --later or
+        --forgotten.
     to
         The point to restore to: the INDEX of an entry, or a time such as '2026-12-23 14:00', in
         this machine's time zone unless you specify one. A bare 14:00 means its most recent
         occurrence. Default: the last entry in the backup.
     later
-        A later log of the same cluster, which shows what the restore loses: a surviving data
-        directory, a newer backup or a series. May be repeated. Later entries in the backup and its
-        series are always read.
+        A surviving data directory, newer backup or backup series of the same cluster. It is read to
+        report what the restore loses. May be repeated. BACKUP and its own series are always read.
     forgotten
         Write the full list of what the restore loses to this new file, as JSON lines.
     cluster

@@ -167,15 +167,15 @@ def run(
         Never apply the command at INDEX.ORDINAL. This is written to the log and cannot be undone.
         May be repeated. A command that is already covered by a snapshot cannot be skipped.
     retry
-        Restart a parked replica (one that stopped at a command that crashes it), after you have
-        fixed a cause outside the app's code.
+        Retry the command that crashed and parked this replica. Use this after fixing a cause
+        outside the app's code.
     accept_clock_step
         Has no effect: a replica starts no matter how old its log is. Kept so that existing scripts
         still work.
     accept_build
-        Use this build to replay entries that another build wrote. This applies when no snapshot
-        covers the entries and the log lacks the other build's source code. Any replies that are
-        known to differ are listed first.
+        Replay another build's log entries with the current code. You need this if that build's
+        source is not in the log, and no snapshot covers its entries. Any replies that are known to
+        differ are listed first.
     accept_difference
         Start even though replaying this log entry gives different results than clients originally
         received. The replica prints the entry's index when it stops for this reason.
@@ -200,8 +200,8 @@ def run(
     snapshot_log_mib
         Take a snapshot when the log has grown by this much since the last one.
     snapshot_replay_s
-        Also take a snapshot when the time to replay the log would exceed both this many seconds and
-        ten times a snapshot's duration. 0 turns that off.
+        Also take a snapshot when replaying the log would take more than this many seconds; 0 turns
+        that off. If snapshots are slow, the threshold rises to ten times their duration.
     snapshot_at_stop
         Take a snapshot when the replica stops, so that the next start replays nothing.
     disk_max_gib
@@ -212,11 +212,10 @@ def run(
         Default: the machine's memory. A lower cgroup limit or `ulimit` always takes precedence.
     forget_after
         Remove deleted and overwritten data from every replica's files within this period, such as
-        14d. The leader writes the period to the log, where it stays in effect until you set another
-        period, or `never`.
+        14d. The cluster remembers the period until you set another one, or `never`.
     keep_before_release
-        How long to keep the state from before a release that converts, migrates or drops stored
-        values. With `never`, none is kept.
+        Before a release changes or drops stored values, a snapshot is saved. This sets how long it
+        is kept. With `never`, none is kept.
     keep_history
         How much of the log to keep for debugging: a minimum period, such as 90d, or a maximum size,
         such as 20GiB. `never` keeps only what a restart needs. Default: twice --snapshot-log-mib.
@@ -240,16 +239,15 @@ def run(
     replace
         With --join: the id of a permanently lost member, which is removed first.
     rejoin
-        With --join: treat any member that has this replica's peer address as lost, and replace that
-        member.
+        With --join: if a member already has this replica's peer address, replace that member.
     any_build
-        During an upgrade, also connect to replicas that run another build whose sources cannot be
-        stored in the log.
+        Connect to replicas regardless of their build. Use this to upgrade an app whose sources
+        cannot be stored in the log.
     election_ms
-        The election timeout: a follower that hears nothing from its leader starts an election after
-        one to two times this long. By default, or with 0, it adapts to round trips and sync times,
-        and is at least 240. With --join, the default is the cluster's setting. Use the same value
-        on all replicas, since each refuses to vote for this long after hearing from a leader.
+        The election timeout. If the leader is silent, a follower starts an election after one to
+        two timeouts. By default, or with 0, the timeout adapts to network and disk latency, and is
+        at least 240. With --join, the default is the cluster's setting. Use the same value on all
+        replicas: one with a longer timeout refuses to vote until that timeout has passed.
     priority
         Of the voting replicas that are ready, the one with the highest priority becomes leader.
         Default: 0.

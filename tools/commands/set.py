@@ -77,10 +77,10 @@ def set(
         Remove this item of a dict or a list. It may be repeated.
     from_
         Read the new values from this JSON or CSV file, such as `leftfold sql` output. The column
-        `key` names the actor, and every other column names a PLACE. A place is set only if its
-        current value matches the column `if PLACE`. Without that column, the place must still have
-        its default value. Each row is one transaction. After an interruption or a failed row, the
-        remaining rows are written to a new file: resume with that file.
+        `key` names the actor, and every other column names a PLACE. Normally, only fields that hold
+        their default value are changed. To change another value, give the expected current value in
+        a column such as `if cents`. Each row is one transaction. After an interruption or a failed
+        row, the remaining rows are written to a new file: resume with that file.
     overwrite
         With --from: where there is no `if` column, overwrite any current value.
     allow_exponents

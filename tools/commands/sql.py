@@ -88,7 +88,7 @@ def sql(
     memory_mib
         How much memory the statement and its result may use, not counting the state.
     before
-        Query the state saved before a release. Identify the release by build, log index or `last`;
+        Read the state saved before a release. Identify the release by build, log index or `last`;
         see `leftfold kept`.
     after
         Query the state right after this release, before any command or backfill. It is computed

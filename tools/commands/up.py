@@ -107,8 +107,8 @@ def up(
         The election timeout, as with `leftfold run`. Raise it if the leader keeps changing on a
         busy machine. The replicas remember the value across restarts.
     accept_build
-        Use this build to replay entries that another build wrote. This applies when no snapshot
-        covers the entries and the log lacks the other build's source code.
+        Replay another build's log entries with the current code. You need this if that build's
+        source is not in the log, and no snapshot covers its entries.
     raft_trace
         Have each replica log every Raft step to raft-trace.jsonl in its directory; all timestamps
         come from one clock.

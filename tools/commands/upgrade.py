@@ -87,8 +87,8 @@ def upgrade(
         With --back or --now: switch builds even if the target build lacks fields or timer methods
         that are in use. Their values and timers are lost.
     drop_actors
-        With --back: drop all actors of this class, which the previous build lacks, with their timers
-        and effects. Repeat it for several classes.
+        With --back: name a class that the previous build lacks. Its actors are deleted, with their
+        timers and effects. Repeat it for several classes.
     check
         Check this app, given as module:attribute in the current directory. Report whether the
         cluster would accept the release, what data would be dropped, and whether a rollback is
@@ -102,9 +102,9 @@ def upgrade(
     sample
         With --check: let each backfill visit only this many of its actors. Default: all.
     allow_differences
-        With --check: accept changed replies and states. The check still fails for a refused build,
-        undeclared data loss, a failed backfill, a broken invariant, an upcaster that would run
-        twice, or results that differ under a new Python or library. Use it in CI.
+        With --check: accept changed replies and states. Use it in CI. The check still fails for a
+        refused build, undeclared data loss, a failed backfill or a broken invariant. It also fails
+        if an upcaster would run twice, or if a new Python or library changes the results.
     schema
         With --check: the file written by `leftfold schema freeze`, which records the order of the
         releases. Default: schema.json, if it exists.

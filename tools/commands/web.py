@@ -104,14 +104,15 @@ def web(
         Also serve everything under this path prefix, such as /shop, for a proxy that does not strip
         it.
     origin
-        Allow pages from this origin to connect, for example https://play.example. If the server is
-        reached by a host name, list its own origin too. May be repeated.
+        Allow pages from this origin to connect, for example https://play.example. If browsers reach
+        this server by a host name, list that origin too. May be repeated.
     trusted_proxy
         The IP address or network of a proxy that adds each client's address to X-Forwarded-For.
-        Without this option, all clients of a proxy have the proxy's address. May be repeated.
+        Without this option, every client behind the proxy appears to come from the proxy's address.
+        May be repeated.
     security_headers
-        Tell browsers to use only https for a year, to let no other site frame the pages, and to
-        send no referrer to other sites. Also refuse the CBC ciphers of TLS 1.2.
+        Send headers that require https for a year (HSTS), forbid framing by other sites, and hide
+        the referrer from other sites. Also refuse the CBC ciphers of TLS 1.2.
     token
         A secret that browsers must send first. To rotate it, pass both the old and the new one.
     token_file
@@ -119,8 +120,8 @@ def web(
         The file is reloaded when it changes.
     caller
         The function, as module:function, that identifies a browser by its token. It returns a name
-        for `context.caller`, Guest(), or None to refuse access. It may be async, take the request
-        as a second argument, and return (name, expiry).
+        for `context.caller`, Guest(), or None to refuse access. It may be async, and may take the
+        request as a second argument. For a login that expires, return (name, expiry).
     default_allow
         Who may use the methods and events that have no `allow=`. "users" excludes guests.
     private_openapi
@@ -153,8 +154,9 @@ def web(
         The maximum number of actors that one caller may create in an hour, directly or through
         handlers.
     user_reserve_percent
-        Keep this part of each shared limit, such as timers, actors, memory and connections, for
-        logged-in users and back ends. Guests are refused while no more than that is free.
+        Reserve this percentage of each shared limit (such as timers, actors, memory and
+        connections) for logged-in users and back ends. Guests are refused when only the reserve is
+        left.
     config
         The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     json

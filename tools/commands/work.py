@@ -51,7 +51,7 @@ def work(
         The maximum number of effects that run at once.
     concurrency_per_host
         The maximum number of concurrent webhooks, or other effects with a `url` field, per host.
-        Default: half of the --concurrency slots not used by other hosts.
+        By default, a host may use half of the --concurrency slots that other hosts leave free.
     webhook_secrets
         A file with a URL prefix and its secrets on each line. It is reloaded when it changes.
     json

@@ -69,12 +69,12 @@ class Simulation:
     """Commands and queries."""
     seconds: float
     never_succeeded: dict[str, str] = field(factory=dict[str, str], hash=False)
-    """The commands and queries that never succeeded, by name, each with the error from the attempt
+    """The commands and queries that never succeeded. Each name maps to the error from the attempt
     that got furthest."""
     succeeded: dict[str, int] = field(factory=dict[str, int], hash=False)
     """How often each command and query succeeded, by name."""
     refused: dict[str, int] = field(factory=dict[str, int], hash=False)
-    """How often each was rejected or refused."""
+    """How often each command and query was rejected or refused."""
     never_ran: list[tuple[str, int]] = field(factory=list[tuple[str, int]], hash=False)
     """The lines of the handlers and their helpers that never ran, as (file, line number)."""
 
@@ -140,12 +140,11 @@ def simulate(
 
         simulate(app, histories=10, keys={Account: ["alice", "bob"]})
 
-    A bug is a broken invariant, an exception other than `Rejected`, or nondeterminism. A command
-    that never succeeds is named in a warning, and in the result's `never_succeeded`. The result
-    also counts each command's successes, and lists the lines that never ran.
+    A bug is a broken invariant, an exception other than `Rejected`, or nondeterminism. You get a
+    warning if a command never succeeds. Returns a `Simulation`.
 
-    - `start`: a `Folded` or a `Scenario` that has been through the app's set-up, or its whole happy
-      path. Histories may begin at any of its steps. The fixture is not changed.
+    - `start`: a `Folded` or `Scenario` on which you have run the app's setup or happy path.
+      Histories may branch off after any of those steps. The fixture is not changed.
     - `histories`: how many to run. Default: up to 500, within a budget of steps.
     - `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
     - `keys`: the keys to use, by actor class.

@@ -37,7 +37,8 @@ ADVICE = "narrow it down, or raise the limit"
 
 @frozen
 class SqlLimits:
-    """A statement's time and memory limits, excluding the replay and the loading of its tables."""
+    """A statement's time and memory limits. Replaying the log and loading the tables do not
+    count."""
 
     timeout_s: float = 60.0
     memory_bytes: int = 1024 * MIB
@@ -113,10 +114,10 @@ def run_sql(
 ) -> Result:
     """Return the first rows of a statement's result; without a statement, list the tables.
 
-    `at` selects the log position to query, and `since` is where the `commands` and `events` tables
-    begin. Each accepts an index or a time; `at` also accepts INDEX.ORDINAL. `app` replays the log
-    with that app instead of the recorded builds. Blocks until its subprocess exits, and may be
-    called from any thread. Raises OperatorError.
+    `at` selects the point in the log to query: an index, INDEX.ORDINAL or a time. The `commands`
+    and `events` tables begin at `since`, an index or a time. `app` replays the log with that app
+    instead of the recorded builds. Blocks until its subprocess exits, and may be called from any
+    thread. Raises OperatorError.
     """
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
     with tempfile.TemporaryFile() as output:
