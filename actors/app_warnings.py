@@ -1,5 +1,4 @@
-"""Warnings to an app's author: this warns that a handler did not behave as it would in plain
-Python.
+"""Warnings to an app's author: a handler did not behave as it would in plain Python.
 
 A warning has a code, a place in the author's code, and a remedy; docs/reference/warnings.md lists
 them. It is never state, and never changes a reply: `warn` only takes a note for whoever listens.
