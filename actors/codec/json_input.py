@@ -153,7 +153,18 @@ def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = 
         return _from_array(cast(list[Any], data), members, how, is_key)
     if type(data) is dict:
         return _from_object(cast(dict[str, Any], data), members, how, is_key)
-    return _finished(_from_scalar(data, members), members, how)
+    scalar = _from_scalar(data, members)
+    # Replicas read what an operator types, so accepting more of that would change their verdicts.
+    if type(scalar) is float and not how.is_typed and _stands_for_integer(scalar, data, members):
+        return int(scalar)
+    return _finished(scalar, members, how)
+
+
+def _stands_for_integer(number: float, sent: object, members: list[inspect.Type]) -> bool:
+    """In JSON Schema, 1.0 is an integer too. A number that became whole by rounding is not."""
+    if _find(members, inspect.FloatType) or not number.is_integer() or number != sent:
+        return False
+    return bool(_find(members, inspect.IntType)) or int in map(type, constants(members))
 
 
 def _finished(scalar: object, members: list[inspect.Type], how: _Reading) -> object:

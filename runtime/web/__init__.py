@@ -20,6 +20,7 @@ dense_bodies.py        reads requests with very many values, without stalling ot
 server_sent_events.py  the streams of that API
 extreme_numbers.py     NaN and other numbers that a stranger may not send
 openapi.py             the description of that API; openapi_constraints.py adds the constraints
+openapi_requests.py    where it is stricter for requests than for responses
 static_files.py        the application's own pages
 logins.py              checks who is calling, and until when
 principal.py           who a connection or a request acts for

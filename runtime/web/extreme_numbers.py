@@ -34,6 +34,11 @@ def may_be_extreme(cls: type) -> bool:
     return bool(_checked_fields(cls))
 
 
+def is_unbounded(hint: Any) -> bool:
+    """Whether a field with this annotation is exempt from the check."""
+    return any(leaf is Unbounded for leaf in _leaves(hint))
+
+
 def extreme_number(message: object) -> str | None:
     """The reason for refusing a decoded message, if there is one."""
     found = _find(message)
@@ -127,12 +132,11 @@ def _checked_fields(cls: Any) -> dict[str, Any]:
     """The annotations that have anything besides integers and text, and not `Unbounded`."""
     hints = get_type_hints(cls, include_extras=True)
     names: Iterable[str] = field_names(cls) if is_record(cls) else getattr(cls, "_fields", hints)
-    leaves = {name: [*_leaves(hints[name])] for name in names}
     return {
         name: hints[name]
-        for name, found in leaves.items()
-        if not any(leaf is Unbounded for leaf in found)
-        and not all(isinstance(leaf, type) and leaf in PLAIN for leaf in found)
+        for name in names
+        if not is_unbounded(hints[name])
+        and not all(isinstance(leaf, type) and leaf in PLAIN for leaf in _leaves(hints[name]))
     }
 
 

@@ -1,40 +1,36 @@
 """The OpenAPI document of the HTTP API (http_api.py), for tools that generate clients.
 
-It shows no default values, since one may come from a setting. A class that only requests have allows
-no further properties; all others do, since a later build may add a field to a reply.
+It shows no default values, since one may come from a setting.
 """
 
 from collections import Counter
 from collections.abc import Callable, Iterator
 from copy import deepcopy
 from enum import Flag
-from typing import Any
+from typing import Any, get_origin
 from uuid import UUID
 
 import msgspec
 from attrs import Factory, define
 from msgspec import inspect
 
-from ...actors.codec.containers import Collection
+from ...actors.codec.containers import Collection, NamedTupleType
 from ...actors.codec.json_input import alternatives, may_be_pairs
 from ...actors.codec.unions import TAG, TaggedUnion, tag_of
-from ...actors.fields.constraints import all_members, members
-from ...actors.fields.constructors import class_of, constructor_of
+from ...actors.fields.constraints import members
+from ...actors.fields.constructors import class_of, constructor_of, field_hints
 from ...actors.message import is_boxed
 from ...actors.rejections import boxes_of
 from ...actors.schema.routes import ActorType, Route
 from ...actors.transaction.shapes import hint_of
 from .config import WebConfig
 from .exposure import Exposure
+from .extreme_numbers import is_unbounded
 from .json_requests import is_json, parameter_forms
 from .openapi_constraints import add_constraints, field_constraints, plain_defaults
+from .openapi_requests import describe_numbers, merge_components, name_of
 
 VERSION = "3.1.0"
-NON_FINITE = (
-    "In a response, null stands for NaN or an infinity. A request needs a finite number; a field "
-    'that is declared Unbounded also takes "nan", "inf" and "-inf".'
-)
-DECIMAL_PATTERN = r"^[+-]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?|Infinity|s?NaN[0-9]*)$"
 KEYS: dict[type, dict[str, str]] = {
     str: {"type": "string"},
     int: {"type": "integer", "format": "int64"},
@@ -76,19 +72,17 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
     classes |= emitted
     boxes = {name: boxes_of(cls) for name, cls in app.web_rejections.items()}
     classes |= dict.fromkeys(box for fields in boxes.values() for box in fields.values())
-    requests = {route.message for route in exposure.routes.values()}
+    requests = [route.message for route in exposure.routes.values()]
     replies = {cls for route in exposure.routes.values() for cls in route.replies}
     responses = (classes.keys() - requests) | replies | emitted.keys()
-    closed = _classes_in(requests) - _classes_in(responses)
     with plain_defaults(list(classes)):
-        references, components = _schema_components(list(classes), closed)
-    schemas = dict(zip(classes, references, strict=True))
-    for schema in components.values():
-        _describe_numbers(schema, is_request=schema.get("additionalProperties") is False)
+        sent, strict = _schema_components(list(classes), is_request=True)
+        schemas, lenient = _schema_components(list(classes), is_request=False)
+    components = merge_components(
+        [sent[cls] for cls in requests], strict, [schemas[cls] for cls in responses], lenient
+    )
     for cls in filter(is_boxed, classes):
-        schemas[cls] = components.pop(schemas[cls]["$ref"].rpartition("/")[2])["properties"][
-            "value"
-        ]
+        schemas[cls] = components.pop(name_of(schemas[cls]))["properties"]["value"]
     problem = "leftfold.Problem" if "Problem" in components else "Problem"
     failures = _problems(FAILURES, problem)
     paths: dict[str, Any] = {}
@@ -98,12 +92,12 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
         operation["responses"] |= failures
         path = f"{actor}/{name}" if route.actor.is_keyless else f"{actor}/{{key}}/{name}"
         if route.message_id in exposure.queries:
-            operation["parameters"] += _parameters(route.message, schemas, components)
+            operation["parameters"] += _parameters(route.message, sent, strict)
             paths[f"/query/{path}"] = {"get": operation}
         else:
             operation["parameters"].append(_header("Idempotency-Key"))
-            operation["requestBody"] = {"content": _json(schemas[route.message])}
-            if _resolved(schemas[route.message], components).get("required"):
+            operation["requestBody"] = {"content": _json(sent[route.message])}
+            if _resolved(sent[route.message], strict).get("required"):
                 operation["requestBody"] |= {"required": True}
             operation["responses"] |= _problems(COMMAND_FAILURES, problem)
             paths[f"/ask/{path}"] = {"post": operation}
@@ -145,30 +139,6 @@ def _problem(boxes: dict[str, dict[str, type]], schemas: dict[type, Any]) -> dic
     return PROBLEM | {"properties": PROBLEM["properties"] | extra}
 
 
-def _classes_in(messages: set[type]) -> set[type | None]:
-    inside = all_members(inspect.TupleType(inspect.multi_type_info(messages)))
-    return {class_of(member.info) for member in inside}
-
-
-def _describe_numbers(schema: Any, *, is_request: bool) -> None:
-    """Amend every float and Decimal in a schema, or in a list or dict of them. It `is_request` if
-    no response has it."""
-    cls: type = schema.__class__
-    if cls is dict and schema.get("type") == "number":
-        schema |= {
-            "type": "number" if is_request else ["number", "null"],
-            "description": NON_FINITE,
-        }
-    elif cls is dict and schema.get("format") == "decimal":
-        schema["pattern"] = DECIMAL_PATTERN
-        schema["type"] = ["string", "number"] if is_request else "string"
-    elif cls is dict:
-        _describe_numbers([*schema.values()], is_request=is_request)
-    elif cls is list:
-        for part in schema:
-            _describe_numbers(part, is_request=is_request)
-
-
 def _operation(route: Route, id: str, schemas: dict[type, Any]) -> dict[str, Any]:
     options = [schemas[reply] for reply in route.replies]
     replies = options[0] if len(options) == 1 else {"anyOf": options}
@@ -193,7 +163,7 @@ def _parameters(
 
 
 def _resolved(schema: dict[str, Any], components: dict[str, Any]) -> dict[str, Any]:
-    return components[schema["$ref"].rpartition("/")[2]] if "$ref" in schema else schema
+    return components[name_of(schema)] if "$ref" in schema else schema
 
 
 def _events(actor: ActorType, name: str, schema: Any, *, by_key: bool) -> dict[str, Any]:
@@ -234,8 +204,8 @@ def _json(schema: Any) -> dict[str, Any]:
 
 
 def _schema_components(
-    classes: list[Any], closed: set[type | None]
-) -> tuple[tuple[Any, ...], dict[str, Any]]:
+    classes: list[Any], *, is_request: bool
+) -> tuple[dict[type, Any], dict[str, Any]]:
     """msgspec's schemas of these classes, and of the members of the unions in them."""
     listed = list(classes)
     references: tuple[Any, ...] = ()
@@ -269,11 +239,12 @@ def _schema_components(
         references, components = msgspec.json.schema_components(
             tuple(listed), schema_hook=union_schema, ref_template="#/components/schemas/{name}"
         )
-        amendments = _Amendments(components, schema_of, closed)
+        amendments = _Amendments(components, schema_of, is_request)
         for cls, reference in zip(listed[: len(references)], references, strict=True):
             amendments.add(inspect.type_info(cls), reference)
         if references == before and len(references) == len(listed):
-            return references[: len(classes)], components
+            describe_numbers(components, amendments.unbounded, is_request=is_request)
+            return dict(zip(classes, references, strict=False)), components
 
 
 @define
@@ -284,8 +255,9 @@ class _Amendments:
 
     components: dict[str, Any]
     schema_of: Callable[[Any], dict[str, Any]]
-    closed: set[type | None]
-    """The classes that allow no further properties."""
+    is_request: bool
+    unbounded: list[dict[str, Any]] = Factory(list[dict[str, Any]])
+    """The schemas of the fields that are declared `Unbounded`."""
     _seen: set[int] = Factory(set[int])
 
     def add(self, info: inspect.Type, schema: dict[str, Any]) -> None:
@@ -307,11 +279,21 @@ class _Amendments:
             elif isinstance(member, inspect.TupleType):
                 for item in zip(member.item_types, array.get("prefixItems", ()), strict=False):
                     self.add(*item)
+                if isinstance(member, NamedTupleType):
+                    self._note_unbounded(member, array.get("prefixItems", []))
             elif isinstance(member, inspect.DictType | inspect.DataclassType):
                 option = next(objects, None)
                 if option is not None and id(option) not in self._seen:
                     self._seen.add(id(option))
                     self._add_to_object(member, option)
+
+    def _note_unbounded(
+        self, info: inspect.DataclassType | NamedTupleType, schemas: list[dict[str, Any]]
+    ) -> None:
+        hints = field_hints(get_origin(info.cls) or info.cls)
+        for field, schema in zip(info.fields, schemas, strict=False):
+            if is_unbounded(hints[field.name]):
+                self.unbounded.append(schema)
 
     def _add_to_object(
         self, info: inspect.DictType | inspect.DataclassType, schema: dict[str, Any]
@@ -325,9 +307,10 @@ class _Amendments:
                 add_constraints(described, members(field.type, field_constraints(cls, field.name)))
                 if constructor and field.name not in constructor.parameters:
                     described["readOnly"] = True
-            if isinstance(cls, type) and cls in self.closed:
+            self._note_unbounded(info, [schema["properties"][field.name] for field in info.fields])
+            if self.is_request:
                 schema["additionalProperties"] = False
-                if tag := tag_of(cls):
+                if tag := tag_of(info.cls):
                     schema["properties"][TAG] = {"const": tag}
             return
         values = schema.get("additionalProperties", {})

@@ -307,6 +307,7 @@ def test_openapi_and_typescript_describe_the_tags() -> None:
     ]["properties"]["payment"]
     assert payment["anyOf"][0] == {
         "$ref": "#/components/schemas/Cash",
+        "allOf": [{"$ref": "#/components/schemas/Cash-InRequest"}],
         "properties": {"$type": {"const": "Cash"}},
         "required": ["$type"],
     }

@@ -230,7 +230,7 @@ def test_openapi_closes_only_requests_and_describes_decimals(release):
     accepts = Draft202012Validator(document | content["application/json"]["schema"]).is_valid
     cash = {"$type": "Cash", "amount": "1"}
 
-    for amount in "1.10", "-1E+30", ".5", "NaN", "-Infinity":
+    for amount in "1.10", "-1E+30", ".5":
         assert accepts({"value": cash | {"amount": amount}})
     assert not accepts({"value": cash | {"amount": "ten"}})
     assert not accepts({"value": cash | {"tip": 1}}) and not accepts({"value": cash, "tip": 1})
