@@ -185,7 +185,7 @@ class ClusterCalls:
         self.sessions.close(session)
         if number == 1 or reply.status not in SESSION_LOST:
             return reply
-        # The session has vanished since its last command, as after a suspension or a restore.
+        # The session has vanished since its last command, as after a restore.
         if call.was_resent:
             raise TimeoutError
         self.sessions.close_idle()

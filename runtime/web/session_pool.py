@@ -9,6 +9,7 @@ only for the caller that it was opened for, and its id never leaves the web serv
 
 import asyncio
 import secrets
+import time
 from collections.abc import Callable
 
 from attrs import define, field
@@ -20,6 +21,8 @@ IDLE_MAX = 1_024
 """A web server that crashes leaves these open in the cluster until they expire."""
 CLOSE_IDLE_S = 2.0
 """The interval at which the sessions that have no command are closed."""
+STALE_S = 60.0
+"""An idle session this old may have expired, since timers stand still while a machine is suspended."""
 
 
 @define(eq=False)
@@ -42,10 +45,14 @@ class SessionPool:
     _idle: dict[tuple[bytes, bytes], list[Session]] = field(factory=dict, init=False)
     """By caller and prefix."""
     _idle_count: int = field(default=0, init=False)
+    _idle_since_s: float = field(default=0.0, init=False)
+    """By the wall clock. No session has been idle for longer."""
     _timer: asyncio.TimerHandle | None = field(default=None, init=False)
 
     def take(self, caller: bytes, prefix: bytes) -> Session:
         """Return a session of this caller whose id begins with the prefix."""
+        if self._idle_count and time.time() - self._idle_since_s > STALE_S:
+            self.close_idle()
         if idle := self._idle.get((caller, prefix)):
             self._idle_count -= 1
             return idle.pop()
@@ -60,6 +67,7 @@ class SessionPool:
         self._idle.setdefault((session.caller, session.prefix), []).append(session)
         self._idle_count += 1
         if self._timer is None:
+            self._idle_since_s = time.time()
             self._timer = asyncio.get_running_loop().call_later(CLOSE_IDLE_S, self.close_idle)
 
     def close(self, session: Session) -> None:

@@ -176,3 +176,17 @@ def test_a_user_has_one_share_and_a_crowd_has_a_few(users, shares):
     leader = Leader()
     asyncio.run(main())
     assert len({session[:SHARE_BYTES] for session in leader.ran_in}) == shares
+
+
+def test_a_session_that_was_idle_during_a_suspension_is_not_reused(monkeypatch):
+    async def suspended():
+        leader = Leader()
+        await leader.ask(b"ann")
+        later_s = time.time() + 3_600
+        monkeypatch.setattr(time, "time", lambda: later_s)
+        await leader.ask(b"ann")
+        await leader.ask(b"ann")
+        return leader.ran_in
+
+    before, after, next_time = asyncio.run(suspended())
+    assert before != after == next_time
