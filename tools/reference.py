@@ -36,9 +36,9 @@ Each command below lists which of these options it takes.
 |---|---|
 {}
 
-With neither a directory nor `--connect`, a command uses the project's cluster. It takes the
-directory from `LEFTFOLD_DIR`, or else from `dir` under `[run]` in leftfold.toml. If neither is set,
-it uses `leftfold-data` or `leftfold-cluster`, whichever is running.
+With neither a directory nor `--connect`, a command uses
+[the project's cluster](../operations/running.md#which-cluster-a-command-uses).
+If you give 0 as a port to listen on, a free port is picked.
 See also the [exit codes](errors.md#exit-codes)."""
 DIRECTORY_HELP = "The data directory of a replica, or of `leftfold up`. Default: the project's."
 COMMON_OPTIONS = {
@@ -58,6 +58,8 @@ COMMON_OPTIONS = {
     "--json": "Print one JSON object.",
 }
 """A command describes one of these itself only if its help says something else."""
+SAID_IN_INTRODUCTION = re.compile(r";\s+0\s+picks\s+a\s+free\s+one|\s+Default:\s+the\s+project's\.")
+METRICS_OF_EVERY_PROCESS = "parked_seconds|awake_seconds|gc_seconds"
 
 
 def cli_page() -> str:
@@ -101,6 +103,7 @@ def _option(argument: Any) -> str:
     description = (argument.parameter.help or "").strip()
     if "default" not in description.lower() and (default := _default(argument)):
         description += f" Default: `{default}`."
+    description = SAID_IN_INTRODUCTION.sub("", description)
     return f"- {_names(argument)}: {textwrap.indent(description, '  ').lstrip()}".rstrip(": ")
 
 
@@ -114,7 +117,8 @@ def _default(argument: Any) -> str:
 
 def metrics_page() -> str:
     """Every metric that `leftfold metrics` serves, grouped by the process that records it."""
-    groups: dict[str, dict[str, str]] = {group: {} for group in ("replica", *PROCESSES, "rings")}
+    headings = ("replica", *PROCESSES, "every process", "rings")
+    groups: dict[str, dict[str, str]] = {group: {} for group in headings}
     rings = "|".join(ring.name for ring in RINGS)
     kinds = "|".join(kind.replace("_ns", "_seconds") for kind in RING_HELP)
     for family in _metric_families():
@@ -122,6 +126,8 @@ def metrics_page() -> str:
         group = name.split("_")[1]
         if ring := re.fullmatch(rf"leftfold_{group}_(?:{rings})_({kinds})", name):
             name, group = f"leftfold_PROCESS_RING_{ring[1]}", "rings"
+        elif shared := re.fullmatch(rf"leftfold_{group}_({METRICS_OF_EVERY_PROCESS})", name):
+            name, group = f"leftfold_PROCESS_{shared[1]}", "every process"
         rows = groups.get(group, groups["replica"])
         rows[name] = f"| `{name}` | {family.type} | {family.documentation} |"
     blocks = [
