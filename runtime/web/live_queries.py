@@ -106,6 +106,11 @@ class Watch:
         """Whether it has a result that is not outdated."""
         return self.result is not None and self.result.last_index is None
 
+    @property
+    def can_share(self) -> bool:
+        """Whether its result also answers a new request. No poll reports that time has passed."""
+        return self.result is not None and self.is_current and self.result.expires_s is None
+
 
 @define(eq=False)
 class Page:
@@ -116,6 +121,8 @@ class Page:
     """By the page's numbers for them."""
     pending: dict[Watch, None] = field(factory=dict[Watch, None])
     """The watches of its next round: those that are not current, or not yet delivered."""
+    joining: set[Watch] = field(factory=set[Watch])
+    """The new watches that wait for a poll. They are not pending yet, so they hold up no round."""
     running_count: int = 0
     """How many watches of its round are unanswered."""
     has_news: bool = False
@@ -247,9 +254,9 @@ class LiveQueries:
         return bool(self._held)
 
     def outdated_pages(self, now_s: float) -> Iterator[tuple[Any, int]]:
-        """The connections whose rounds are running or due, each with the index of its answers."""
+        """The connections that wait for the cluster, each with the index of its answers."""
         for page in self._pages.values():
-            if page.pending and self._stale.get(page, now_s) <= now_s:
+            if page.joining or (page.pending and self._stale.get(page, now_s) <= now_s):
                 yield page.connection, page.index
 
     # Pages
@@ -264,11 +271,12 @@ class LiveQueries:
         query.watches_count += 1
         page = self._pages.setdefault(connection, Page(connection))
         watch = page.watches[number] = Watch(page, number, query)
-        page.pending[watch] = None
-        if query.newest is not None:
-            watch.due_s = math.inf
+        if query.newest is None:
+            page.pending[watch] = None
+            self._advance(page)
+        else:
+            page.joining.add(watch)
             self._joining[watch] = None
-        self._advance(page)
         return True
 
     def take_joining(self) -> list[Watch]:
@@ -282,9 +290,11 @@ class LiveQueries:
         for watch in watches:
             if watch.is_stopped:
                 continue
+            watch.page.joining.remove(watch)
+            watch.page.pending[watch] = None
             newest = watch.query.newest
             watch.due_s = 0.0 if newest is None else newest.due_s
-            if newest is not None and newest.is_current:
+            if newest is not None and newest.can_share:
                 assert newest.result is not None and newest.outcome is not None
                 self._set_result(watch, newest.result, newest.outcome)
             self._advance(watch.page)
@@ -295,6 +305,7 @@ class LiveQueries:
         watch = page.watches.pop(number)
         watch.is_stopped = True
         page.pending.pop(watch, None)
+        page.joining.discard(watch)
         self._joining.pop(watch, None)
         self._drop_result(watch)
         query = watch.query
@@ -311,7 +322,7 @@ class LiveQueries:
         """Return the newest index at which a page's delivered answers are valid, or -1 while it
         lacks one. No later delivery is older."""
         page = self._pages[connection]
-        if any(watch.delivered is None for watch in page.pending):
+        if page.joining or any(watch.delivered is None for watch in page.pending):
             return -1
         if not page.has_news and (index := self._common_index(page)) is not None:
             page.index = index

@@ -117,6 +117,42 @@ def test_a_new_page_is_answered_if_the_page_that_had_the_answer_leaves() -> None
     assert (pages.step(), pages.take_counts()) == (1, [("late", None)])
 
 
+def test_a_page_that_joins_a_query_during_each_poll_still_gets_its_other_answers() -> None:
+    pages = Pages()
+    pages.watch("one", "hall")
+    pages.watch("busy", "porch")
+    pages.step()
+    pages.take_counts()
+    id, body = app.encode(CountOf())
+    pages.live.watch("busy", 2, Request(id, 0, b"hall", body, ""))
+    pages.live.take_joining()
+    pages.fold.ask("porch", Say("."))
+
+    assert (pages.step(), pages.take_counts()) == (1, [("busy", 1)])
+    assert pages.live.confirm("busy") == -1
+
+
+def test_a_page_is_outdated_while_it_waits_to_share_an_answer() -> None:
+    pages = Pages()
+    pages.watch("one", "hall")
+    pages.step()
+    pages.watch("late", "hall")
+    assert [*pages.live.outdated_pages(pages.now_s)] == [("late", 0)]
+
+    pages.step()
+    assert [*pages.live.outdated_pages(pages.now_s)] == []
+
+
+def test_a_new_page_shares_no_answer_that_depends_on_the_time() -> None:
+    pages = Pages()
+    pages.fold.ask("hall", Say("."))
+    pages.watch("one", "hall", TimeOf())
+    pages.step()
+    pages.watch("late", "hall", TimeOf())
+
+    assert pages.step() == 1
+
+
 def test_a_query_is_rerun_for_every_actor_that_it_has_read_or_missed() -> None:
     pages = Pages()
     pages.fold.ask("hall", Say("."))
