@@ -69,7 +69,7 @@ from .page_arguments import TOO_LARGE, CheckedFrames, checked_frame, checked_fra
 from .page_events import PageEvents
 from .page_requests import PageRequests
 from .page_spans import PageSpans
-from .policy import Verdict
+from .policy import Refusal, Verdict
 from .presence import owner_of, page_owners
 from .principal import Principal
 from .quotas import BYTES_PER_REQUEST, HOUR_S
@@ -85,6 +85,7 @@ SESSIONLESS = SlotType.PING, LIVE, PATCHED
 NUMBERED = SlotType.COMMAND, WILL, CANCEL_WILL, PRESENT, ABSENT
 """The frames that become commands of that session."""
 QUERIES = SlotType.QUERY, LIVE, PATCHED
+WITH_ARGUMENTS = {*NUMBERED, *QUERIES} - {CANCEL_WILL}
 FRAMES_PER_STEP = 256
 BYTES_PER_TURN = 8 * 1024
 """After reading this much, a page lets others run. Receiving a buffered message does not yield."""
@@ -345,27 +346,28 @@ class BrowserConnection:
         """Check the arguments in a thread, if they have very many values. This admits nothing,
         since the login or the policy may end meanwhile."""
         await self.server.has_policy.wait()
-        costly = [
-            (route, frame)
-            for frame in requests
-            if (route := self._allowed_route(frame)) and needs_check(route)
-        ]
-        if not are_dense(frame.body for _, frame in costly):
+        if not are_dense(frame.body for _, frame in self._costly(requests)):
             return {}
-        check = partial(checked_frames, costly, self._frame_bytes_max)
-        exposure = self.server.exposure
-        ready = await self.server.dense_bodies.read(check)
-        return ready if self.server.exposure is exposure else await self._check_if_dense(requests)
 
-    def _allowed_route(self, frame: Frame) -> Route | None:
-        """None if the frame has no arguments, or if the policy refuses it."""
+        def check() -> CheckedFrames:  # It uses the build that is served when its turn has come.
+            return checked_frames(self._costly(requests), self._frame_bytes_max)
+
+        return await self.server.dense_bodies.read(check, self._principal.caller)
+
+    def _costly(self, requests: list[Frame]) -> list[tuple[Route, Frame]]:
+        """The allowed requests whose check may visit each value."""
+        calls = [(self._route(frame), frame) for frame in requests if frame.kind in WITH_ARGUMENTS]
+        return [
+            (route, frame)
+            for route, frame in calls
+            if isinstance(route, Route) and needs_check(route)
+        ]
+
+    def _route(self, frame: Frame) -> Route | Refusal:
         policy, id = self.server.policy, frame.message_id
-        is_command = frame.kind in NUMBERED and frame.kind != CANCEL_WILL
-        if not is_command and frame.kind not in QUERIES:
-            return None
-        if policy.check_call(self._principal, id, is_command=is_command):
-            return None
-        return policy.exposure.commands[id] if is_command else policy.exposure.queries[id]
+        is_command = frame.kind not in QUERIES
+        routes = policy.exposure.commands if is_command else policy.exposure.queries
+        return policy.check_call(self._principal, id, is_command=is_command) or routes[id]
 
     def _checked(self, route: Route, frame: Frame, ready: CheckedFrames) -> Frame | Outcome:
         """A release has new routes, so nothing that the former build has checked is used."""
@@ -432,17 +434,14 @@ class BrowserConnection:
         return b""
 
     def _query(self, frame: Frame, ready: CheckedFrames) -> bytes:
-        policy, id = self.server.policy, frame.message_id
-        if refusal := policy.check_call(self._principal, id, is_command=False):
-            self._fail_query(frame, *refusal)
-            return b""
-        route = policy.exposure.queries[id]
-        if isinstance(checked := self._checked(route, frame, ready), Outcome):
+        if isinstance(route := self._route(frame), Refusal):
+            self._fail_query(frame, *route)
+        elif isinstance(checked := self._checked(route, frame, ready), Outcome):
             self._fail_query(frame, *self._failure(checked))
         elif frame.kind != SlotType.QUERY:
             self._watch(checked)
         else:
-            _, _, number, _, version, key, body = checked
+            _, id, number, _, version, key, body = checked
             return frames.query(id, self.address, number, key, body, version, self.caller)
         return b""
 
@@ -462,10 +461,8 @@ class BrowserConnection:
             status = Status.WINDOW_EXCEEDED
             self.send_frame(reply_frame(SlotType.REPLY, number, (0, 0), status, 0, 0, b""))
             return b""
-        policy = self.server.policy
-        if refusal := policy.check_call(self._principal, id, is_command=True):
-            return self._fail_command(frame, *refusal)
-        route = policy.exposure.commands[id]
+        if isinstance(route := self._route(frame), Refusal):
+            return self._fail_command(frame, *route)
         if kind != CANCEL_WILL:
             is_leaving = route.method.leaves and kind not in (WILL, PRESENT)
             if not self.server.admit_command(self._principal, is_leaving=is_leaving):

@@ -39,7 +39,7 @@ from .cluster_calls import (
     TurnedAway,
     system_reply,
 )
-from .dense_bodies import check_value_count, is_dense
+from .dense_bodies import is_dense
 from .exposure import Unreadable
 from .extreme_numbers import extreme_number, may_be_extreme
 from .http_messages import JSON, Problem, Request, Response, bad_request, busy, too_large, too_many
@@ -183,7 +183,7 @@ class HttpApi:
             return OVERLOADED
         if not server.caught_up.is_set():
             await self._wait_for_cluster()
-        waiting = len(server.calls) + overload.http.waiting + server.dense_bodies.waiting
+        waiting = len(server.calls) + overload.http.waiting + server.dense_bodies.http_count
         if waiting >= WAITING_MAX or not server.writable.is_set():
             raise busy("Too many requests are waiting.")
         if overload.http.is_limited and not _idempotency_key(request):
@@ -243,7 +243,7 @@ class HttpApi:
             if not await self._has_used(client.principal, idempotency_key):
                 return None
             return 0, Outcome(Status.ANSWER_FORGOTTEN, 0, 0, NO_LONGER_EXPOSED)
-        body = self._charged_body(client, request)
+        body, _ = self._charged_body(client, request)
         return await self._stored_outcome(
             client, route, _key_in(names, route), body, idempotency_key
         )
@@ -324,11 +324,11 @@ class HttpApi:
         self._charge_bytes(client, len(answer.body))
         return _outcome(answer)
 
-    def _charged_body(self, client: Client, request: Request) -> bytes:
+    def _charged_body(self, client: Client, request: Request) -> tuple[bytes, bool]:
+        """The body, and whether it is dense."""
         body = body_of(request, self._server.limits.body_bytes_max)
         self._charge_bytes(client, len(body))
-        check_value_count(body)
-        return body
+        return body, is_dense(body)
 
     def _charge_bytes(self, client: Client, size: int) -> None:
         if size >= BYTES_PER_REQUEST and client.account:
@@ -338,12 +338,14 @@ class HttpApi:
         self, client: Client, route: Route, key: bytes, request: Request
     ) -> tuple[int, Outcome]:
         server, caller = self._server, client.principal.caller.encode()
-        body = self._charged_body(client, request)
+        body, needs_thread = self._charged_body(client, request)
         idempotency_key = _idempotency_key(request)
         read = partial(self._read, server.exposure.app, client, route, key, body, idempotency_key)
         try:
-            if is_dense(body):
-                command, once = await server.dense_bodies.read(read)
+            if needs_thread:
+                with server.dense_bodies.http_place(client.principal, len(body)):
+                    async with server.overload.stepping_aside(client.user):
+                        command, once = await server.dense_bodies.read(read, caller.decode())
                 self._check_policy(client, route, is_command=True)  # It may have changed meanwhile.
             else:
                 command, once = read()

@@ -14,7 +14,8 @@ connections that it has not accepted, and it is *swamped*. That is a sustained o
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import AsyncGenerator, Callable, Hashable, Mapping
+from contextlib import asynccontextmanager
 from functools import cached_property
 from math import inf
 from statistics import fmean
@@ -229,6 +230,20 @@ class Overload:
             self._period.was_queueing |= self.http.waiting > 0
         self._earlier_answers_s.append(now_s)
         self.http.finish(now_s)
+
+    @asynccontextmanager
+    async def stepping_aside(self, user: Hashable) -> AsyncGenerator[None]:
+        """Give up a turn during a wait that is not for the cluster, and then wait for a new one.
+        Raises TurnedAway."""
+        self.end_turn(is_answered=False)
+        try:
+            yield
+            await self.wait_for_turn(user)
+        except BaseException:
+            # The request's own `end_turn` still follows.
+            self._period.arrived += 1
+            self.http.in_flight += 1
+            raise
 
     @property
     def _is_sustained(self) -> bool:

@@ -36,8 +36,8 @@ class Ticket:
 class WaitingRoom:
     """Each ticket that has started is in flight until `finish` counts it."""
 
-    is_limited: bool = field(default=False, init=False)
-    ceiling: float = field(default=inf, init=False)
+    is_limited: bool = False
+    ceiling: float = inf
     """The most in flight while it is limited, however fast the leader answers."""
     waiting: int = field(default=0, init=False)
     in_flight: int = field(default=0, init=False)

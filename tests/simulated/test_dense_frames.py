@@ -1,6 +1,7 @@
-"""A page's requests with very many values wait for the thread, and are admitted only afterwards."""
+"""Requests with very many values wait for the thread, and are admitted only afterwards."""
 
 import asyncio
+from copy import copy
 from types import SimpleNamespace
 
 import pytest
@@ -8,8 +9,8 @@ from attrs import evolve
 from simulated_cluster import Cluster
 from simulated_cluster.web import web_server
 
-from leftfold.runtime.web import browser_connection
-from leftfold.runtime.web.dense_bodies import DENSE_VALUES
+from leftfold.runtime.web import browser_connection, dense_bodies, page_arguments
+from leftfold.runtime.web.dense_bodies import DENSE_VALUES, DenseBodies
 
 APP = """
 from leftfold import Actor, App, command
@@ -28,13 +29,13 @@ app = App(actors=[Chart])
 
 
 @pytest.fixture
-def site():
+def site(monkeypatch):
     """Its thread is busy until `is_free` is set."""
     with Cluster(APP, size=1) as cluster, web_server(cluster, cluster.build.app) as web:
         is_free = asyncio.Event()
         (page,) = web.pages(1)
 
-        async def read(work):
+        async def read(bodies, work, caller):
             await is_free.wait()
             return work()
 
@@ -46,9 +47,9 @@ def site():
             tables = cluster[1].machine.state.actors.values()
             return [size for charts in tables for chart in charts.values() for size in chart.sizes]
 
-        web.server.dense_bodies = SimpleNamespace(read=read)
+        monkeypatch.setattr(DenseBodies, "read", read)
         yield SimpleNamespace(
-            server=web.server, loop=cluster.loop, is_free=is_free, plot=plot, sizes=sizes
+            web=web, server=web.server, loop=cluster.loop, is_free=is_free, plot=plot, sizes=sizes
         )
 
 
@@ -74,6 +75,51 @@ def test_access_that_ends_during_the_wait_stops_the_command(site, ended):
 
     site.is_free.set()
     assert site.sizes() == []
+
+
+@pytest.mark.parametrize("moment", ["wait", "check"])
+def test_the_new_build_checks_a_command_after_a_release(site, monkeypatch, moment):
+    exposure = site.server.exposure
+    ((id, old),) = exposure.commands.items()
+    new = copy(old)
+    checks = []
+
+    def check_in_thread(route, frame, bytes_max):
+        checks.append(("thread", route))
+        exposure.commands[id] = new
+        return frame
+
+    def check_in_loop(route, frame, bytes_max):
+        checks.append(("loop", route))
+        return frame
+
+    monkeypatch.setattr(page_arguments, "checked_frame", check_in_thread)
+    monkeypatch.setattr(browser_connection, "checked_frame", check_in_loop)
+    site.plot(DENSE_VALUES)
+    assert site.sizes() == []
+    if moment == "wait":
+        exposure.commands[id] = new
+
+    site.is_free.set()
+    assert site.sizes() == [DENSE_VALUES]
+    assert checks == ([("thread", new)] if moment == "wait" else [("thread", old), ("loop", new)])
+
+
+@pytest.mark.parametrize(("point", "status"), [(0, 200), ("text", 400)])
+def test_a_waiting_http_body_takes_no_place_at_an_overloaded_leader(
+    site, monkeypatch, point, status
+):
+    monkeypatch.setattr(dense_bodies, "DENSE_VALUES", 10)
+    web, room = site.web, site.server.overload.http
+    room.is_limited = True
+    room.ceiling = 1
+    dense = web.cluster.spawn(web.http("ask", "Chart.plot", points=[point] * 10))
+    web.cluster.spawn(web.http("ask", "Chart.plot", points=[0]))
+    assert site.sizes() == [1]
+
+    site.is_free.set()
+    web.cluster.run_until(dense.done)
+    assert (dense.result().status, room.in_flight) == (status, 0)
 
 
 def test_others_run_between_buffered_messages_that_are_almost_dense(site, monkeypatch):

@@ -1,5 +1,6 @@
 """Guests who fill a shared limit lock users out, unless the web server keeps a reserve."""
 
+import asyncio
 import json
 from contextlib import contextmanager
 
@@ -11,13 +12,15 @@ from simulated_cluster import MS, Cluster
 from simulated_cluster.builds import Loader
 
 from leftfold import Guest
+from leftfold.actors.machine.jobs import starting
 from leftfold.actors.machine.requests import web_requests
 from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, SessionKind, SlotType, Status
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web import browser_protocol as protocol
-from leftfold.runtime.web import guest_window
+from leftfold.runtime.web import dense_bodies, guest_window
 from leftfold.runtime.web.config import WebConfig, WebLimits
+from leftfold.runtime.web.http_connection import SMALL_BODY_BYTES
 from leftfold.runtime.web.principal import PAGE_MARK
 from leftfold.runtime.web.process import POLL_IDLE_S
 
@@ -40,6 +43,17 @@ class Cart(Actor[str], allow="anyone"):
 
     @timer
     def expire(self) -> None: ...
+
+    @command(web=True)
+    def audit(self, will_fail: bool = False) -> None:
+        for key in range(1 if will_fail else 100):
+            Cart.at(str(key)).leave()
+        self.context.for_each(Cart.inspect(will_fail))
+
+    @command
+    def inspect(self, will_fail: bool) -> None:
+        assert not will_fail
+        spend(10**7)
 
     @command(web=True, leaves=True)
     def leave(self) -> None: ...
@@ -69,11 +83,11 @@ class Shop(Site):
     def state(self):
         return self.cluster[1].machine.state
 
-    def http(self, caller, path, *, key="", peer="127.0.0.1"):
+    def http(self, caller, path, *, key="", peer="127.0.0.1", **fields):
         """The status of the response."""
         statuses = []
         headers = {"Authorization": f"Bearer {caller}", "Idempotency-Key": key}
-        body = "{}" if path.startswith("/ask") else ""
+        body = json.dumps(fields) if path.startswith("/ask") else ""
         self.idle_connection(peer).send(path, headers, body, lambda got, _: statuses.append(got))
         self.cluster.run_until(lambda: statuses)
         self.cluster.run(0.01)
@@ -146,6 +160,20 @@ def test_guests_fill_timers_or_actors(percent, limit, when_full):
 
 
 @with_and_without
+@pytest.mark.parametrize(("limit", "will_fail"), [("JOBS_MAX", False), ("DEBTS_MAX", True)])
+def test_guests_fill_the_running_or_the_failed_jobs(percent, limit, will_fail, monkeypatch):
+    for module in starting, web_requests:
+        monkeypatch.setattr(module, limit, LIMIT)
+    with open_shop(percent) as shop:
+        path = "/ask/Cart/a/audit"
+        statuses = [shop.http(GUEST, path, will_fail=will_fail) for _ in range(2 * LIMIT)]
+
+        assert statuses[-1] == (429 if percent else 409)
+        assert shop.http("ann", path) == (200 if percent else 409)
+        assert ("limit on jobs" in shop.output.getvalue()) == bool(percent)
+
+
+@with_and_without
 def test_guests_fill_the_sessions_that_cannot_be_evicted(percent):
     with open_shop(percent, {"sessions_max": LIMIT}) as shop:
         for _ in range(2 * LIMIT):
@@ -200,6 +228,36 @@ def test_idempotency_keys_events_and_evictable_sessions_need_no_reserve(monkeypa
         assert status == 429
         assert shop.http("ann", "/ask/Cart/ann/hold", key="first") == 200
         assert Page(shop, "ann").send(1, "hold") == Status.OK
+
+
+def test_guests_cannot_fill_the_line_of_dense_bodies(monkeypatch):
+    is_free = asyncio.Event()
+    statuses = []
+
+    def receive(status, part):
+        if part is None:
+            statuses.append(status)
+
+    async def read(bodies, work, caller):
+        if caller == GUEST:
+            await is_free.wait()
+        return work()
+
+    monkeypatch.setattr(dense_bodies.DenseBodies, "read", read)
+    monkeypatch.setattr(dense_bodies, "DENSE_VALUES", 0)
+    monkeypatch.setattr(dense_bodies, "GUEST_BYTES_MAX", 2 * SMALL_BODY_BYTES)
+    with open_shop(0) as shop:
+        path = "/ask/Cart/a/hold"
+        for number in range(3):
+            connection = shop.idle_connection(f"127.0.2.{number}")
+            connection.send(path, {}, '{"cost_ns": 0}', receive)
+        shop.cluster.run_until(lambda: statuses)
+        assert shop.http("ann", path, cost_ns=0) == 200
+
+        is_free.set()
+        shop.cluster.run_until(lambda: len(statuses) == 3)
+        assert statuses == [503, 200, 200]
+        assert shop.http(GUEST, path, cost_ns=0) == 200
 
 
 def test_a_refused_guest_gets_earlier_replies_may_leave_and_is_admitted_again():

@@ -5,6 +5,7 @@ import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 
 import msgspec
 import pytest
@@ -62,13 +63,24 @@ def test_values_are_counted_at_any_depth_but_not_in_strings(item, values):
 def test_a_client_that_hangs_up_keeps_its_turn_until_the_thread_is_free():
     async def main():
         bodies, go_on = DenseBodies(), threading.Event()
-        first, second = (asyncio.create_task(bodies.read(go_on.wait)) for _ in range(2))
+        *gone, last = (asyncio.create_task(bodies.read(go_on.wait, "")) for _ in range(3))
         await asyncio.sleep(0)
-        first.cancel()
-        await asyncio.wait([first])
-        waiting = bodies.waiting
+        for task in gone:
+            task.cancel()
+        await asyncio.wait(gone)
+        waiting = bodies._room.waiting
         go_on.set()
-        assert (waiting, await second, bodies.waiting) == (1, True, 0)
+        assert (waiting, await last, bodies._room.in_flight) == (1, True, 0)
+
+    asyncio.run(main())
+
+
+def test_callers_take_turns():
+    async def main():
+        bodies, order = DenseBodies(), []
+        callers = ["", "", "", "", "ann", "ann", "bob"]
+        await asyncio.gather(*(bodies.read(partial(order.append, each), each) for each in callers))
+        assert order == ["", "", "ann", "bob", "", "ann", ""]
 
     asyncio.run(main())
 
