@@ -53,6 +53,8 @@ class CheckReaders(Command[AdmittedReaders]):
 @system_message()
 class SessionOwner:
     has_caller: bool
+    checks_marks: bool = False
+    """Whether the cluster version knows the mark WITHOUT_CALLER."""
 
 
 @system_message(172, since=6)

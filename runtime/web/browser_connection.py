@@ -17,7 +17,15 @@ from aiohttp import WSCloseCode, WSMsgType
 
 from ...actors.message import message_version
 from ...actors.post import EncodedCommand
-from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SessionKind, SlotType, Status
+from ...actors.protocol.slot_layout import (
+    COMMAND,
+    HEADER,
+    REPLY,
+    WITHOUT_CALLER,
+    SessionKind,
+    SlotType,
+    Status,
+)
 from ...actors.schema.routes import Route, encode_body
 from ...actors.system_messages.access_requests import FindSession
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
@@ -116,6 +124,8 @@ class BrowserConnection:
         on somebody else's page does not continue that user's session."""
         self.may_use_address = False
         """Whether the session was no other user's at the last check."""
+        self._mark = 0
+        """WITHOUT_CALLER keeps a guest's commands out of a session that a user opens after that."""
         self._session_changes = Bucket(
             SESSION_CHANGES_PER_HOUR_MAX, SESSION_CHANGES_PER_HOUR_MAX / HOUR_S
         )
@@ -240,6 +250,7 @@ class BrowserConnection:
         if owner is not None and owner.has_caller:
             raise Violation(FOREIGN_SESSION)
         self.may_use_address = True
+        self._mark = WITHOUT_CALLER if owner is not None and owner.checks_marks else 0
 
     @property
     def owner(self) -> bytes:
@@ -484,7 +495,7 @@ class BrowserConnection:
             id, version, key, body = SYSTEM, message_version(SetWill), NO_KEY, encode_body(will)
             if COMMAND.size + len(body) > self.server.calls.frame_bytes_max:
                 return self._fail_command(frame, Status.BAD_REQUEST, TOO_LARGE)
-        return frames.command(id, self.address, number, unanswered, key, body, version)
+        return frames.command(id, self.address, number, unanswered | self._mark, key, body, version)
 
     def _fail_command(self, frame: Frame, status: int, reason: str, details: bytes = b"") -> bytes:
         """A session's numbers have no gaps, so an empty command takes this one's place. If another
@@ -492,7 +503,8 @@ class BrowserConnection:
         if len(self._failures) >= FAILURES_MAX:
             del self._failures[next(iter(self._failures))]
         self._failures[frame.number] = status, reason, details
-        return frames.command(SYSTEM, self.address, frame.number, frame.unanswered, NO_KEY, b"")
+        unanswered = frame.unanswered | self._mark
+        return frames.command(SYSTEM, self.address, frame.number, unanswered, NO_KEY, b"")
 
     def take_refusal(self, refused: bytes) -> None:
         """The page retries a refused request, except that full memory fails a command."""

@@ -50,7 +50,9 @@ class AccessRequests:
     def find_session(self, request: requests.FindSession) -> requests.SessionOwner:
         """Whether a session belongs to a user."""
         session = self.state.sessions.find(request.session)
-        return requests.SessionOwner(session is not None and bool(session.caller))
+        has_caller = session is not None and bool(session.caller)
+        rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
+        return requests.SessionOwner(has_caller, rules.session_callers_checked)
 
     def readers(self, actor_type: int, key: bytes, callers: list[str]) -> list[str]:
         """Return those of the callers who are in an actor's audience now."""
