@@ -139,7 +139,7 @@ def handler(
 ) -> Any:
     """Mark a method that handles a message class: `(self, command, context) -> reply`.
 
-    With `internal=True`, only other actors may send it, and a client gets `UnknownMessage`.
+    With `internal=True`, only other actors may send the message; a client gets `UnknownMessage`.
     `allow`, `frees` and `leaves` work as in `@command`.
 
         @message(id=1)
@@ -304,7 +304,7 @@ def actor(
     - `emits`: the message classes that its handlers may emit as events.
     - `version`: the version of its fields, including nested fields; see `@message`.
     - `oldest`: the oldest version that can still be read.
-    - `allow`, `audience`: who may call it and receive its events, as for an `Actor`.
+    - `allow`, `audience`: who may call the actor, and who receives its events; see `Actor`.
 
         @message(id=1)
         class Bid(Command[None]):
@@ -320,7 +320,7 @@ def actor(
 
         Folded(App(actors=[Lot])).ask("lamp", Bid(100))
 
-    Its fields are its state, and each needs a default.
+    The class's fields are the actor's state, and each needs a default.
     """
     check_id(0 if id is None else id, "@actor(")  # pyright: ignore[reportUnnecessaryComparison]
     key = without_alias(key)

@@ -109,7 +109,7 @@ class App:
         deny_by_default: bool = False,
         packages: str | Iterable[str] = (),
     ) -> None:
-        """Validate the actor types and create the app. The other options are:
+        """Validate the classes in `actors` and create the app. Options include:
 
         - `resp`: the commands and queries that Redis clients may send, by name. Each needs an `id`.
         - `web`: the commands and queries that browsers may send, and the events that they may see.
@@ -120,11 +120,11 @@ class App:
           modules.
         - `build`: a string that must change whenever the code's behavior does. By default, the
           build is computed from the sources.
-        - `outputs_per_command_max`: a higher limit on one command's sends, events and timers.
+        - `outputs_per_command_max`: raises the limit on one command's sends, events and timers.
         - `timers_max`: a higher limit on all pending timers and effects.
         - `corrections`: if False, operators cannot use `leftfold set` or call internal commands.
-        - `strict_releases`: a release may drop stored values only if it declares the loss.
-          Otherwise, leftfold infers from the code what you meant to drop.
+        - `strict_releases`: if True, a release may drop stored values only if it declares the loss.
+          If False, leftfold infers from the code what you meant to drop.
         - `removed`: the actor classes and class members that you have deleted, as in
           `["PickWave", "Parcel.scans"]`. Their stored values may be dropped.
         - `past_migrations`: the names of migrations that you have deleted. An existing cluster

@@ -61,8 +61,9 @@ class AppWarning(UserWarning):
 
 
 class ReleaseWarning(UserWarning):
-    """`Folded` issues this warning if a release drops values without a declaration, or looks like a
-    mistake. A filter for `AppWarning` does not match it. To make it fail a test:
+    """`Folded` issues this warning if a release drops values without a declaration, or seems to
+    contain a mistake. A filter for `AppWarning` does not match this warning. To make it fail a
+    test:
 
     ```python
     import warnings

@@ -370,8 +370,8 @@ class Context:
     def ask(self, key: Any, command: Any = None) -> Any:
         """Run a command on the actor with this key now, and return its reply.
 
-        If it raises, its changes are rolled back and the exception propagates to this handler.
-        If this handler catches the exception, it keeps its own changes.
+        If the command raises, its changes are rolled back and the exception propagates to your
+        handler. If you catch the exception, your handler's own changes are kept.
         """
         raise NotImplementedError
 
@@ -551,8 +551,8 @@ class Context:
         """Set a recurring timer. Pass a `cron` expression and its time `zone` (default: UTC), or
         pass `every` for a fixed interval from now. Returns an id for `cancel_timer`.
 
-        Runs missed while the cluster was down are made up in order, each with its original `due`
-        time. With `catch_up=False`, only the first missed run happens.
+        After an outage, the schedule catches up: the missed runs happen in order, each with its
+        original `due` time. With `catch_up=False`, only the first missed run happens.
         """
         self._check_handler("schedule")
         schedule, first_ns = new_schedule(
@@ -565,7 +565,8 @@ class Context:
         return id
 
     def cancel_timer(self, id: int) -> None:
-        """Cancel a timer or a schedule that this actor has set. If it has fired, nothing happens."""
+        """Cancel a timer or a schedule that this actor has set. Cancelling a one-time timer that
+        has already fired does nothing."""
         self._check_handler("cancel_timer")
         assert self._actor is not None
         self._put(CancelTimer(id, self._actor.id, self._key))
@@ -576,7 +577,7 @@ class Context:
 
         The @on_result method still gets exactly one result, in a later log entry. The result is
         `Cancelled`, unless a running attempt succeeds. If the effect already has its result,
-        nothing happens.
+        cancelling it does nothing.
         """
         self._check_handler("cancel_effect")
         assert self._actor is not None
@@ -631,7 +632,7 @@ class Context:
     def post(self, cluster: str, key: Key, command: object) -> None:
         """Send a command to an actor in another cluster, which executes it exactly once.
 
-        Its reply is dropped. If the command fails, it is passed to this actor's @returned method.
+        The sender gets no reply. A command that fails comes back to the sender's @returned method.
         """
         self._check_handler("post")
         route, body = self._encode_outgoing(command, "on_returned")

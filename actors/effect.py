@@ -44,8 +44,8 @@ class Effect(Generic[Result_co]):
             cents: int
 
     Start one with `context.start(Charge(card, 500), key=f"charge-{order}")`, and implement it with
-    `@runs`. The type parameter is the result type: a message class, a union, or None. An effect
-    without an id may return any type that a field may have.
+    `@runs`. The type parameter is the result type, which can be any supported field type. If you
+    give `@effect` an id, the result type must be a message class, a union, or None.
     """
 
     __slots__ = ()
@@ -54,7 +54,8 @@ class Effect(Generic[Result_co]):
 @attrs.frozen
 class GaveUp:
     """The result of an effect that was abandoned, for example after its retry deadline or by an
-    operator. A failed attempt may still have reached the external system: look for `key` there.
+    operator. A failed attempt may still have reached the external system. To find out, search that
+    system's records for `key`, the effect's idempotency key.
 
     ```python
     def describe(result: str | GaveUp) -> str:
@@ -118,8 +119,8 @@ class Retry:
     """An effect's retry policy: exponential backoff from `first_s`, doubling up to `most_s`.
 
     Workers add jitter by shortening each delay by up to a quarter. With `give_up_after_s=None`, the
-    effect is retried forever. Payment providers expire idempotency keys, so a late retry could pay
-    twice.
+    effect is retried forever. Avoid that for payments: providers expire idempotency keys, so a late
+    retry could pay twice.
 
         @effect(retry=Retry(first_s=5, give_up_after_s=3600))
         class SendText(Effect[str]):
@@ -234,9 +235,9 @@ def runs(
         def send(mail: SendMail, key: str) -> str:
             return f"sent to {mail.to}"  # pass `key` to the mail service as an idempotency key
 
-    If it raises, it is retried later with the same key. `concurrency` limits how many effects of
-    this class one worker runs at once. With `interrupt`, an async function gets `CancelledError` when
-    its effect is cancelled.
+    If the function raises, it is retried later with the same key. `concurrency` limits how many
+    effects of this class one worker runs at once. With `interrupt`, an async function gets
+    `CancelledError` when its effect is cancelled.
     """
     if concurrency is not None and (type(concurrency) is not int or concurrency < 1):
         raise DefinitionError(f"@runs(concurrency={concurrency!r}): must be a positive integer")
@@ -284,8 +285,8 @@ def effect_attempt() -> int:
             provider = "main" if effect_attempt() <= 3 else "fallback"
             return f"sent by {provider}"
 
-    The count includes attempts whose worker died. It can start over, as after a restore. To detect
-    duplicates, use the effect's key. Outside a worker, as in a test, the number is 1.
+    The count includes attempts whose worker died. It can be reset, for example by a restore, so use
+    the effect's key to detect duplicates. Outside a worker, such as in a test, the count is 1.
     """
     attempt = running_attempt.get(None)
     return 1 if attempt is None else attempt.number

@@ -120,7 +120,7 @@ class TargetQuarantined(Rejected):
 
 
 class EffectPending(Rejected):
-    """An effect was not started, because another with the same named key has not ended yet.
+    """An effect was not started, because another with the same `key=` is still pending.
 
     ```python
     class Invoice(Actor[str]):

@@ -53,8 +53,9 @@ def invariant(function: F, /) -> F:
     """Mark a function, or a method of an actor, that returns whether the state is valid.
 
     It may also use `assert` and return None. A method is checked for every actor of its class. A
-    function must be defined in the App's module or in an actor's module. It can look actors up, or
-    take a parameter such as `accounts: Mapping[str, Account]` to receive all accounts by key.
+    standalone function must be defined in the App's module or in an actor's module. It can look
+    actors up, or take a parameter such as `accounts: Mapping[str, Account]` to receive all accounts
+    by key.
 
         class Wallet(Actor[str]):
             cents: int = 0

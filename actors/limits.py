@@ -67,8 +67,8 @@ CHUNK_BYTES_MIN = 4_096
 class Limits:
     """The limits of a cluster, which a test can lower. Raises ValueError if they are inconsistent.
 
-    From cluster version 13 on, leaving `reply_bytes_max` or `message_bytes_max` at its default
-    gives a limit of 256 KiB.
+    From cluster version 13 on, if you leave `reply_bytes_max` or `message_bytes_max` at its
+    default, the actual limit is 256 KiB, not the 60 KiB that the signature shows.
 
     ```python
     fold = Folded(app, limits=Limits(actors_max=1))

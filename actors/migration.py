@@ -179,10 +179,10 @@ def former(actor: object) -> Any:
             for user in User.all():
                 user.cities = [former(user).city]
 
-    Each value is a copy that uses the new build's classes, matched by name. An object becomes a
-    `SimpleNamespace` if its class is gone or has lost fields. A member of a removed enum becomes
-    its plain value. With strict releases, enum members and NamedTuple fields are matched by name
-    too.
+    The values are copies, in which each object is converted to the new build's class of the same
+    name. An object becomes a `SimpleNamespace` if its class is gone or has lost fields. A member of
+    a removed enum becomes its plain value. With strict releases, enum members and NamedTuple fields
+    are matched by name too.
 
     Read unchanged fields, and fields that an upcaster has converted, from the actor itself. Reading
     them through `former` can cause the build to be refused. Without strict releases, reading an
@@ -205,8 +205,8 @@ def take_timers(actor: object, method: str) -> list[FormerTimer]:
                 for old in take_timers(order, "expire"):
                     order.context.set_timer(Order.cancel(), at=old.due)
 
-    Schedules are included. If `old.cron` or `old.every` is set, call `Context.schedule` instead of
-    `set_timer`.
+    The method's schedules are cancelled and returned too. A schedule has `old.cron` or `old.every`
+    set: recreate it with `Context.schedule` instead of `set_timer`.
     """
     return _previous("take_timers").take_timers(actor, method)
 

@@ -35,7 +35,8 @@ Stamp = tuple[Int63, Int63, Int63, Int63]
 
 @frozen
 class Returned:
-    """Why a cross-shard message has bounced: the actor `key` in `cluster` did not execute it.
+    """Describes a bounced cross-shard message. `cluster` and `key` identify the target actor,
+    which did not execute it.
 
         class Payer(Actor[str]):
             last_error: str = ""

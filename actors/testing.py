@@ -503,13 +503,13 @@ class Folded:
         )
 
     def advance(self, by: timedelta = timedelta(), /, *, seconds: float = 0, ns: int = 0) -> None:
-        """Advance log time and fire due timers. A TIME log entry is written at each deadline and at
-        the end.
+        """Advance log time and fire due timers. This writes a log entry of kind TIME for each
+        timer deadline on the way, and one for the final time.
 
         Pending jobs also run to completion, taking no log time. If a timer's method fails, time
         stops there, the timer is parked (kept for a retry), and CommandFailed is raised. If you
-        advance past a pending effect's retry deadline, its actor gets `GaveUp`. To avoid that, call
-        `finish` first.
+        advance past a pending effect's retry deadline, its actor gets `GaveUp`. To avoid that,
+        first complete the effect with `finish`.
         """
         before = self.machine.failures.counts.total()
         end_ns = (
@@ -530,13 +530,13 @@ class Folded:
 
     @property
     def jobs(self) -> list[Job]:
-        """The running and the ended jobs, oldest first."""
+        """The jobs that are running or have ended, oldest first."""
         return sorted((job.progress() for job in self.machine.state.jobs), key=lambda job: job.id)
 
     def run_jobs(self, steps: int | None = None, *, id: int | None = None) -> None:
         """Run the jobs until each has ended or has to wait, or for at most `steps` steps. A step
-        visits one actor or calls a final method. With `id`, only that job runs. If a step has
-        failed, CommandFailed is raised afterwards."""
+        visits one actor or calls a job's final method (`then=`). With `id`, only that job runs. If
+        a step has failed, CommandFailed is raised afterwards."""
         before = self.machine.failures.counts.total()
         left = inf if steps is None else steps
         while left > 0:
@@ -550,7 +550,7 @@ class Folded:
         self._raise_if_failed_since(before)
 
     def cancel_job(self, id: int) -> None:
-        """Cancel a job as an operator would, and run its final method."""
+        """Cancel a job as an operator would, and run its final method (`then=`)."""
         self.ask_system(CancelJob(id))
         self.run_jobs(id=id)
 

@@ -51,7 +51,7 @@ from .protocol.entry_rules import RUNNING_ENTRY
 from .protocol.failure import describe_error
 
 Fields: TypeAlias = dict[str, Any]
-"""The plain values of an object by field name, which an `@upcast` method takes and returns.
+"""A dict from an object's field names to plain values. An `@upcast` method takes and returns one.
 
 ```python
 def split_name(fields: Fields) -> Fields:

@@ -66,11 +66,11 @@ ERROR_INTRODUCTION = """\
 {}
 
 These are the subclasses of `ClientError`. Always check `applied` and `may_retry` on the exception
-that you catch, because it may be a subclass with different values."""
+that you catch, because a subclass's values can differ from those of its base class."""
 SHOWN_WITH_ARGUMENTS = {"Guest", "Hours", "Index", "Limits", "Retry", "SqlLimits", "Webhook"}
 """The classes that users construct, but whose `__init__` attrs writes."""
 SECTION_NOTES = {
-    "Exceptions of clients": "A client also raises a handler's [`Rejected`](#rejected).",
+    "Exceptions of clients": "If a handler raises [`Rejected`](#rejected), so does the client.",
     "Message classes": "They are for apps with [message classes](../guides/message-classes.md).",
 }
 Function = ast.FunctionDef | ast.AsyncFunctionDef

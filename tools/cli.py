@@ -65,7 +65,7 @@ TASKS = {
     "Cluster": {
         "members": "List the members of a cluster; add, promote or remove one.",
         "join": "Start a new replica, and add it to a running cluster.",
-        "survivors": "After a loss of quorum, name the replica to restore from.",
+        "survivors": "After a loss of quorum, show which replica to restore from.",
         "transfer": "Transfer leadership to another replica.",
         "skip": "Skip the command that a running cluster is stuck on.",
         "upgrade": "Show the app's active build, roll it back, or check a new one.",

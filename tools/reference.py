@@ -136,8 +136,9 @@ def metrics_page() -> str:
         (
             "`leftfold metrics` serves these to Prometheus; see"
             " [Monitoring](../operations/monitoring.md#metrics-and-alerts). Each"
-            " [ring](../../ARCHITECTURE.md#the-rings) is measured by the process that reads it, as in"
-            " `leftfold_logic_apply_wait_seconds`."
+            " [ring](../../ARCHITECTURE.md#the-rings) is measured by the process that reads it. For"
+            " example, the logic process reports `leftfold_logic_apply_wait_seconds` for the"
+            " `apply` ring."
         ),
     ]
     for group, rows in groups.items():

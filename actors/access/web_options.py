@@ -15,7 +15,8 @@ class Unbounded:
             def report(self, reading: Annotated[float, Unbounded]) -> None:
                 self.last = reading
 
-    The web server otherwise refuses them, since a check such as `if amount <= 0` would miss NaN.
+    Without `Unbounded`, the web server refuses such numbers, since a check like `if amount <= 0`
+    would miss NaN.
     """
 
 
@@ -31,4 +32,4 @@ class Guest:
     """
 
     group: str = ""
-    """Guests with the same value here, such as `request.address`, share one set of limits."""
+    """Guests in the same group share one set of limits. For example, pass `request.address`."""

@@ -27,7 +27,7 @@ HINTS_MAX = 4_096
 
 @frozen(init=False)
 class Was:
-    """Gives the former name of a field or an argument, so that a rename needs no version.
+    """Gives the former name of a field or an argument, so that a rename needs no upcaster.
 
         from typing import Annotated
 

@@ -68,8 +68,8 @@ class Unloaded:
 
 @contextmanager
 def unchecked() -> Generator[None]:
-    """Suspend the determinism check in a `with` block. Use it in a separate module for metrics or
-    logging.
+    """Suspend the determinism check in a `with` block, for example for metrics or logging. Put the
+    block outside the actor's module.
 
     The block may use the clock, files and the like, but must not affect any state, reply or event.
 

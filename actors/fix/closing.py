@@ -33,7 +33,8 @@ class Closing(Outbox):
         return self.fix.connection != 0 and self.fix.phase is not Phase.DISMISSED
 
     def disconnected(self) -> None:
-        """Override this to act when the connection ends for any reason, such as to cancel orders."""
+        """Called when the connection ends for any reason. Override it, for example to cancel the
+        member's orders."""
 
     def day_ended(self) -> None:
         """Override this to act once a trading day has ended and sequence numbers are reset."""

@@ -29,9 +29,9 @@ def on(message: type, /) -> Callable[[F], F]:
             def order(self, order: NewOrder) -> None:
                 raise Rejected("the market is closed")
 
-    If it raises, its changes are rolled back and the member gets a BusinessMessageReject, with the
-    reason if the exception is `Rejected`. The method is also a command that clients and actors can
-    call with a message: `Member.at("BANK").order(order)`.
+    If the method raises, its changes are rolled back and the member gets a BusinessMessageReject,
+    which includes the reason if the exception is `Rejected`. The method is also a command that
+    clients and actors can call with a message: `Member.at("BANK").order(order)`.
     """
     layout = layout_of(message)
 

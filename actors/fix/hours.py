@@ -22,19 +22,20 @@ class TradingDay(NamedTuple):
 
 @dataclass(frozen=True)
 class Hours:
-    """A session's trading day. At its end the member is logged out, and both sequences restart at 1.
+    """A session's trading day. When it ends, the member is logged out, and the incoming and
+    outgoing sequence numbers restart at 1.
 
         from datetime import time
 
         class Member(fix.Session):
             hours = fix.Hours(time(8), time(17, 30), zone="Europe/London", weekdays=range(5))
 
-    If `opens` is at or after `closes`, the trading day opens on the previous date. `weekdays` lists
+    If `opens` is at or after `closes`, trading opens the day before it closes. `weekdays` lists
     the days on which trading closes, with 0 for Monday. Members' clocks may differ from yours, so
     logons are refused for `margin` before and after closing time.
 
-    For one session a week, give the weekdays on which it opens and closes instead. With
-    `week=(6, 4)`, a trading day lasts from `opens` on Sunday to `closes` on Friday.
+    For a week-long session, use `week` instead of `weekdays`, and give the opening and closing
+    days. With `week=(6, 4)`, a trading day lasts from `opens` on Sunday to `closes` on Friday.
     """
 
     opens: time

@@ -192,7 +192,7 @@ def tag(
     length: int | None = None,
     microseconds: bool = False,
 ) -> Any:
-    """Give a field of a message or a group its tag. Without a default, the field is required.
+    """Set the FIX tag of a field in a message or group. Without a default, the field is required.
 
         @fix.message("B")
         class News:
@@ -225,9 +225,9 @@ def message(
     `Literal`, or a list of `@fix.group` entries. `resend=False` is for messages that go stale, such
     as quotes: they are dropped while the member is disconnected, and a resend skips them.
 
-    Tags that the class does not declare are skipped. With `ignores`, only the listed tags and
-    header tags are skipped. Any other undeclared tag causes a Reject, which keeps you from silently
-    ignoring part of an order.
+    By default, tags that the class does not declare are skipped. If you pass `ignores`, an
+    undeclared tag causes a Reject unless it is in that list or is a header tag. This keeps you from
+    silently ignoring part of an order.
     """
     if not (isinstance(type, str) and type.isascii() and type.isalnum()):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise DefinitionError('@fix.message takes the MsgType, as in @fix.message("D")')
@@ -241,7 +241,7 @@ def message(
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(tag,))
 def group(cls: C, /) -> C:
-    """Declare the entries of a repeating group. The first field begins each entry.
+    """Declare the entries of a repeating group. Each entry starts with the class's first field.
 
         @fix.group
         class Instrument:

@@ -70,7 +70,7 @@ class Session(Closing):
     """
 
     kept_max: ClassVar[int] = 100_000
-    """How many sent messages are kept for resending. A resend skips older ones."""
+    """How many sent messages are kept for resending. Older messages are skipped in a resend."""
     conflation: ClassVar[timedelta] = timedelta(milliseconds=50)
     """The shortest time between two published messages of one topic."""
 
@@ -79,8 +79,8 @@ class Session(Closing):
     def send(self, message: object) -> None:
         """Send the member a message, from any actor: `Member.at("BANK").send(report)`.
 
-        A disconnected member gets the message after logging on again, unless a sequence reset
-        during the day discards the message.
+        A disconnected member gets the message after logging on again, unless the sequence numbers
+        are reset in the middle of the trading day, which discards the message.
         """
         layout = layout_of(type(message))
         body = _body(layout, message)
@@ -114,7 +114,7 @@ class Session(Closing):
             self.disconnected()
 
     def reset_numbers(self) -> int:
-        """Log the member out, restart both sequences at 1, and drop the kept messages.
+        """Log the member out, restart both sequences at 1, and drop the messages kept for resends.
 
         Returns how many of those messages the member may have missed. For a daily reset, use
         `hours`.
@@ -124,10 +124,10 @@ class Session(Closing):
 
     @command(frees=True)
     def forget_sent(self, older_than: timedelta = timedelta(0)) -> int:
-        """Drop the kept messages that are at least this old, and return how many there were.
+        """Drop the copies of sent messages that are at least this old, and return their count.
 
-        The member stays logged on, and both sequences continue. Dropped messages cannot be resent,
-        even if the member never received them.
+        The member stays logged on, and sequence numbers are not reset. Dropped messages cannot be
+        resent, even if the member never received them.
         """
         fix, count = self.fix, len(self.fix.kept) + len(self.fix.queued)
         cutoff_ns = self.context.time_ns - duration_ns(older_than)
@@ -153,8 +153,8 @@ class Session(Closing):
 
     @command(frees=True)
     def fix_sessions(self, after: str = "") -> list[SessionStatus]:
-        """The status of up to 200 sessions whose keys follow `after`. Call it with an empty actor
-        key."""
+        """The status of up to 200 sessions whose keys sort later than `after`. Call it with the
+        empty string as the actor's key."""
         keys = sorted(each.key for each in self._fix_cls.all() if each.key > after)
         statuses = [self._fix_cls.at(key).fix_status() for key in keys[:LISTED_MAX]]
         if not self.key:
@@ -163,7 +163,7 @@ class Session(Closing):
 
     @command(internal=True, frees=True)
     def fix_log_out(self, reason: str = "Logged out by the operator") -> None:
-        """The command form of `log_out`. The member may log on again."""
+        """A command that logs the member out, as `log_out` does. The member may log on again."""
         if not self.is_logged_on:
             raise Rejected(f"{self.key} is not logged on")
         self._fix_tell_operator("The operator logged it out")

@@ -68,9 +68,9 @@ class Index:
             placed: int = 0
 
     `Index("key")` supports pagination and range lookups by key.
-    One of the fields may be a collection, which you match with `__contains`. `unique`: reject any
-    command that would give two actors the same combination of values. Combinations that include
-    None are exempt. Subclasses inherit the index.
+    One of the fields may be a collection, which you match with `__contains`. With `unique=True`, a
+    command is rejected if it would give two actors the same combination of values. Combinations
+    that include None are exempt. Subclasses inherit the index.
     """
 
     fields: tuple[str, ...]

@@ -206,7 +206,7 @@ def _takes_message(function: FunctionType) -> bool:
 
 
 class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
-    """The base of an actor type. There is one actor for each key, here a `str`:
+    """The base class of actors. There is one actor per key. In this example, keys are strings:
 
         class Counter(Actor[str]):
             count: int = 0
@@ -226,11 +226,11 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     - `allow`: who may call the actor and receive its events. Pass "owner" (the caller whose name is
       the key), "users" (any named caller), "anyone", or a function that takes the actor and returns
       the permitted names. Other clients get `Forbidden`.
-    - `audience`: by default ("stored"), the `allow` function chooses an event's recipients when it
-      is emitted. With "current", the function is called on delivery to pages, and no names are
-      stored.
+    - `audience`: with "stored" (the default), the `allow` function runs when an event is emitted,
+      and the recipients' names are stored. With "current", it runs when the event is delivered to
+      pages, and no names are stored.
     - `indexes`: a list of compound indexes; see `Index`.
-    - `emits`: event classes that its code selects dynamically, as with `getattr`.
+    - `emits`: event classes that the actor looks up at run time, for example with `getattr`.
     - `was`: its former name, after a rename.
     - `removed`: the fields and methods that you have deleted. Their stored values may be dropped.
     - `version`, `oldest`: its current version, and the oldest version that `@upcast` methods can

@@ -137,8 +137,8 @@ def command(
 
         assert Folded(App(actors=[Jar])).at(Jar, "bar").tip(50) == 50
 
-    It runs as a transaction. You can also mark a standalone function in an actor's module. That
-    function is called without a key, and receives the context if its first parameter is a
+    A command runs as a transaction. You can also mark a standalone function in an actor's module.
+    That function is called without a key, and receives the context if its first parameter is a
     `Context`.
 
     - `internal`: only other actors may call it.
@@ -147,10 +147,10 @@ def command(
     - `creates`: it creates its actor, and is rejected if the actor exists. The class's other
       commands are then rejected if the actor does not exist.
     - `frees`: accept it even when memory is full. Use this for commands that delete state.
-    - `leaves`: for the leave command of a page's `presence`. It runs even if the user has lost
-      access. A client cannot create an actor by calling it.
+    - `leaves`: marks the command that a page's `presence` runs when the user leaves. It runs even
+      if the user has lost access. A client cannot create an actor by calling it.
     - `was`: its former name, after a rename.
-    - `id`: the id of the message class that it replaces.
+    - `id`: if this method replaces a message class, the id of that class.
     """
     if creates and leaves:
         raise DefinitionError("a command for leaving never creates its actor: remove `creates`")
@@ -209,7 +209,7 @@ def query(  # pyright: ignore[reportInconsistentOverload]
                 return self.cents == 0
 
     The options work as in `@command`. In an `@actor` class, the method takes `(self, query)` or
-    `(self, query, context)`, where `query` is a message class.
+    `(self, query, context)`, where `query` is annotated with a message class.
     """
     return _decorator(
         method, Mark("query", internal, None, web, former_names(was), id, allow=allow)

@@ -86,7 +86,8 @@ class Scenario(Folded):
         now: datetime | None = None,
     ) -> None:
         """`invariants` are checked in addition to the App's own. `now` is the log time at the
-        start, as in `Folded`; `time_ns` is the same in nanoseconds since 1970."""
+        start, as in `Folded`. Alternatively, give that time as `time_ns`, in nanoseconds since
+        1970."""
         if now is not None:
             if time_ns != START_NS:
                 raise TypeError("give either `now` or `time_ns`, not both")
@@ -119,7 +120,7 @@ class Scenario(Folded):
         """A simulation leaves effects unanswered on purpose."""
 
     def ask(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
-        """As in `Folded`. After an upgrade, it also accepts the commands of an older version."""
+        """Like `Folded.ask`. After an upgrade, it also accepts commands of an older version."""
         caller = "" if caller is None else caller
         if len(self.apps) == 1:
             return super().ask(key, command, caller=caller)
@@ -140,8 +141,8 @@ class Scenario(Folded):
         """Like `ask`, but skip the `allow=` check, as cross-shard messages and imported commands
         do. `check_replay` cannot replay such a call.
 
-        An internal command listed in `App(imports=[...])` runs as if `leftfold import` had sent it.
-        That command has no reply, and can be replayed."""
+        The exception is an internal command listed in `App(imports=[...])`. It runs as if
+        `leftfold import` had sent it, so it returns no reply and can be replayed."""
         if self._is_imported(key_and_message(key, command)[1]):
             return self._import(*key_and_message(key, command))
         self._note("ask_trusted", key, command, caller=caller)
@@ -227,8 +228,8 @@ class Scenario(Folded):
         self.check_invariants()
 
     def upgrade(self, app: App, *, invariants: Iterable[Invariant] = ()) -> None:
-        """As in `Folded`, but also check the given invariants. Messages of the older version can
-        still be sent."""
+        """Like `Folded.upgrade`, but also checks the given invariants. You can still send
+        messages of the older version afterwards."""
         self._switch(partial(super().upgrade, app), invariants)
 
     def roll_back(
@@ -238,7 +239,7 @@ class Scenario(Folded):
         drop_actors: Iterable[type | str] = (),
         invariants: Iterable[Invariant] = (),
     ) -> None:
-        """As in `Folded`, but also check the given invariants."""
+        """Like `Folded.roll_back`, but also checks the given invariants."""
         self._switch(
             partial(super().roll_back, drop_values=drop_values, drop_actors=drop_actors), invariants
         )
@@ -262,8 +263,8 @@ class Scenario(Folded):
                 raise broken
 
     def given(self, key: Key, actor: object) -> None:
-        """Put an actor into the state, as if earlier commands had left it there. From then on the
-        state may be partial, so invariants are no longer checked."""
+        """Put an actor into the state, as if earlier commands had left it there. This turns off
+        invariant checks, since a state built by hand may be incomplete."""
         self._note("given", key, actor)
         state, type_ = self.machine.state, self.app.actor_type(type(actor))
         instances, encoded = state.actors[type_.id], self.app.encode_key(type_.cls, key)
@@ -321,7 +322,7 @@ class Scenario(Folded):
 
     def given_position(self, index: int, ordinal: int, *, caller: str = "") -> None:
         """Run the next command at this position, which determines `context.rng` and timer ids.
-        As after `given`, invariants are no longer checked."""
+        Like `given`, this turns off invariant checks."""
         self._note("given_position", index, ordinal, caller=caller)
         self._invariants = None
         self._ensure_session(caller)

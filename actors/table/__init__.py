@@ -69,7 +69,7 @@ class Table(_native.Table, Generic[K, V], MutableMapping[K, V]):  # noqa: PYI059
         class Ledger(Actor[str]):
             balances: Table[str, int] = Table()
 
-    Keys are str, bytes or int. Prefer it to a dict from about ten thousand keys.
+    Keys are str, bytes or int. Prefer a `Table` to a dict for about ten thousand keys or more.
     """
 
     __slots__ = ()

@@ -55,7 +55,8 @@ WAKE_CHUNK = 256
 
 @define(eq=False)
 class Client(ClusterClient):
-    """An asyncio client, which holds one session with a cluster for the tasks of one event loop.
+    """An asyncio client, which holds one session with a cluster. Tasks on the same event loop may
+    share it.
 
         async with Client.connect("127.0.0.1:7700") as client:
             await client.ask("alice", Account.deposit(100))
@@ -112,8 +113,8 @@ class Client(ClusterClient):
         await self.aclose()
 
     async def aclose(self) -> None:
-        """Close the connection. Also close the session, unless `keep` is set or an outcome is
-        unknown."""
+        """Close the connection. Also close the session, unless `keep` is set or a command's
+        outcome is unknown."""
         self._closing = True
         link = self._link
         if link is not None and link.transport is not None:
@@ -206,7 +207,8 @@ class Client(ClusterClient):
 
         `await client.ask_many(pairs)` returns a list, and the deadline applies to the whole call.
         `async for reply in client.ask_many(pairs)` streams in constant memory, and the deadline
-        applies to each command. If either form raises, see `outcomes_of`.
+        applies to each command. If the call itself raises an exception, pass it to `outcomes_of` to
+        learn what happened to each command.
         """
         limit_s = self.deadline_s if deadline_s is None else deadline_s
 
@@ -343,8 +345,8 @@ class Client(ClusterClient):
 
         In the process that sent the request, its number is enough. In a process that resumed the
         session, pass the key and the command too. If the command was already applied, you get its
-        stored reply; otherwise it is applied now. If you pass only the number, an unapplied command
-        raises NotApplied.
+        stored reply; otherwise it is applied now. If the resuming process passes only the number,
+        and the command was never applied, this raises NotApplied.
         """
         loop = self._running_loop()
         number, unresolved = self._take_unresolved(request)

@@ -142,8 +142,8 @@ class BlockingClient(ClusterClient):
             pass  # `__init__` has failed, or the interpreter has already cleared the modules.
 
     def close(self) -> None:
-        """Close the connection. Also close the session, unless `keep` is set or an outcome is
-        unknown. Calls that wait in other threads raise ClientClosed."""
+        """Close the connection. Also close the session, unless `keep` is set or a command's
+        outcome is unknown. Calls that wait in other threads raise ClientClosed."""
         turns = self._one_thread()
         self._closing = True  # The thread whose turn it is sees this, and closes the client.
         # It may be stuck in the input of `ask_many`, though, so the wait has a limit.

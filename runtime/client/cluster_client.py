@@ -219,8 +219,8 @@ class ClusterClient:
 
     @property
     def applied_before(self) -> int:
-        """After you resume a session: the number of the last request that was applied for the
-        earlier process."""
+        """After you resume a session: the number of the last applied request from the process that
+        used the session before."""
         self._check_process()
         return self.session.resumption.applied if self.session.resumption else 0
 

@@ -131,7 +131,7 @@ class Unreadable(ClientError):
 
     applied = True
     position: Position | None = None
-    """For an event: subscribe after this position to skip it."""
+    """The unreadable event's position. To skip that event, subscribe after this position."""
 
 
 class DiskFull(ClientError):
@@ -190,8 +190,8 @@ class RequestFailed(ClientError):
 
     @property
     def position(self) -> Position:
-        """Subscribe after this position to get the later events. For a query, it is the end of a
-        log entry."""
+        """The log position at which the request failed; for a query, the end of a log entry.
+        Subscribe after this position to get the events emitted since then."""
         return self.index, self.ordinal, END_OF_INDEX
 
 

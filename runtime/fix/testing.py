@@ -131,7 +131,7 @@ class FixMember:
         self._send(layout.type, layout.write(message))
 
     def receive(self) -> list[Any]:
-        """The messages since the last call, except for logons, heartbeats and resend requests.
+        """Messages received since the last call, except logons, heartbeats and resend requests.
 
         Messages without a class in `reads`, such as rejects, arrive untyped: `message.type` is the
         MsgType, and `message[58]` reads tag 58.

@@ -97,7 +97,7 @@ def backup(
     ----------
     directory
         The data directory of a replica, or of `leftfold up`. Nothing is written to it, except
-        backup.json with --every.
+        that --every writes backup.json there.
     target
         A new or empty directory, a file that ends in .tar, or - for a tar on stdout. For a series
         of backups: a directory, or s3://BUCKET/PREFIX.

@@ -277,7 +277,7 @@ def clients(
     directory: Directory = None,
     json: bool = False,
 ) -> int:
-    """Benchmark SETs from 1 to 500 clients, compared with a Redis that syncs before each reply.
+    """Benchmark SET with 1 to 500 clients, compared with a Redis that syncs before each reply.
 
     Parameters
     ----------

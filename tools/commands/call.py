@@ -57,7 +57,7 @@ def call(
         Your reason for running this command. The log and the audit file keep it, with your login
         name.
     json
-        Print the list of methods as JSON, and a reply on one line.
+        Print the reply as one line of JSON. When listing methods, print the list as JSON.
     """
     connect = find_cluster(directory, connect).address_list(changes=True)
     with operator_client(connect) as client:

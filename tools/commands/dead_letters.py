@@ -55,11 +55,11 @@ def dead_letters(
         The source, as `leftfold streams` shows it. Required with --retry or --discard if several
         sources have dead letters.
     retry
-        Retry the dead letters with this app, as module:attribute.
+        Retry the dead letters. The value is your app, as module:attribute.
     format
         With --retry: the --format of the import.
     discard
-        Discard the pending dead letters up to this number. They stay in the file.
+        Discard the pending dead letters up to this number. They are not deleted from --file.
     json
         Print one JSON object per line.
     """

@@ -92,7 +92,7 @@ def demo(
     keep
         Keep the data in this directory, which must be empty or not exist yet.
     web
-        Serve a trading page with simulated order flow instead.
+        Instead of the terminal demo, serve a trading page with simulated order flow.
     fx
         Serve the dealing page of an FX venue instead, on which simulated members trade over FIX.
     host

@@ -88,9 +88,9 @@ def dev(
     caller
         With --web: the function, as module:function, that maps a browser's token to a user.
     last
-        How many recent commands to compare.
+        How many recent commands to rerun after each save, to see which replies change.
     no_console
-        Do not start `leftfold console`, or open it in a browser.
+        Do not start `leftfold console`. By default, it starts and opens in a browser.
     fresh
         Start with empty data. The present data is moved to a numbered directory next to it.
     """

@@ -83,15 +83,15 @@ def diff(
         In place of --from: the state saved before a release. Identify the release by build, log
         index or `last`; see `leftfold kept`.
     release
-        List what this release itself has changed or dropped, for each field.
+        List, field by field, what the given release changed or dropped when it took effect.
     app_a
-        Replay the first side with this app, as module:attribute. Default: the build that was active
-        at each entry.
+        Replay the first side of the comparison with this app, given as module:attribute. Default:
+        the build that was active at each entry.
     app_b
-        Replay the second side with this app.
+        Replay the second side of the comparison with this app.
     path_a
-        Replay the first side with the sources in this directory. The default is the sources stored
-        in the log. With --app-a, it is the current directory.
+        Replay the first side with the sources in this directory. Default: the sources stored in
+        the log, or the current directory if you pass --app-a.
     path_b
         Replay the second side with the sources in this directory.
     json

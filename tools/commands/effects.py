@@ -64,17 +64,19 @@ def effects(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     retry
-        Retry the effect with this key now, even if it was given up. With --class, `all` retries
-        every effect that is waiting for its next attempt.
+        Retry the effect with this key now, even if it was given up. With --class, pass `all` to
+        retry every effect of that class that is waiting for its next attempt.
     give_up
-        Stop retrying the effect with this key, or `all` of a class. Its actor receives GaveUp as the
-        result.
+        Stop retrying the effect with this key. Its actor receives GaveUp as the result. With
+        --class, `all` gives up every effect of that class.
     discard
-        Forget the given-up effect with this key, or `all` of a class.
+        Forget the given-up effect with this key. With --class, `all` forgets every given-up effect
+        of that class.
     effect_class
         Select only the effects of this class. Required with `all`.
     given_up
-        List only the effects that were given up. With `--retry all`: retry those instead.
+        List only the effects that were given up. With `--retry all`, retry the given-up effects
+        instead of the waiting ones.
     limit
         The maximum number to list.
     json

@@ -60,10 +60,10 @@ def export(
         The name of the stream or table. Default: `bank_events` for an app named bank, or
         `east_to_west` for posts from cluster east to west.
     format
-        The function, as module:function, that turns an event into what is written: bytes, a string
+        The function that formats each event, as module:function. It returns bytes, a string
         or any JSON value. If it returns None, the event is skipped.
     posts_to
-        Instead of the events, export what handlers post to the cluster with this name.
+        Export the posts (cross-shard messages) addressed to the named cluster, instead of events.
     sender
         With --posts-to: the name of this cluster, to which failed posts are returned.
     hold_mib
@@ -78,7 +78,7 @@ def export(
     once
         Exit when all events have been written.
     json
-        Print each line as a JSON object.
+        Print each line of output as a JSON object.
     """
     loaded = load_app(app)
     try:

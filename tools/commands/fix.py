@@ -85,19 +85,20 @@ def fix(
         If the cluster hears nothing from this acceptor for this long, it disconnects the acceptor's
         FIX members.
     tls_certificate
-        PEM file with the certificate for members, and its chain. A renewed file is reloaded
-        without a restart.
+        PEM file with the certificate and chain that the acceptor presents to FIX members. A renewed
+        file is reloaded without a restart.
     tls_key
         PEM file with the private key of that certificate.
     tls_client_authority
         PEM file with the authorities of members' certificates. Every member must then present a
-        certificate. Its name must match the member's CompID, or `certificate` in the members file.
+        certificate. The name on it must match the member's CompID, or the member's `certificate`
+        setting in the members file.
     insecure_i_know
-        Serve other machines without TLS. Anyone in between can then read and write.
+        Serve other machines without TLS. Anyone in between can then read or alter the traffic.
     message_log
         Log all incoming and outgoing messages in this directory, with passwords masked.
     message_log_days
-        How long those files are kept.
+        How many days to keep the --message-log files.
     connections
         The maximum number of connections.
     rate

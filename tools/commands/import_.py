@@ -57,11 +57,11 @@ def import_(
     accept_gap
         Continue even if messages expired before they were imported.
     dead_letters
-        Append messages that fail to this file, for `leftfold dead-letters`.
+        Append failed messages to this file, which `leftfold dead-letters` reads.
     once
         Exit when all messages have been imported.
     json
-        Print each line as a JSON object.
+        Print each line of output as a JSON object.
     """
     reader = MessageReader(load_app(app), load_function(format, "--format") if format else None)
     source: Source = stream_at(address, stream, readable=True)

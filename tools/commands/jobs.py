@@ -69,16 +69,16 @@ def jobs(
         Show the progress of the job with this id until it ends. Exit with code 1 if it needs an
         operator's decision, or was cancelled before visiting every actor.
     missed
-        List the actors that this ended job did not process successfully.
+        Given the id of a job that has ended, list the actors that it did not process successfully.
     cancel
         Stop the job with this id from visiting more actors. Its final method (`then=`) is still
         called.
     resume
         Resume this cancelled job on its remaining actors. Its final method then runs again, unless
-        the earlier call ignored `context.job`.
+        it has already run without reading `context.job`.
     retry
-        Rerun this ended job on the actors where it failed or was rejected, and then call
-        its final method again.
+        Rerun the job with this id on the actors where it failed or was rejected, and then call
+        its final method again. The job must have ended.
     discard
         Remove this ended job, and its list of missed actors.
     limit

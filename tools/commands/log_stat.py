@@ -58,10 +58,10 @@ def stat(
     to
         The INDEX of the last entry to count. Default: the last.
     app
-        Take the names from this app, as module:attribute. Default: the last build recorded in the
-        log.
+        The app that supplies the names of message and actor types, as module:attribute. Default:
+        the last build recorded in the log.
     json
-        Print one JSON object, with every session.
+        Print one JSON object, which lists all sessions, not just the largest.
     """
     directory = choose_replica(directory)
     history = open_history(directory, parse_position(from_)[0] if from_ else BEGINNING)

@@ -50,9 +50,9 @@ def metrics(
     port
         The port to listen on; 0 picks a free one.
     alerts
-        Print alert rules for Prometheus instead.
+        Print alert rules for Prometheus instead of serving metrics.
     dashboard
-        Print a dashboard to import into Grafana instead.
+        Print a dashboard to import into Grafana instead of serving metrics.
     json
         Print the endpoint's address as a JSON object.
     end_with

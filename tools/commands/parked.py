@@ -54,7 +54,8 @@ def parked(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     retry
-        Retry the item with this id now, or `all`. An item that fails again is parked again.
+        Retry the item with this id now; `all` retries every item. An item that fails again is
+        parked again.
     discard
         Remove the item with this id, or `all`. Its actor never receives it.
     dropped

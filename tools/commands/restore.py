@@ -109,7 +109,7 @@ def restore(
     forgotten
         Write the full list of what the restore loses to this new file, as JSON lines.
     cluster
-        If the series has backups of several clusters: the id of one, or a prefix of it.
+        The id, or id prefix, of the cluster to restore, if the series has backups of several.
     history
         The id, or id prefix, of the history to restore. A cluster begins a new history when
         restarted with empty directories.

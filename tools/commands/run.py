@@ -167,18 +167,18 @@ def run(
         Never apply the command at INDEX.ORDINAL. This is written to the log and cannot be undone.
         May be repeated. A command that is already covered by a snapshot cannot be skipped.
     retry
-        Retry the command that crashed and parked this replica. Use this after fixing a cause
-        outside the app's code.
+        If this replica is parked (stopped at a command that crashes it), retry that command. Use
+        this after fixing a cause outside the app's code.
     accept_clock_step
         Has no effect: a replica starts no matter how old its log is. Kept so that existing scripts
         still work.
     accept_build
         Replay another build's log entries with the current code. You need this if that build's
-        source is not in the log, and no snapshot covers its entries. Any replies that are known to
-        differ are listed first.
+        source is not in the log, and no snapshot covers its entries. Before the replica starts,
+        leftfold lists any replies that it knows the current code would change.
     accept_difference
         Start even though replaying this log entry gives different results than clients originally
-        received. The replica prints the entry's index when it stops for this reason.
+        received. When such a difference stops a replica, it prints the index to pass here.
     old_sources
         With --accept-build: the source directory of the build that wrote the entries, so that every
         reply can be compared.
@@ -212,7 +212,7 @@ def run(
         Default: the machine's memory. A lower cgroup limit or `ulimit` always takes precedence.
     forget_after
         Remove deleted and overwritten data from every replica's files within this period, such as
-        14d. The cluster remembers the period until you set another one, or `never`.
+        14d. The cluster remembers the period until you change it or set it to `never`.
     keep_before_release
         Before a release changes or drops stored values, a snapshot is saved. This sets how long it
         is kept. With `never`, none is kept.
@@ -246,8 +246,8 @@ def run(
     election_ms
         The election timeout. If the leader is silent, a follower starts an election after one to
         two timeouts. By default, or with 0, the timeout adapts to network and disk latency, and is
-        at least 240. With --join, the default is the cluster's setting. Use the same value on all
-        replicas: one with a longer timeout refuses to vote until that timeout has passed.
+        at least 240 ms. With --join, the default is the cluster's setting. Use the same value on
+        all replicas, because each refuses to vote until its own timeout has passed.
     priority
         Of the voting replicas that are ready, the one with the highest priority becomes leader.
         Default: 0.
@@ -258,8 +258,8 @@ def run(
         Run the common case of the consensus loop in C. With --no-fast-path, Python runs the whole
         loop, which is slower but easier to debug.
     tls_certificate
-        PEM file with this replica's certificate, for replicas and clients. A renewed file is
-        reloaded without a restart.
+        PEM file with the certificate that this replica presents to other replicas and to clients.
+        A renewed file is reloaded without a restart.
     tls_key
         PEM file with the private key of that certificate.
     tls_authority
@@ -295,9 +295,10 @@ def run(
     backup_max_age
         With --backup: remove backups that reach this age, such as 14d, except the last good one.
     backup_encrypt_to
-        Encrypt backups to this public key, including those of `leftfold backup`. May be repeated.
+        Encrypt backups with this public key. This also applies to `leftfold backup`. May be
+        repeated.
     json
-        Print each event as one JSON object on stdout.
+        Print each line of output as a JSON object, on stdout.
     end_with
         The pid of the parent process. The replica is killed as soon as that process exits.
     listed

@@ -43,9 +43,10 @@ def skip(
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address
-        Connect to the replica that serves clients at HOST:PORT instead.
+        Connect to the replica at this client address (HOST:PORT), instead of finding it
+        through its data directory.
     wait_s
-        How long to wait for the replay that follows.
+        How long to wait while the log is replayed without the skipped command.
     json
         Print one JSON object.
     """

@@ -28,7 +28,8 @@ def snapshot(
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address
-        Connect to the replica that serves clients at HOST:PORT instead.
+        Connect to the replica at this client address (HOST:PORT), instead of finding it
+        through its data directory.
     json
         Print the outcome as one JSON object.
     """

@@ -70,8 +70,8 @@ def sql(
         Query the state after INDEX or INDEX.ORDINAL, or at a time such as 14:00 or '2026-12-23
         14:00'. Default: the end of the log.
     from_
-        Begin `commands` and `events` at this index or time, which avoids replaying earlier entries.
-        Default: the start of the retained log.
+        Start the `commands` and `events` tables at this log index or time, to avoid replaying
+        earlier entries. Default: the start of the retained log.
     format
         The output format. Default: inferred from the extension of --output, otherwise a table.
     json
@@ -82,17 +82,17 @@ def sql(
         In CSV, put an apostrophe before a string that a spreadsheet would run as a formula, such as
         +15555550100. Turn this off for a file that a database or a program will read.
     rows
-        How many rows a table shows. The other formats include all rows.
+        The maximum number of rows shown in the table format. The other formats include all rows.
     timeout_s
-        How long the statement may run, not counting the replay.
+        How long the statement may run, not counting any log replay needed to load the state.
     memory_mib
         How much memory the statement and its result may use, not counting the state.
     before
         Read the state saved before a release. Identify the release by build, log index or `last`;
         see `leftfold kept`.
     after
-        Query the state right after this release, before any command or backfill. It is computed
-        from the state that --before reads.
+        Query the state right after the given release, before any command or backfill has run. That
+        state is computed from the pre-upgrade snapshot, which --before reads.
     app
         Replay all entries with this app, as module:attribute. Default: the build that was active at
         each entry.

@@ -65,9 +65,9 @@ def state(
     key
         The actor's key. Write a key of type bytes in hexadecimal.
     directory
-        The replica's data directory. If the replica is running, the state comes from its leader.
-        With --at or a stopped replica, the log is replayed. The directory of `leftfold up` works
-        too. Default: the project's.
+        The data directory of a replica, or of `leftfold up`. If the replica is running, the state
+        comes from the leader. If it is stopped, or you pass --at, the log is replayed. Default: the
+        project's.
     address
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     at

@@ -63,7 +63,7 @@ def trace(
     request
         The request's number within the session.
     app
-        Use this app, as module:attribute. Default: the build that was active.
+        Use this app, as module:attribute. Default: the build that was active when the command ran.
     json
         Print one JSON object.
     """

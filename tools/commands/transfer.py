@@ -26,8 +26,8 @@ def transfer(
     Parameters
     ----------
     to
-        The new leader's id. That replica leads for ten minutes, even if the cluster would prefer
-        another. Restarting the former leader ends this period early.
+        The new leader's id; 0 picks the best candidate. That replica leads for ten minutes, even
+        if the cluster would prefer another. Restarting the former leader ends this period early.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address

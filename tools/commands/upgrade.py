@@ -79,7 +79,7 @@ def upgrade(
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     back
         Roll back to the previous build. It stays active until another build is rolled out, or you
-        use --now.
+        undo the rollback with --now.
     now
         Activate a build that was rolled back, aborted or refused. All voters must have been started
         with it.
@@ -109,9 +109,9 @@ def upgrade(
         With --check: the file written by `leftfold schema freeze`, which records the order of the
         releases. Default: schema.json, if it exists.
     wait
-        Wait until the build of this app is active, and fail if it is refused. Give a build's name,
-        or module:attribute in the current directory. Use the same `[app]` settings as the replicas.
-        Without a value, wait for `app` under `[run]` in leftfold.toml.
+        Wait until a build is active, and fail if it is refused. Give the build's name, or an app in
+        the current directory as module:attribute. Use the same `[app]` settings as the replicas.
+        Without a value, the app comes from the `[run]` section of leftfold.toml.
     timeout
         With --wait: give up after this many seconds.
     json

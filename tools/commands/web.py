@@ -95,7 +95,7 @@ def web(
     http
         Serve the HTTP API on this port too, without pages and WebSockets.
     static
-        Serve the files in this directory too: the app's own pages. Default: the directory `pages`
+        Serve the app's own pages and files from this directory. Default: the directory `pages`
         next to the app's module, if there is one.
     single_page
         Serve index.html when a browser navigates to a path that has no file, for single-page apps
@@ -114,14 +114,16 @@ def web(
         Send headers that require https for a year (HSTS), forbid framing by other sites, and hide
         the referrer from other sites. Also refuse the CBC ciphers of TLS 1.2.
     token
-        A secret that browsers must send first. To rotate it, pass both the old and the new one.
+        A secret that browsers must send when they connect. To rotate it, pass both the old and the
+        new one.
     token_file
-        Read those secrets from this file, one per line. A secret with role=read permits no commands.
-        The file is reloaded when it changes.
+        Read the --token secrets from this file, one per line. A secret with role=read permits no
+        commands. The file is reloaded when it changes.
     caller
-        The function, as module:function, that identifies a browser by its token. It returns a name
-        for `context.caller`, Guest(), or None to refuse access. It may be async, and may take the
-        request as a second argument. For a login that expires, return (name, expiry).
+        The function, as module:function, that identifies a browser by its token. It returns the
+        user's name (which becomes `context.caller`), Guest() to admit a guest, or None to refuse
+        access. It may be async, and may take the request as a second argument. For a login that
+        expires, return (name, expiry).
     default_allow
         Who may use the methods and events that have no `allow=`. "users" excludes guests.
     private_openapi
@@ -138,7 +140,7 @@ def web(
     tls_key
         PEM file with the private key of that certificate.
     insecure_i_know
-        Serve other machines without TLS. Anyone in between can then read and write.
+        Serve other machines without TLS. Anyone in between can then read or alter the traffic.
     connections
         The maximum number of connected browsers.
     rate

@@ -55,7 +55,7 @@ def work(
     webhook_secrets
         A file with a URL prefix and its secrets on each line. It is reloaded when it changes.
     json
-        Print each line as a JSON object.
+        Print each line of output as a JSON object.
     """
     # In a service's log, what an effect prints would otherwise appear only when the worker exits.
     if reconfigure := getattr(sys.stdout, "reconfigure", None):

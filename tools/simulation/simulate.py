@@ -144,16 +144,18 @@ def simulate(
     warning if a command never succeeds. Returns a `Simulation`.
 
     - `start`: a `Folded` or `Scenario` on which you have run the app's setup or happy path.
-      Histories may branch off after any of those steps. The fixture is not changed.
-    - `histories`: how many to run. Default: up to 500, within a budget of steps.
+      Histories may branch off after any step of that run. `start` itself is not changed.
+    - `histories`: how many to run. Default: up to 500, with a limit on the total number of steps.
     - `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
     - `keys`: the keys to use, by actor class.
-    - `callers`: who sends the commands; "" is anonymous. Default: "", "a", "b", and names from the
-      state.
-    - `invariants`: checked in addition to the App's. Default: those in the calling module.
+    - `callers`: who sends the commands; "" is anonymous. Default: "", "a", "b", and names found in
+      the actors' state.
+    - `invariants`: extra invariants to check besides the App's. Default: the invariants in the
+      module that calls `simulate`.
     - `previous`: an older version of the App. Half of the histories start with it, and then upgrade.
     - `determinism`: whether each history is replayed in processes with other hash seeds.
-    - `directory`: where a failing history is saved, in a new folder. Default: a temporary one.
+    - `directory`: a failing history is saved in a new subfolder of this directory. Default: the
+      system's temporary directory.
     """
     __tracebackhide__ = True
     if MARKER in os.environ:
