@@ -207,7 +207,7 @@ def on_result(method: F, /) -> F:
 
 
 def on_returned(method: F, /) -> F:
-    """Mark a method that gets a posted command back if the other cluster did not execute it:
+    """Mark a method that runs when another cluster returns a posted command unexecuted:
     `(self, command, returned, context) -> None`.
 
     ```python

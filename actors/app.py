@@ -120,8 +120,8 @@ class App:
           modules.
         - `build`: a string that must change whenever the code's behavior does. By default, the
           build is computed from the sources.
-        - `outputs_per_command_max`: raises the limit on one command's sends, events and timers.
-        - `timers_max`: a higher limit on all pending timers and effects.
+        - `outputs_per_command_max`: a higher limit on one command's sends, events and timers.
+        - `timers_max`: raises the combined limit on pending timers and effects.
         - `corrections`: if False, operators cannot use `leftfold set` or call internal commands.
         - `strict_releases`: if True, a release may drop stored values only if it declares the loss.
           If False, leftfold infers from the code what you meant to drop.

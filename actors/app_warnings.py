@@ -40,7 +40,8 @@ UNKNOWN = Place("<unknown>", 0)
 
 class AppWarning(UserWarning):
     """In `Folded` and `simulate`, this warns that a handler did not behave as it would in plain
-    Python. The message starts with a `code`, and ends with the remedy; `file` and `line` say where.
+    Python. The message starts with a `code`, and ends with the remedy. `file` and `line` give the
+    source location.
 
     ```python
     import warnings

@@ -197,7 +197,7 @@ def _by_rule(rule: str, active: object, before: object) -> Any:
 
 @define(eq=False, on_setattr=setters.NO_OP)
 class Context:
-    """A handler's deterministic access to time, randomness, events, timers and other actors.
+    """Gives handlers deterministic access to time, randomness, events, timers and other actors.
 
         class Door(Actor[str]):
             @command
@@ -206,7 +206,7 @@ class Context:
 
         print(Folded(App(actors=[Door])).at(Door, "front", caller="ann").knock())
 
-    An `Actor` accesses it as `self.context`, and a `@handler` receives it as an argument. Fields
+    An `Actor` uses `self.context`, and a `@handler` receives the context as an argument. Fields
     that start with an underscore are internal.
     """
 

@@ -29,8 +29,8 @@ class Rejected(Exception):
                     raise Rejected("already taken")
                 self.holder = name
 
-    The client raises it too, with the same `reason`. If you raise a subclass, the client gets that
-    subclass and its annotated fields. Pass those fields by keyword:
+    The client then raises `Rejected` with the same `reason`. If you raise a subclass, the client
+    gets that subclass and its annotated fields. Pass those fields by keyword:
 
         class TooLow(Rejected):
             minimum: int
@@ -148,7 +148,7 @@ class ActorsError(LeftfoldError):
 
 
 class DefinitionError(ActorsError, TypeError):
-    """A message class, an actor class or an App is invalid. The message says how to fix it.
+    """A message class, an actor class or an App is invalid. The error says how to fix it.
 
     ```python
     with pytest.raises(DefinitionError, match="Wallet.cents"):

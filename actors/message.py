@@ -122,14 +122,14 @@ def event(
     version: int = 0,
     oldest: int = 0,
 ) -> Any:
-    """Declare an event class. Any `Actor` whose code names the class may emit it.
+    """Declare an event class. Any `Actor` whose code mentions the class may emit it.
 
         @event
         class Sold:
             cents: int
 
-    - `web`: browsers may subscribe to it. If the class that emits it has `allow=` or an @audience
-      method, the event still reaches only the permitted callers.
+    - `web`: lets browsers subscribe to the event. If the emitting class has `allow=` or an
+      @audience method, the event still reaches only the permitted callers.
     - `needs_key`: whether a browser must specify an actor's key to subscribe. By default, a browser
       can subscribe to a whole actor class and see the keys. Pass `True` if the keys are secret.
 

@@ -184,9 +184,9 @@ def former(actor: object) -> Any:
     a removed enum becomes its plain value. With strict releases, enum members and NamedTuple fields
     are matched by name too.
 
-    Read unchanged fields, and fields that an upcaster has converted, from the actor itself. Reading
-    them through `former` can cause the build to be refused. Without strict releases, reading an
-    unchanged field is allowed, and gives its current value.
+    If a field is unchanged, or an upcaster has converted it, read it from the actor itself.
+    Otherwise the build may be refused. Without strict releases, `former` does allow an unchanged
+    field, and gives its current value.
     """
     return _previous("former").fields_of(actor)
 

@@ -566,7 +566,7 @@ class Folded:
         self.run_jobs()
 
     def discard_job(self, id: int) -> None:
-        """Remove an ended job from the list, as an operator would."""
+        """Discard a job that has ended, as an operator would."""
         self.ask_system(DiscardJob(id))
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
@@ -720,7 +720,7 @@ class Folded:
 
 
 def carry(clusters: dict[str, Folded]) -> None:
-    """Deliver all cross-shard messages to the clusters with these names, and bounce those that fail.
+    """Deliver all messages between these clusters (keyed by name), and bounce any that fail.
 
     ```python
     class Payer(Actor[str]):

@@ -95,7 +95,7 @@ TASKS = {
     "Data": {
         "state": "Print the state of one actor as JSON: now, or at any position in the log.",
         "call": "Send a command or a query to an actor, or list the methods of its class.",
-        "set": "Correct a field of one actor, or of many from a file.",
+        "set": "Correct an actor's field, or apply a file of corrections.",
         "sql": "Query actors, commands and events with SQL: now, or at any position in the log.",
         "kept": "List the states that were saved before releases, or delete one.",
         "snapshot": "Take a snapshot of a running replica now, and wait until it is written.",

@@ -47,8 +47,8 @@ CURRENT_AUDIENCE = b"n" + NOBODY
 def audience(method: F, /) -> F:
     """Restrict who may subscribe to an actor type.
 
-    The method takes `(self)` or `(self, context)` and returns the callers who may see this actor's
-    events. It is called for each event that is emitted without `to=`.
+    The decorated method takes `(self)` or `(self, context)` and returns the callers who may see
+    this actor's events. It is called for each event that is emitted without `to=`.
 
         class Club(Actor[str]):
             members: list[str] = []

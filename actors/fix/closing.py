@@ -37,7 +37,7 @@ class Closing(Outbox):
         member's orders."""
 
     def day_ended(self) -> None:
-        """Override this to act once a trading day has ended and sequence numbers are reset."""
+        """Override this to act after a trading day has ended and sequence numbers are reset."""
 
     @timer
     def fix_probe(self) -> None:

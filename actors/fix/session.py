@@ -72,7 +72,7 @@ class Session(Closing):
     kept_max: ClassVar[int] = 100_000
     """How many sent messages are kept for resending. Older messages are skipped in a resend."""
     conflation: ClassVar[timedelta] = timedelta(milliseconds=50)
-    """The shortest time between two published messages of one topic."""
+    """The minimum interval between messages that `publish` sends on the same topic."""
 
     # For applications
 

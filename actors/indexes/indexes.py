@@ -51,9 +51,9 @@ def index(default: Any = attrs.NOTHING, *, unique: bool = False, ordered: bool =
             tags: tuple[str, ...] = index(())
 
     `unique`: reject any command that would give two actors the same value. None is exempt.
-    `ordered`: the index also supports ranges, `__startswith` and `order_by`. An index on a
-    `tuple[X, ...]` or a `frozenset[X]` holds each item, and supports `__contains`. Each class that
-    inherits the field has its own index.
+    `ordered`: the index also supports ranges, `__startswith` and `order_by`. In a
+    `tuple[X, ...]` or a `frozenset[X]`, each item is indexed, so you can use `__contains`. Each
+    class that inherits the field has its own index.
     """
     return attrs.field(default=default, metadata={Options: Options(unique, ordered)})
 

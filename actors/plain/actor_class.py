@@ -230,7 +230,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
       and the recipients' names are stored. With "current", it runs when the event is delivered to
       pages, and no names are stored.
     - `indexes`: a list of compound indexes; see `Index`.
-    - `emits`: event classes that the actor looks up at run time, for example with `getattr`.
+    - `emits`: event classes that leftfold cannot detect because the actor looks them up at run
+      time, for example with `getattr`.
     - `was`: its former name, after a rename.
     - `removed`: the fields and methods that you have deleted. Their stored values may be dropped.
     - `version`, `oldest`: its current version, and the oldest version that `@upcast` methods can

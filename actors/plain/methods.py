@@ -137,8 +137,8 @@ def command(
 
         assert Folded(App(actors=[Jar])).at(Jar, "bar").tip(50) == 50
 
-    A command runs as a transaction. You can also mark a standalone function in an actor's module.
-    That function is called without a key, and receives the context if its first parameter is a
+    A command runs as a transaction. A standalone function in an actor's module can be a command
+    too. It is called without a key, and receives the context if its first parameter is a
     `Context`.
 
     - `internal`: only other actors may call it.

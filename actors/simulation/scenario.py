@@ -63,7 +63,7 @@ class NotedCall:
 
 
 class Scenario(Folded):
-    """A `Folded` that checks the invariants after every entry, and raises BrokenInvariant.
+    """A `Folded` that checks the invariants after every entry, raising BrokenInvariant on failure.
 
     ```python
     scenario = Scenario(app)
@@ -202,7 +202,7 @@ class Scenario(Folded):
         return pending_timers(self.app, waiting, self.time_ns)
 
     def return_post(self, post: Post, reason: str = "rejected") -> None:
-        """Make a message from `posts` fail in the other cluster, and bounce back to its sender."""
+        """Bounce one of `posts` back to its sender, as if it had failed in the other cluster."""
         self._note("return_post", post, reason)
         self.posts.remove(post)
         self._returned += 1
@@ -229,7 +229,7 @@ class Scenario(Folded):
 
     def upgrade(self, app: App, *, invariants: Iterable[Invariant] = ()) -> None:
         """Like `Folded.upgrade`, but also checks the given invariants. You can still send
-        messages of the older version afterwards."""
+        the previous build's messages afterwards."""
         self._switch(partial(super().upgrade, app), invariants)
 
     def roll_back(

@@ -143,7 +143,7 @@ class BlockingClient(ClusterClient):
 
     def close(self) -> None:
         """Close the connection. Also close the session, unless `keep` is set or a command's
-        outcome is unknown. Calls that wait in other threads raise ClientClosed."""
+        outcome is unknown. Calls still waiting in other threads raise ClientClosed."""
         turns = self._one_thread()
         self._closing = True  # The thread whose turn it is sees this, and closes the client.
         # It may be stuck in the input of `ask_many`, though, so the wait has a limit.
@@ -400,7 +400,7 @@ class BlockingClient(ClusterClient):
         all_private: bool = False,
         silence_s: float | None = None,
     ) -> Generator[Event[Any], None, None]:
-        """Iterate over the events after a position, or from now on with `after=None`:
+        """Iterate over the events after a position (`after=None` yields only new events):
         `for event in client.events(actor=Account, key="alice"): ...`.
 
         `silence_s` ends the iteration after that long without an event. For the other arguments,

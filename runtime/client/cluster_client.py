@@ -219,8 +219,8 @@ class ClusterClient:
 
     @property
     def applied_before(self) -> int:
-        """After you resume a session: the number of the last applied request from the process that
-        used the session before."""
+        """After you resume a session: the number of the previous process's last applied
+        request."""
         self._check_process()
         return self.session.resumption.applied if self.session.resumption else 0
 

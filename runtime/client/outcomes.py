@@ -6,7 +6,7 @@ ATTRIBUTE = "_leftfold_outcomes"
 
 
 def outcomes_of(error: BaseException) -> list[Any]:
-    """If this exception interrupted a call, return what happened to each of the call's commands.
+    """If `error` interrupted a client call, return what happened to each of the call's commands.
 
         try:
             client.ask_many(("alice", Account.deposit(int(text))) for text in ["1", "2", "x"])

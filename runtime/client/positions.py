@@ -15,8 +15,8 @@ class ClusterPosition(tuple[int, int, int]):
         saved = next(client.events(actor=Account)).position.text
         later_events = client.events(actor=Account, after=ClusterPosition.parse(saved))
 
-    Save its `text`, which also identifies the cluster. A restored cluster reuses position numbers,
-    so the numbers alone could point to a different event.
+    Save the position's `text`, which includes the cluster's id. A restored cluster reuses position
+    numbers, so the numbers alone could point to a different event.
     """
 
     __slots__ = ()

@@ -83,9 +83,9 @@ class FixMember:
         bank.send(News(headline="Open"))
         assert bank.receive() == [News(headline="Open")]
 
-    It logs on at once. Its messages are written, parsed and validated as on a real connection. If a
-    handler fails, the member receives a reject message, and the call raises `CommandFailed`. The
-    member stays logged on across `fold.upgrade`.
+    The member logs on when you create it, and stays logged on across `fold.upgrade`. Its messages
+    are written, parsed and validated as on a real connection. If a handler fails, the member
+    receives a reject message, and the call raises `CommandFailed`.
     """
 
     def __init__(self, fold: Folded, comp_id: str, *, reads: Iterable[type] = ()) -> None:

@@ -111,7 +111,7 @@ def backup(
     keep
         Remove older backups of the series: 24h,7d,4w keeps one for each of the last 24 hours, 7
         days and 4 weeks. The units mo and y also work, and a bare number keeps that many of the
-        newest. Default: all.
+        newest. Default: keep all.
     max_age
         Remove backups of the series that reach this age, such as 14d, even if --keep would keep
         them. The last good one always stays.

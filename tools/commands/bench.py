@@ -61,7 +61,7 @@ def overview(*, directory: Directory = None, json: bool = False) -> None:
     Parameters
     ----------
     directory
-        An existing directory on the disk to measure; the logs are removed afterwards.
+        An existing directory on the disk to measure. The benchmark's logs are removed afterwards.
     json
         Print one JSON object.
     """
@@ -248,7 +248,7 @@ def accounts(
     directory: Directory = None,
     json: bool = False,
 ) -> int:
-    """Benchmark durable transfers among a thousand to a million accounts, and crash recovery.
+    """Benchmark durable transfers and crash recovery, with a thousand to a million accounts.
 
     Parameters
     ----------

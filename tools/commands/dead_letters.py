@@ -52,14 +52,14 @@ def dead_letters(
     file
         The file in which `leftfold import` stored the failed messages.
     name
-        The source, as `leftfold streams` shows it. Required with --retry or --discard if several
-        sources have dead letters.
+        The import source, as `leftfold streams` shows it. Required with --retry or --discard if
+        several sources have dead letters.
     retry
         Retry the dead letters. The value is your app, as module:attribute.
     format
-        With --retry: the --format of the import.
+        With --retry: the --format that `leftfold import` used.
     discard
-        Discard the pending dead letters up to this number. They are not deleted from --file.
+        Discard the pending dead letters up to the one with this number. They stay in --file.
     json
         Print one JSON object per line.
     """

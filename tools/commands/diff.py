@@ -80,8 +80,8 @@ def diff(
         With one directory: the later position; default: the end of its log. With two replicas or
         apps: the last INDEX to compare.
     before
-        In place of --from: the state saved before a release. Identify the release by build, log
-        index or `last`; see `leftfold kept`.
+        Compare with the state saved before a release, instead of using --from. Identify the
+        release by build, log index or `last`; see `leftfold kept`.
     release
         List, field by field, what the given release changed or dropped when it took effect.
     app_a

@@ -71,7 +71,7 @@ def fix(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     comp_id
-        Our own CompID, which members send as TargetCompID.
+        The venue's CompID, which members send as TargetCompID.
     host
         The address to listen on for members.
     port

@@ -49,8 +49,7 @@ def import_(
     stream
         The name of the stream.
     format
-        The function, as module:function, that is given a message's bytes and returns (key,
-        command).
+        The function that converts a message's bytes to (key, command), as module:function.
     name
         The name under which the cluster tracks this import's progress; a new name starts from the
         beginning. Default: the kind of source and the name of the stream or file.

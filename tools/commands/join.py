@@ -86,7 +86,7 @@ def join(
         Of the voting replicas that are ready, the one with the highest priority becomes leader.
         Default: 0.
     json
-        Print each event as one JSON object on stdout.
+        Print each line of output as a JSON object, on stdout.
     end_with
         The pid of the parent process. The replica is killed as soon as that process exits.
     """

@@ -104,7 +104,7 @@ def replay(
         Replay all entries with this app, as module:attribute. Default: the build that was active at
         each entry.
     pdb
-        Stop in the debugger, in the handler of the last command.
+        Stop in the debugger, in the handler of the last command replayed.
     profile
         Run the last command under cProfile, and list the lookups that examined 100 actors or more.
         If --to has no ordinal, profile the whole entry.

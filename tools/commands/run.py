@@ -158,7 +158,7 @@ def run(
     directory
         The replica's data directory; created if it does not exist.
     host
-        The address to listen on for clients, or a name of this machine. Default: 127.0.0.1.
+        The address or hostname to listen on for clients. Default: 127.0.0.1.
     port
         The port to listen on for clients; 0 picks a free one. Default: 7700.
     resp
@@ -175,9 +175,9 @@ def run(
     accept_build
         Replay another build's log entries with the current code. You need this if that build's
         source is not in the log, and no snapshot covers its entries. Before the replica starts,
-        leftfold lists any replies that it knows the current code would change.
+        leftfold lists any changed replies that it can detect.
     accept_difference
-        Start even though replaying this log entry gives different results than clients originally
+        Start even though replaying the log entry at this index gives different results than clients
         received. When such a difference stops a replica, it prints the index to pass here.
     old_sources
         With --accept-build: the source directory of the build that wrote the entries, so that every
@@ -272,7 +272,8 @@ def run(
         grants every permission. The roles are read, client, gateway, worker and operator. The file
         is reloaded when it changes.
     insecure_i_know
-        Connect to other machines without TLS. Anyone on the network can then read and write.
+        Connect to other machines without TLS. Anyone on the network can then read and change
+        your data.
     web
         Also serve the app to browsers on this port, as `leftfold web` does; 0 picks a free one. A
         [web] section in the config file starts that server too, and holds its options.
@@ -295,7 +296,7 @@ def run(
     backup_max_age
         With --backup: remove backups that reach this age, such as 14d, except the last good one.
     backup_encrypt_to
-        Encrypt backups with this public key. This also applies to `leftfold backup`. May be
+        Encrypt backups with this public key. `leftfold backup` also uses it by default. May be
         repeated.
     json
         Print each line of output as a JSON object, on stdout.

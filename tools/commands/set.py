@@ -78,13 +78,13 @@ def set(
     from_
         Read the new values from this JSON or CSV file, such as `leftfold sql` output. The column
         `key` names the actor, and every other column names a PLACE. Normally, only fields that hold
-        their default value are changed. To change another value, give the expected current value in
+        their default value are changed. For any other field, give its expected current value in
         a column such as `if cents`. Each row is one transaction. After an interruption or a failed
         row, the remaining rows are written to a new file: resume with that file.
     overwrite
         With --from: where there is no `if` column, overwrite any current value.
     allow_exponents
-        With --from: accept values such as 1E+12 in a CSV file, which a spreadsheet may have rounded.
+        With --from: accept CSV values such as 1E+12, although a spreadsheet may have rounded them.
     dry_run
         With --from: only show what would change.
     yes

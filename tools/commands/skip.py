@@ -39,7 +39,7 @@ def skip(
     Parameters
     ----------
     command
-        The command as INDEX.ORDINAL, as `leftfold status` shows it.
+        The command's position (INDEX.ORDINAL), as `leftfold status` shows it.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     address

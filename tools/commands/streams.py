@@ -53,8 +53,7 @@ def streams(
     release
         Release the retention hold with this name, so that no more events are kept for its exporter.
     forget
-        Forget the progress of the source with this name. Importing it again starts from the
-        beginning.
+        Forget the progress of the import with this name. Its next run starts from the beginning.
     rename
         Correct the name that `export --as` has given this cluster.
     drop_posts

@@ -113,7 +113,7 @@ def up(
         Have each replica log every Raft step to raft-trace.jsonl in its directory; all timestamps
         come from one clock.
     json
-        Print events and the state of all replicas as JSON lines on stdout.
+        Print the replicas' status and lifecycle events as JSON lines on stdout.
     """
     app = app or default_app("up")
     load_app(app)

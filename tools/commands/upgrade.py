@@ -82,7 +82,7 @@ def upgrade(
         undo the rollback with --now.
     now
         Activate a build that was rolled back, aborted or refused. All voters must have been started
-        with it.
+        with that build.
     drop_values
         With --back or --now: switch builds even if the target build lacks fields or timer methods
         that are in use. Their values and timers are lost.
@@ -94,8 +94,8 @@ def upgrade(
         cluster would accept the release, what data would be dropped, and whether a rollback is
         possible. Run the migrations and backfills on a copy of the state, and check the invariants
         before and after. Then replay recent commands with the new app, and show which replies,
-        events, effects, timers and states would differ. Run the check under a new Python, or with
-        new libraries, to check those too. Nothing is changed. Without a value, it checks `app`
+        events, effects, timers and states would differ. Nothing is changed. To test a new Python or
+        new libraries, run the check with them. Without a value, it checks `app`
         under `[run]` in leftfold.toml.
     last
         With --check: how many recent commands to replay; 0 checks only what happens to the data.

@@ -93,7 +93,7 @@ def web(
     port
         The port to listen on for browsers; 0 picks a free one.
     http
-        Serve the HTTP API on this port too, without pages and WebSockets.
+        A second port that serves only the HTTP API, without pages or WebSockets.
     static
         Serve the app's own pages and files from this directory. Default: the directory `pages`
         next to the app's module, if there is one.
@@ -105,7 +105,7 @@ def web(
         it.
     origin
         Allow pages from this origin to connect, for example https://play.example. If browsers reach
-        this server by a host name, list that origin too. May be repeated.
+        this server by a host name, list the server's own origin too. May be repeated.
     trusted_proxy
         The IP address or network of a proxy that adds each client's address to X-Forwarded-For.
         Without this option, every client behind the proxy appears to come from the proxy's address.
@@ -129,7 +129,7 @@ def web(
     private_openapi
         Serve /openapi.json only to clients that are logged in.
     recheck_s
-        How often to reauthenticate open connections with --caller and --token-file.
+        With --caller or --token-file: how often to reauthenticate open connections.
     grace_s
         How long a user may be disconnected before their `onLeave` commands run.
     silence_s

@@ -53,7 +53,8 @@ def work(
         The maximum number of concurrent webhooks, or other effects with a `url` field, per host.
         By default, a host may use half of the --concurrency slots that other hosts leave free.
     webhook_secrets
-        A file with a URL prefix and its secrets on each line. It is reloaded when it changes.
+        A file of signing secrets, reloaded when it changes. Each line has a URL prefix and its
+        secrets.
     json
         Print each line of output as a JSON object.
     """

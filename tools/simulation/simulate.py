@@ -74,7 +74,7 @@ class Simulation:
     succeeded: dict[str, int] = field(factory=dict[str, int], hash=False)
     """How often each command and query succeeded, by name."""
     refused: dict[str, int] = field(factory=dict[str, int], hash=False)
-    """How often each command and query was rejected or refused."""
+    """How often each command and query was rejected by its handler or refused by leftfold."""
     never_ran: list[tuple[str, int]] = field(factory=list[tuple[str, int]], hash=False)
     """The lines of the handlers and their helpers that never ran, as (file, line number)."""
 

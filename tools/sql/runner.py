@@ -49,7 +49,7 @@ DEFAULT_LIMITS = SqlLimits()
 
 @frozen
 class Column:
-    """A column of a result. `type` is DuckDB's name for it."""
+    """A column of a result. `type` is its DuckDB type."""
 
     name: str
     type: str
@@ -62,7 +62,8 @@ class Result:
 
     columns: list[Column]
     rows: list[list[str | None]]
-    """Each value as a string, so that no number loses digits; None is NULL. Empty for an export."""
+    """Each value as a string, so that no number loses digits; None is NULL. `export_sql` leaves
+    this list empty."""
     row_count: int
     truncated: bool
     """Whether there are more rows than were asked for."""
@@ -112,12 +113,12 @@ def run_sql(
     limits: SqlLimits = DEFAULT_LIMITS,
     shows_progress: bool = False,
 ) -> Result:
-    """Return the first rows of a statement's result; without a statement, list the tables.
+    """Run a statement and return up to `rows_max` rows; without a statement, list the tables.
 
     `at` selects the point in the log to query: an index, INDEX.ORDINAL or a time. The `commands`
     and `events` tables begin at `since`, an index or a time. `app` replays the log with that app
     instead of the recorded builds. The statement runs in a subprocess, and the call blocks until
-    that process exits. You may call it from any thread. Raises OperatorError.
+    that process exits. You may call it from any thread. Raises OperatorError on failure.
     """
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
     with tempfile.TemporaryFile() as output:
