@@ -74,7 +74,8 @@ def join(
     token_file
         A file with one token per line: name=NAME role=ROLE token=SECRET, or a secret alone.
     insecure_i_know
-        Connect to other machines without TLS. Anyone on the network can then read and write.
+        Connect to other machines without TLS. Anyone on the network can then read and change
+        your data.
     learner
         Join as a learner, which replicates the log but does not vote until `leftfold members
         promote`.

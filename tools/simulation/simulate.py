@@ -76,7 +76,7 @@ class Simulation:
     refused: dict[str, int] = field(factory=dict[str, int], hash=False)
     """How often each command and query was rejected by its handler or refused by leftfold."""
     never_ran: list[tuple[str, int]] = field(factory=list[tuple[str, int]], hash=False)
-    """The lines of the handlers and their helpers that never ran, as (file, line number)."""
+    """The unexecuted lines in handlers and their helpers, as (file, line number)."""
 
     def __str__(self) -> str:
         width = max(map(len, self.succeeded), default=0)
