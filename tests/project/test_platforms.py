@@ -51,6 +51,7 @@ NEED_LINUX = {
     "test_cache.py": "starts Redis",
     "test_cache_dumps.py": "starts Redis",
     "test_private_events.py": "starts replicas",
+    "test_message_sizes.py": "imports the exporter and its services",
 }
 """What does not run on Windows, of tests/actors."""
 
