@@ -144,6 +144,7 @@ def run(seed, seen):
 
 
 @pytest.mark.campaign
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("fresh", [0, pytest.param(200, marks=pytest.mark.long)])
 def test_no_command_runs_twice_or_out_of_order(fresh):
     seen = Counter()
