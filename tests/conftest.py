@@ -13,7 +13,7 @@ from importlib.util import find_spec
 
 import pytest
 from hypothesis import HealthCheck, settings
-from paths import SUPPORT
+from paths import DATA, SUPPORT
 from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, starts_a_cluster
 
 from leftfold.actors import App  # noqa: F401 - or a test might be the first to import it, and unload it
@@ -207,7 +207,10 @@ def pytest_runtest_makereport(
     skipped = report.skipped and not hasattr(report, "wasxfail")
     # Every package has a wheel for the oldest Python, so there the skip would hide a failed install.
     lacks_wheel = sys.version_info.minor > PYTHON_MINOR_MIN and missing_modules(item)
-    if skipped and os.environ.get("CI") and name not in MAY_SKIP_ON_CI and not lacks_wheel:
+    # The outside data is not in the repository, so a public forge does not have it.
+    lacks_data = skipped and "LEFTFOLD_DATA" in str(report.longrepr) and not DATA.exists()
+    may_skip = name in MAY_SKIP_ON_CI or lacks_wheel or lacks_data
+    if skipped and os.environ.get("CI") and not may_skip:
         report.outcome = "failed"
         report.longrepr = f"{name} skipped, and conftest.py does not list it: {report.longrepr}"
     return report

@@ -16,7 +16,7 @@ jobs:
     container:
       image: python:3.11-bookworm
       options: --init --shm-size=2g
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:

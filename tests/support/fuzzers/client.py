@@ -10,6 +10,7 @@ from leftfold import Rejected
 from leftfold.runtime._native import lib
 from leftfold.runtime.client.codec import Codec, EventFilter
 from leftfold.runtime.client.session import Session
+from leftfold.runtime.client.session_renewal import LogReplaced
 from leftfold.runtime.errors import LeftfoldError
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol.answer_parts import split
@@ -84,7 +85,7 @@ def checker():
 
 def check(data):
     client = WaitingClient()
-    with suppress(frames.ProtocolError):
+    with suppress(frames.ProtocolError, LogReplaced):  # A real client handles both.
         # The client sends its commands after the first frame, which opens its session.
         for piece in (b"", data[:56], data[56:99], data[99:]):
             client.exchange(piece)
