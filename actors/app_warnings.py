@@ -62,7 +62,7 @@ class AppWarning(UserWarning):
 
 
 class ReleaseWarning(UserWarning):
-    """`Folded` issues this warning if a release drops values without a declaration, or seems to
+    """Issued by `Folded` if a release drops values without a declaration, or seems to
     contain a mistake. A filter for `AppWarning` does not match this warning. To make it fail a
     test:
 

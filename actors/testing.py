@@ -98,7 +98,7 @@ START_NS = 1_700_000_000 * SECOND_NS
 
 
 class CommandFailed(ActorsError):
-    """`Folded` raises this if a command, query, timer or effect result fails with an error other
+    """Raised by `Folded` if a command, query, timer or effect result fails with an error other
     than `Rejected`. The exception is also an instance of the class that a client would raise, such
     as `ActorFailed`.
 
