@@ -190,8 +190,8 @@ def on_timer(method: F, /) -> F:
 
 
 def on_result(method: F, /) -> F:
-    """Mark a method that receives the result of one of this actor's effects, or `GaveUp`: `(self,
-    effect, result, context) -> None`. A plain actor's method takes no `context`.
+    """Mark a method that receives an effect's result, or `GaveUp`. It takes `(self, effect,
+    result)` and returns None. In an `@actor` class, it also takes `context`.
 
     ```python
     class User(Actor[str]):
@@ -207,8 +207,8 @@ def on_result(method: F, /) -> F:
 
 
 def on_returned(method: F, /) -> F:
-    """Mark a method that runs when another cluster returns a posted command unexecuted:
-    `(self, command, returned, context) -> None`.
+    """Mark a method that handles a bounced cross-shard command: `(self, command, returned, context)
+    -> None`.
 
     ```python
     @message(id=1)
@@ -229,8 +229,8 @@ def on_returned(method: F, /) -> F:
 
 
 def returned(posted: object, /) -> Callable[[F], F]:
-    """Mark a method that gets a posted command back if the other cluster did not execute it. For
-    message classes, see `@on_returned`.
+    """Mark a method that handles a bounce: a cross-shard command that the other cluster did not
+    execute. For message classes, see `@on_returned`.
 
         class Payer(Actor[str]):
             cents: int = 0

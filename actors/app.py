@@ -127,8 +127,8 @@ class App:
           If False, leftfold infers from the code what you meant to drop.
         - `removed`: the actor classes and class members that you have deleted, as in
           `["PickWave", "Parcel.scans"]`. Their stored values may be dropped.
-        - `past_migrations`: the names of migrations that you have deleted. A cluster with actors
-          refuses this build unless it has completed them.
+        - `past_migrations`: the names of migrations that you have deleted. A cluster that has not
+          completed them refuses this build, unless it has no actors.
         - `packages`: if handlers import other top-level packages of your own, list them here. Their
           modules become part of the build.
         """

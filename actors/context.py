@@ -394,8 +394,8 @@ class Context:
     def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
         """Start a job that sends a command, such as `Account.deposit(5)`, to every actor of that
         class. `filters` are conditions as in `find`, and limit the job to the actors that match
-        now. If the class is a base class that is not in `App(actors=...)`, the job visits the
-        actors of its subclasses. Returns an id for `cancel_job`.
+        now. To visit several classes, use a command of their common base, which must not be in
+        `App(actors=...)`. Returns an id for `cancel_job`.
 
         Each actor gets the command exactly once, in a later transaction of its own. A rejection or
         a failure is counted, and does not stop the job.

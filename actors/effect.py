@@ -260,7 +260,7 @@ def runs(
 
 
 def effect_cancelled() -> bool:
-    """In an effect's function: whether its result is no longer wanted, because the effect was
+    """Tell an effect's function whether it can stop early. True means that the effect was
     cancelled, its actor was deleted, or another attempt has delivered a result.
 
         @runs(SendMail)

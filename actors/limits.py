@@ -67,8 +67,8 @@ CHUNK_BYTES_MIN = 4_096
 class Limits:
     """The limits of a cluster, which a test can lower. Raises ValueError if they are inconsistent.
 
-    From cluster version 13 on, if you leave `reply_bytes_max` or `message_bytes_max` at its
-    default, the actual limit is 256 KiB, not the 60 KiB that the signature shows.
+    The signature shows 60 KiB for `reply_bytes_max` and `message_bytes_max`. From cluster version
+    13 on, that default is treated as 256 KiB.
 
     ```python
     fold = Folded(app, limits=Limits(actors_max=1))

@@ -89,8 +89,8 @@ def migration(
     migrations. `after_rollback`: what to do if this migration is deployed again after a rollback or
     a revert, either "run" or "skip".
 
-    With strict releases, `repeatable` is an older spelling of `after_rollback="run"`. In other
-    apps, it lets the migration run once more if a rollback has dropped the migration's changes.
+    With strict releases, `repeatable` is an older spelling of `after_rollback="run"`. Without
+    strict releases, it reruns a migration whose changes were lost in a rollback.
     """
     overtaken = listed_names(overtakes, "@migration(overtakes=...)")
     earlier = listed_names(after, "@migration(after=...)")
@@ -179,21 +179,21 @@ def former(actor: object) -> Any:
             for user in User.all():
                 user.cities = [former(user).city]
 
-    The values are copies, in which each object is converted to the new build's class of the same
-    name. An object becomes a `SimpleNamespace` if its class is gone or has lost fields. A member of
-    a removed enum becomes its plain value. With strict releases, enum members and NamedTuple fields
-    are matched by name too.
+    The values are copies. Objects in them use the new build's classes, matched by name. An object
+    becomes a `SimpleNamespace` if its class is gone or has lost fields. A member of a removed enum
+    becomes its plain value. With strict releases, enum members and NamedTuple fields are matched by
+    name too.
 
     If a field is unchanged, or an upcaster has converted it, read it from the actor itself.
-    Otherwise the build may be refused. Without strict releases, `former` does allow an unchanged
-    field, and gives its current value.
+    Otherwise the build may be refused. Apps without strict releases may also read unchanged fields
+    through `former`, and get their current values.
     """
     return _previous("former").fields_of(actor)
 
 
 def take_timers(actor: object, method: str) -> list[FormerTimer]:
-    """In a migration: cancel the timers that the previous build has set for a method of an `Actor`,
-    and return them, earliest first. The new build need not have that method.
+    """In a migration, cancel and return an actor's timers for one method, earliest first. This
+    covers only timers that the previous build set. The new build need not have that method.
 
         class Order(Actor[str]):
             @timer

@@ -327,7 +327,7 @@ class Folded:
         return [message for _, message in self._effects()]
 
     def finish(self, effect: Effect[R], result: R | GaveUp) -> None:
-        """Deliver a result to the oldest pending effect equal to this one, as a worker would.
+        """Complete a pending effect, as a worker would. If several are equal, the oldest is chosen.
 
         Pass `GaveUp()` to abandon the effect; its key, attempts and last error are filled in
         automatically. Raises CommandFailed if the @on_result method fails.
@@ -360,8 +360,8 @@ class Folded:
 
     @property
     def dropped(self) -> list[requests.ParkedRow]:
-        """The effect results and returned posts that a handler has rejected, oldest first. Each has
-        a `message`, an `actor` and a `failure`, as `leftfold parked` shows them."""
+        """Effect results and bounced messages whose handler raised `Rejected`, oldest first. Each
+        has a `message`, an `actor` and a `failure`, as `leftfold parked` shows them."""
         rows: list[requests.ParkedRow] = []
         while len(rows) < len(self.machine.state.timers.dropped):
             rows += self.ask_system(requests.ListDropped(len(rows))).rows
@@ -503,8 +503,8 @@ class Folded:
         )
 
     def advance(self, by: timedelta = timedelta(), /, *, seconds: float = 0, ns: int = 0) -> None:
-        """Advance log time and fire due timers. This writes a log entry of kind TIME for each
-        timer deadline on the way, and one for the final time.
+        """Advance log time and fire due timers. The clock stops at each timer's deadline and at the
+        end, and each stop writes a log entry.
 
         Pending jobs also run to completion, taking no log time. If a timer's method fails, time
         stops there, the timer is parked (kept for a retry), and CommandFailed is raised. If you
@@ -534,7 +534,7 @@ class Folded:
         return sorted((job.progress() for job in self.machine.state.jobs), key=lambda job: job.id)
 
     def run_jobs(self, steps: int | None = None, *, id: int | None = None) -> None:
-        """Run the jobs until each has ended or has to wait, or for at most `steps` steps. A step
+        """Run the jobs until they end or have to wait. `steps` limits the number of steps. A step
         visits one actor or calls a job's final method (`then=`). With `id`, only that job runs. If
         a step has failed, CommandFailed is raised afterwards."""
         before = self.machine.failures.counts.total()
@@ -655,7 +655,8 @@ class Folded:
         return f"{quarantine}{self.machine.refused_line(quarantine.index, quarantine.ordinal)}"
 
     def check_replay(self, every: int = 1) -> None:
-        """Check determinism by replaying the log, restarting from a snapshot every `every` entries.
+        """Check determinism by replaying the log, with restarts from snapshots. `every` is the
+        number of entries between restarts.
 
         Each entry must produce the same outputs as before, and the final state must match.
         """

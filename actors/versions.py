@@ -90,8 +90,8 @@ def upcast(
     If you do arithmetic on such a field, give its type in `types`.
 
     Data that is several versions old passes through each upcaster in turn. If this upcaster relies
-    on an earlier release's migration, name the migration in `after`. A cluster that still needs
-    the upcaster then refuses the build unless that migration has run.
+    on an earlier release's migration, name the migration in `after`. A cluster then refuses the
+    build if the upcaster would run before that migration.
 
     If the new class or the returned dict omits a field, list it in `drops` to accept losing its
     values. If a field's stored values change meaning, as when you renumber an enum, list the field

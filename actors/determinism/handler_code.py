@@ -69,7 +69,7 @@ class Unloaded:
 @contextmanager
 def unchecked() -> Generator[None]:
     """Suspend the determinism check in a `with` block, for example for metrics or logging. Put the
-    block outside the actor's module, since code there is also checked statically.
+    block in a separate module, since an actor's own module is also checked statically.
 
     The block may use the clock, files and the like, but must not affect any state, reply or event.
 

@@ -225,8 +225,8 @@ def message(
     `Literal`, or a list of `@fix.group` entries. `resend=False` is for messages that go stale, such
     as quotes: they are dropped while the member is disconnected, and a resend skips them.
 
-    By default, tags that the class does not declare are skipped. If you pass `ignores`, an
-    undeclared tag causes a Reject unless it is in that list or is a header tag. This keeps you from
+    By default, tags that the class does not declare are skipped. With `ignores`, only the listed
+    tags and header tags are skipped. Any other undeclared tag causes a Reject. This keeps you from
     silently ignoring part of an order.
     """
     if not (isinstance(type, str) and type.isascii() and type.isalnum()):  # pyright: ignore[reportUnnecessaryIsInstance]

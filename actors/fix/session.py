@@ -79,8 +79,8 @@ class Session(Closing):
     def send(self, message: object) -> None:
         """Send the member a message, from any actor: `Member.at("BANK").send(report)`.
 
-        A disconnected member gets the message after logging on again, unless the sequence numbers
-        are reset in the middle of the trading day, which discards the message.
+        A disconnected member gets the message after logging on again. Resetting the sequence
+        numbers during the trading day discards it.
         """
         layout = layout_of(type(message))
         body = _body(layout, message)

@@ -234,8 +234,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
       time, for example with `getattr`.
     - `was`: its former name, after a rename.
     - `removed`: the fields and methods that you have deleted. Their stored values may be dropped.
-    - `version`, `oldest`: its current version, and the oldest version that `@upcast` methods can
-      convert. Both start at 0.
+    - `version`, `oldest`: the class's current version, and the oldest version that it can still
+      read. Both start at 0.
     - `id`: when converting an `@actor` class, pass its id to keep its data.
     """
 
@@ -256,9 +256,9 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
 
         @classmethod
         def at(cls, key: K, /) -> Self:
-            """The actor with this key. A missing actor is created. If the class has a
-            `@command(creates=True)`, only that command creates the actor. Any other use of a
-            missing actor then raises `Rejected`."""
+            """The actor with this key. A missing actor is created. However, if the class has a
+            `@command(creates=True)`, you must call that command first. Until then, any other use
+            raises `Rejected`."""
             ...
 
     @classmethod

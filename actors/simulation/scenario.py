@@ -138,8 +138,8 @@ class Scenario(Folded):
         return self._send(slot, caller)
 
     def ask_trusted(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
-        """Like `ask`, but skip the `allow=` check, as cross-shard messages and imported commands
-        do. `check_replay` cannot replay such a call.
+        """Like `ask`, but skip the `allow=` check. Use it to imitate a cross-shard message or an
+        import. `check_replay` cannot replay such a call.
 
         The exception is an internal command listed in `App(imports=[...])`. It runs as if
         `leftfold import` had sent it, so it returns no reply and can be replayed."""
@@ -303,8 +303,9 @@ class Scenario(Folded):
         self._set_timer(cls, key, due_ns, EFFECT, encode_body(pending))
 
     def given_job(self, key: Key, message: object, *, ended: Job | None = None) -> None:
-        """Create a job that visits this actor when you call `run_jobs`. To test a final method
-        (`then=`) instead, pass its call as `message`, and the value of `context.job` as `ended`."""
+        """Create a job that visits this actor when you call `run_jobs`. With `ended`, the job has
+        already finished, and `message` is its final method (`then=`). That method sees `ended` as
+        `context.job`."""
         self._note("given_job", key, message, ended=ended)
         state, route = self.machine.state, self.app.route_for(type(message))
         id, body = self.app.encode(message)

@@ -16,8 +16,8 @@ from .source_finder import without_bytecode
 def import_release(module: str, /, *directories: str | PathLike[str]) -> ModuleType:
     """Import a module from the folders of another release, such as a checkout of the last tag.
 
-    The module's own imports also use those folders, even if the current release has
-    modules of the same names. An `import` inside a handler still gets the current release.
+    Whatever the module imports is also looked up in those folders first. An `import` inside a
+    handler still gets the current release.
 
     ```python
     from leftfold.testing import import_release

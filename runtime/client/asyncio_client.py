@@ -345,8 +345,8 @@ class Client(ClusterClient):
 
         In the process that sent the request, its number is enough. In a process that resumed the
         session, pass the key and the command too. If the command was already applied, you get its
-        stored reply; otherwise it is applied now. If the resuming process passes only the number,
-        and the command was never applied, this raises NotApplied.
+        stored reply; otherwise it is applied now. Without the key and the command, an unapplied
+        request raises NotApplied.
         """
         loop = self._running_loop()
         number, unresolved = self._take_unresolved(request)

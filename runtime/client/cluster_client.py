@@ -219,8 +219,7 @@ class ClusterClient:
 
     @property
     def applied_before(self) -> int:
-        """After you resume a session: the number of the previous process's last applied
-        request."""
+        """The number of the last request that was applied before you resumed the session."""
         self._check_process()
         return self.session.resumption.applied if self.session.resumption else 0
 

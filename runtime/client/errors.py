@@ -190,8 +190,8 @@ class RequestFailed(ClientError):
 
     @property
     def position(self) -> Position:
-        """The log position at which the request failed; for a query, the end of a log entry.
-        Subscribe after this position to get the events emitted since then."""
+        """The log position at which the request failed. A query's position is the end of the last
+        entry that it saw. Subscribe after this position to get the events emitted since then."""
         return self.index, self.ordinal, END_OF_INDEX
 
 

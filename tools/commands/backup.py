@@ -104,7 +104,7 @@ def backup(
     from_
         The earliest point that a restore must be able to reach: INDEX, a time such as
         '2026-12-23 14:00', or `earliest` for the replica's entire history. Older snapshots and more
-        of the log are copied as needed. Default: only what the newest snapshot needs.
+        of the log are copied as needed. Default: the newest snapshot.
     every
         Take a backup at this interval, such as 15m or 1h, until Ctrl-C. If several replicas share
         the target, one follower takes the backup.

@@ -73,8 +73,8 @@ def export(
     after
         Skip the events up to this position, INDEX.ORDINAL.NUMBER.
     accept_gap
-        Start even if events expired before they were exported. If the destination is an
-        empty file and its rotated copies are gone, all retained events are exported again.
+        Start even if events expired before they were exported. If an exported file has lost all its
+        events, including rotated ones, the export starts over.
     once
         Exit when all events have been written.
     json

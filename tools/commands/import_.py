@@ -52,7 +52,7 @@ def import_(
         The function that converts a message's bytes to (key, command), as module:function.
     name
         The name under which the cluster tracks this import's progress; a new name starts from the
-        beginning. Default: the kind of source and the name of the stream or file.
+        beginning. The default is derived from the source's type and name.
     accept_gap
         Continue even if messages expired before they were imported.
     dead_letters

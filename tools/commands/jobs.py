@@ -74,8 +74,8 @@ def jobs(
         Stop the job with this id from visiting more actors. Its final method (`then=`) is still
         called.
     resume
-        Resume this cancelled job on its remaining actors. If its final method has already run,
-        it runs again only if it read `context.job` that time.
+        Resume this cancelled job on its remaining actors. Its final method runs again, unless that
+        method ignored `context.job` the first time.
     retry
         Rerun the job with this id on the actors where it failed or was rejected, and then call
         its final method again. The job must have ended.

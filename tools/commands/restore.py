@@ -105,7 +105,8 @@ def restore(
         occurrence. Default: the last entry in the backup.
     later
         A surviving data directory, newer backup or backup series of the same cluster. It is read to
-        report what the restore loses. May be repeated. BACKUP and its own series are always read.
+        report what the restore loses. May be repeated. You need not list BACKUP or the other
+        backups in its series.
     forgotten
         Write the full list of what the restore loses to this new file, as JSON lines.
     cluster

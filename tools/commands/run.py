@@ -177,8 +177,8 @@ def run(
         source is not in the log, and no snapshot covers its entries. Before the replica starts,
         leftfold lists any changed replies that it can detect.
     accept_difference
-        Start even though replaying the log entry at this index gives different results than clients
-        received. When such a difference stops a replica, it prints the index to pass here.
+        Start even though a replay has changed some results. Pass the log index from the replica's
+        error message.
     old_sources
         With --accept-build: the source directory of the build that wrote the entries, so that every
         reply can be compared.
@@ -247,7 +247,7 @@ def run(
         The election timeout. If the leader is silent, a follower starts an election after one to
         two timeouts. By default, or with 0, the timeout adapts to network and disk latency, and is
         at least 240 ms. With --join, the default is the cluster's setting. Use the same value on
-        all replicas, because each refuses to vote until its own timeout has passed.
+        all replicas, because a replica with a longer timeout delays elections.
     priority
         Of the voting replicas that are ready, the one with the highest priority becomes leader.
         Default: 0.
