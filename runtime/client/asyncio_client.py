@@ -345,8 +345,8 @@ class Client(ClusterClient):
 
         In the process that sent the request, its number is enough. In a process that resumed the
         session, pass the key and the command too. If the command was already applied, you get its
-        stored reply; otherwise it is applied now. Without the key and the command, an unapplied
-        request raises NotApplied.
+        stored reply; otherwise it is applied now. If that process passes only the number, an
+        unapplied request raises NotApplied.
         """
         loop = self._running_loop()
         number, unresolved = self._take_unresolved(request)

@@ -177,8 +177,8 @@ def run(
         source is not in the log, and no snapshot covers its entries. Before the replica starts,
         leftfold lists any changed replies that it can detect.
     accept_difference
-        Start even though a replay has changed some results. Pass the log index from the replica's
-        error message.
+        Start even though replaying one entry changes results that clients received. Pass the log
+        index from the replica's error message.
     old_sources
         With --accept-build: the source directory of the build that wrote the entries, so that every
         reply can be compared.

@@ -51,7 +51,7 @@ def work(
         The maximum number of effects that run at once.
     concurrency_per_host
         The maximum number of concurrent webhooks, or other effects with a `url` field, per host.
-        Default: half of the slots not used by other hosts.
+        Default: half of the --concurrency slots not used by other hosts.
     webhook_secrets
         A file of signing secrets, reloaded when it changes. Each line has a URL prefix and its
         secrets.
