@@ -11,6 +11,7 @@ Pages of the origins that the operator names get CORS headers, with credentials.
 
 import asyncio
 import traceback
+from collections import OrderedDict
 from collections.abc import Awaitable
 from http import HTTPStatus
 from typing import TYPE_CHECKING
@@ -64,7 +65,9 @@ class Routes:
         bytes_max = config.limits.file_bytes_max
         self._scripts = StaticFiles(script.FOLDER, bytes_max)
         self._files = None if config.static is None else StaticFiles(config.static, bytes_max)
-        self._connections = 0
+        self._streams_count = 0
+        self._newcomers = OrderedDict[BrowserConnection, None]()
+        """The latest WebSockets, oldest first. All that may still log in are among them."""
         self._cors_headers = {origin: _cors_headers(origin) for origin in self._origins}
         self._security_headers = header_lines(SECURITY_HEADERS) if config.security_headers else b""
         self._refusals = RefusalLog("a request", server.warn)
@@ -202,13 +205,26 @@ class Routes:
         return self._api.call(request, verb, names)
 
     async def _stream_events(self, request: Request, names: list[str]) -> Response | None:
-        if self._connections >= self._server.limits.connections_max:
+        if not self._make_room():
             raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", FULL, {"Retry-After": "5"})
-        self._connections += 1
+        self._streams_count += 1
         try:
             return await self._api.events(request, names)
         finally:
-            self._connections -= 1
+            self._streams_count -= 1
+
+    def _make_room(self) -> bool:
+        """Find a place for another WebSocket or stream, and return whether there is one. WebSockets
+        that have not logged in give way, or silent ones could occupy the reserve for users."""
+        server = self._server
+        free_places = server.limits.connections_max - len(server.browsers) - self._streams_count
+        if free_places <= 0:
+            return False
+        while len(self._newcomers) >= free_places:
+            oldest, _ = self._newcomers.popitem(last=False)
+            if not oldest.visitor:
+                oldest.refuse(FULL, again=True)
+        return True
 
     async def _connect(self, request: Request) -> Response | None:
         if "Upgrade" not in request.headers:
@@ -224,13 +240,14 @@ class Routes:
             advice = f", unless it is started with --origin {origin}" if origin != "null" else ""
             reason = f"Pages of {origin} may not connect{advice}.{proxy_advice(origin, host)}"
             connection.refuse(reason.encode(errors="replace").decode())
-        elif self._connections >= server.limits.connections_max:
+        elif self._make_room():
+            self._newcomers[connection] = None
+        else:
             connection.refuse(FULL, again=True)
-        self._connections += 1
         try:
             await connection.serve()
         finally:
-            self._connections -= 1
+            self._newcomers.pop(connection, None)
         return None
 
     def _health(self) -> Response:

@@ -205,6 +205,18 @@ def test_guests_fill_the_connections(percent):
         assert (Page(shop, "ann").refusal is None) == bool(percent)
 
 
+@pytest.mark.parametrize("headers", [{}, {"Origin": "https://other.example"}])
+def test_connections_without_a_login_give_way_to_users(headers):
+    with open_shop(25, connections_max=LIMIT) as shop:
+        users = [Page(shop, "ann")]
+        for _ in range(2 * LIMIT):
+            WebSocket(shop, "127.0.0.1", headers, lambda _: None)
+        shop.cluster.run(0.1)
+        users += [Page(shop, "bob") for _ in range(LIMIT)]
+
+        assert [page.refusal is None for page in users] == [True] * LIMIT + [False]
+
+
 @with_and_without
 def test_guests_fill_the_live_queries(percent):
     with open_shop(percent, live_queries_max=LIMIT) as shop:
