@@ -254,7 +254,7 @@ class ClusterLink:
                         self._lookout.take(decoded, now_s)
                 case SlotType.REFUSED:
                     if not self._leave_refusing(connection, frame):
-                        forwarded.append((kind, frame))
+                        forwarded.append((kind, _without_hint(frame)))
                 case SlotType.PONG | SlotType.PROOF | SlotType.SECRET:
                     pass
                 case _:
@@ -285,3 +285,10 @@ class ClusterLink:
             connection.retries += 1
             connection.retry_at_s = now_s + self.addresses.pause_s()
         return False
+
+
+def _without_hint(refused: bytes) -> bytes:
+    """Pages get refusals too, and a hint may name a replica's address or data directory."""
+    _, kind, tag = HEADER.unpack_from(refused)
+    size = frames.REFUSED.size
+    return HEADER.pack(size, kind, tag) + refused[HEADER.size : size]

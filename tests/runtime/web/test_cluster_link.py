@@ -13,12 +13,13 @@ from leftfold.actors import exchange
 from leftfold.actors.ledger import app
 from leftfold.actors.protocol.slot_layout import SlotType
 from leftfold.runtime.client.reconnecting.reconnect import Addresses
-from leftfold.runtime.client.refusals import NOT_READY
+from leftfold.runtime.client.refusals import DISK_FULL, NOT_READY
 from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.browser_connection import SESSION_CHANGES_PER_HOUR_MAX
 from leftfold.runtime.web.cluster_link import ClusterLink
 from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.principal import PAGE_MARK
 from leftfold.runtime.web.process import WebServer
 
 
@@ -82,6 +83,27 @@ def test_visitors_behind_a_proxy_learn_no_address_of_a_replica(proxies) -> None:
         reason = asyncio.run(reason_for(*refusing.getsockname()))
 
     assert ("127.0.0.1" in reason) == (not proxies)
+
+
+def test_a_page_gets_a_refusal_without_the_text_for_operators() -> None:
+    async def run() -> frames.Frame:
+        server = WebServer(WebConfig(app="", connect=cluster.text, port=0), exchange.app)
+        port = asyncio.get_running_loop().create_future()
+        running = asyncio.create_task(server.run(lambda _, at, __: port.set_result(at)))
+        async with asyncio.timeout(30), ClientSession() as http:
+            await server.caught_up.wait()
+            page = await http.ws_connect(f"http://127.0.0.1:{await port}/leftfold")
+            await page.send_json({"type": "hello", "version": 1, "session": session.hex()})
+            assert (await page.receive_json())["type"] == "welcome"
+            cluster.replicas[0].refuses = (DISK_FULL, "/srv/bank has 3 MiB left")
+            await page.send_bytes(frames.open_session(session))
+            (refusal,) = frames.Decoder().receive(await page.receive_bytes())
+        running.cancel()
+        return refusal
+
+    session = PAGE_MARK.ljust(16)
+    with ScriptedCluster(exchange.app, 1) as cluster:
+        assert asyncio.run(run()) == frames.Refused(DISK_FULL, SlotType.OPEN, session, 0, "")
 
 
 def test_under_uvloop_a_request_on_a_just_closed_connection_is_dropped() -> None:
