@@ -297,7 +297,7 @@ def actor(
     allow: Allow | None = None,
     audience: AudienceOption | None = None,
 ) -> Callable[[C], C]:
-    """Declare an actor type whose handlers take message classes. See `Actor` for the plain style.
+    """Declare an actor type whose handlers take message classes. For plain methods, see `Actor`.
 
     - `id`: a number from 1 to 65535, which must never change.
     - `key`: the key type: str, int (signed, 64 bits), bytes or UUID.

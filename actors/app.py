@@ -114,13 +114,13 @@ class App:
         - `resp`: the commands and queries that Redis clients may send, by name. Each needs an `id`.
         - `web`: the commands and queries that browsers may send, and the events that they may see.
         - `deny_by_default`: require an access rule, such as `allow=`, on everything exposed to
-          browsers. By default, anything without a rule is open to every page.
+          browsers. Otherwise, anything without a rule is open to every page.
         - `imports`: the internal commands that streams and other clusters may send.
         - `functions`: standalone commands, queries and migrations defined outside the actors'
           modules.
         - `build`: a string that must change whenever the code's behavior does. By default, the
           build is computed from the sources.
-        - `outputs_per_command_max`: a higher limit on one command's sends, events and timers.
+        - `outputs_per_command_max`: raises the limit on one command's sends, events and timers.
         - `timers_max`: raises the combined limit on pending timers and effects.
         - `corrections`: if False, operators cannot use `leftfold set` or call internal commands.
         - `strict_releases`: if True, a release may drop stored values only if it declares the loss.

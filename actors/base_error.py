@@ -3,8 +3,8 @@ and every command needs it."""
 
 
 class LeftfoldError(Exception):
-    """The base class of leftfold's errors. `Rejected` is not one of them: it is a normal response
-    from the app.
+    """The base class of leftfold's errors. `Rejected` is not a subclass, because a rejection is a
+    normal response from the app.
 
     ```python
     try:

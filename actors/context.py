@@ -206,8 +206,8 @@ class Context:
 
         print(Folded(App(actors=[Door])).at(Door, "front", caller="ann").knock())
 
-    An `Actor` uses `self.context`, and a `@handler` receives the context as an argument. Fields
-    that start with an underscore are internal.
+    An `Actor` uses `self.context`, and a `@handler` receives the context as an argument. The
+    context's attributes that start with an underscore are internal.
     """
 
     _app: "App"

@@ -260,7 +260,7 @@ def runs(
 
 
 def effect_cancelled() -> bool:
-    """Tell an effect's function whether it can stop early. True means that the effect was
+    """Return whether the running effect can stop early. True means that the effect was
     cancelled, its actor was deleted, or another attempt has delivered a result.
 
         @runs(SendMail)
@@ -285,8 +285,9 @@ def effect_attempt() -> int:
             provider = "main" if effect_attempt() <= 3 else "fallback"
             return f"sent by {provider}"
 
-    The count includes attempts whose worker died. It can be reset, for example by a restore, so use
-    the effect's key to detect duplicates. Outside a worker, such as in a test, the count is 1.
+    The count includes attempts whose worker died. Counting can start over, for example after a
+    restore, so use the effect's key to detect duplicates. Outside a worker, such as in a test, the
+    count is 1.
     """
     attempt = running_attempt.get(None)
     return 1 if attempt is None else attempt.number

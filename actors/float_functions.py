@@ -26,8 +26,8 @@ def _context() -> Context:
 
 
 def power(base: float, exponent: float) -> float:
-    """`base ** exponent`. ValueError if that is not a real number, OverflowError if it is too
-    large."""
+    """`base ** exponent`. Raises ValueError if the result is not a real number, and
+    OverflowError if it is too large."""
     if exponent == 0 or base == 1:
         return 1.0
     if base == 0 and exponent < 0:
@@ -41,7 +41,7 @@ def exp(exponent: float) -> float:
 
 
 def log(number: float) -> float:
-    """The natural logarithm. ValueError if the number is not above 0."""
+    """The natural logarithm. Raises ValueError if the number is not above 0."""
     if number <= 0:
         raise ValueError(f"{number} has no logarithm")
     return _rounded(lambda context: context.ln(Decimal(number)), number)

@@ -74,7 +74,7 @@ def message(
 ) -> Any:
     """Declare a message class: a command, a query, a reply or an event.
 
-    - `id`: a number from 1 to 65535, which must never change. Without one, the message is
+    - `id`: a number from 1 to 65535, which must never change. Without an id, the message is
       identified by its class name, and `was` gives the former name after a rename.
     - `version`: the version of its fields. Increase it by one when you add an `@upcast` method, to
       convert older messages. A field that is renamed, widened, or added with a default needs no new

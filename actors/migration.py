@@ -75,9 +75,10 @@ def migration(
             for user in User.all():
                 user.initial = user.name[:1]
 
-    No command or query sees the new build before the migration has run. If it raises, the old build
-    stays active. A migration is identified by its name, and does not run on a new cluster. It gets
-    the context if it has a parameter of type `Context`.
+    No command or query sees the new build before the migration has run. If the migration
+    raises an exception, the old build
+    stays active. A migration is identified by its name, and does not run on a new cluster. To get
+    the context, give the function a parameter of type `Context`.
 
     `after`: the names of migrations that must run first when deployed in the same release.
 
@@ -90,7 +91,7 @@ def migration(
     a revert, either "run" or "skip".
 
     With strict releases, `repeatable` is an older spelling of `after_rollback="run"`. Without
-    strict releases, it reruns a migration whose changes were lost in a rollback.
+    strict releases, `repeatable` reruns a migration whose changes were lost in a rollback.
     """
     overtaken = listed_names(overtakes, "@migration(overtakes=...)")
     earlier = listed_names(after, "@migration(after=...)")

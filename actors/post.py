@@ -36,7 +36,7 @@ Stamp = tuple[Int63, Int63, Int63, Int63]
 @frozen
 class Returned:
     """Describes a bounced cross-shard message. `cluster` and `key` identify the target actor,
-    which did not execute it.
+    which did not execute the message.
 
         class Payer(Actor[str]):
             last_error: str = ""

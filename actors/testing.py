@@ -249,8 +249,8 @@ class Folded:
         self.log: list[LoggedEntry] = []
         self.events: list[Event] = []
         """All events so far, oldest first. Each has its `message`, its `actor` class and `key`, its
-        `position` and `time_ns`. `to` lists the callers who may see it, or is None if it is
-        public."""
+        `position` and `time_ns`. `to` lists the callers who may see the event, or is None for a
+        public event."""
         self.posts: list[Post] = []
         """The cross-shard messages that `carry` has not delivered yet."""
         self.time_ns = self._start_ns if now is None else instant_ns(now, "now")
@@ -383,8 +383,8 @@ class Folded:
     def roll_back(
         self, *, drop_values: bool = False, drop_actors: Iterable[type | str] = ()
     ) -> None:
-        """Return to the App before the last `upgrade`, as `leftfold upgrade --back` does. Raises
-        UpgradeRefused if that App cannot read the state or would lose a field's values.
+        """Return to the App that the last `upgrade` replaced, as `leftfold upgrade --back` does.
+        Raises UpgradeRefused if that App cannot read the state or would lose a field's values.
         `drop_values` accepts that loss. If the upgrade added actor classes, list them (or their
         names) in `drop_actors` to accept losing their actors."""
         if not self.machine.state.previous_build:
@@ -560,8 +560,8 @@ class Folded:
         self.run_jobs()
 
     def retry_job(self, id: int) -> None:
-        """Rerun an ended job on the actors where it was rejected or failed, as an operator
-        would."""
+        """Rerun a finished job on the actors where its command failed or was rejected, as an
+        operator would."""
         self.ask_system(RetryJob(id))
         self.run_jobs()
 

@@ -12,7 +12,7 @@ from leftfold import Effect, effect, message
 
 @message(id=65_002)
 class Response:
-    """The server's answer, with the first 32 KiB of its body."""
+    """The HTTP response to a webhook, with the first 32 KiB of its body."""
 
     status: int
     body: bytes = b""

@@ -65,8 +65,8 @@ ERROR_INTRODUCTION = """\
 
 {}
 
-These are the subclasses of `ClientError`. Always check `applied` and `may_retry` on the exception
-that you catch, because a subclass can override them."""
+The table lists the subclasses of `ClientError`. Always check `applied` and `may_retry` on the
+exception that you catch, because a subclass can override them."""
 SHOWN_WITH_ARGUMENTS = {"Guest", "Hours", "Index", "Limits", "Retry", "SqlLimits", "Webhook"}
 """The classes that users construct, but whose `__init__` attrs writes."""
 SECTION_NOTES = {

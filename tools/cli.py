@@ -71,7 +71,7 @@ TASKS = {
         "upgrade": "Show the app's active build, roll it back, or check a new one.",
     },
     "Monitor": {
-        "status": "Show what a replica is doing, or what it did last.",
+        "status": "Show what a replica is doing, or what it last did before it stopped.",
         "top": "Show a replica's metrics live in the terminal.",
         "stat": "Print all metrics of a running or stopped replica: rates, percentiles, rings.",
         "metrics": "Serve a replica's metrics to Prometheus, until Ctrl-C.",
@@ -100,7 +100,7 @@ TASKS = {
         "kept": "List the states that were saved before releases, or delete one.",
         "snapshot": "Take a snapshot of a running replica now, and wait until it is written.",
         "backup": "Back up a running or stopped replica to a directory, a tar file or S3.",
-        "restore": "Create a new replica from a backup, at any point in time that it covers.",
+        "restore": "Create a new replica from any point in time that a backup covers.",
     },
     "Integrate": {
         "web": "Serve an app to browsers, as a client of its cluster.",

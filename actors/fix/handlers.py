@@ -18,7 +18,7 @@ F = TypeVar("F", bound=Callable[[Any, Any], None])
 
 
 def on(message: type, /) -> Callable[[F], F]:
-    """Mark the method of a session that handles one class of messages.
+    """Mark a session's method as the handler for one message class.
 
         @fix.message("D")
         class NewOrder:

@@ -241,7 +241,7 @@ def message(
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(tag,))
 def group(cls: C, /) -> C:
-    """Declare the entries of a repeating group. Each entry starts with the class's first field.
+    """Declare the entry class of a repeating group. Each entry starts with the class's first field.
 
         @fix.group
         class Instrument:

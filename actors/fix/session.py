@@ -80,7 +80,7 @@ class Session(Closing):
         """Send the member a message, from any actor: `Member.at("BANK").send(report)`.
 
         A disconnected member gets the message after logging on again. Resetting the sequence
-        numbers during the trading day discards it.
+        numbers during the trading day discards the queued message.
         """
         layout = layout_of(type(message))
         body = _body(layout, message)
@@ -104,7 +104,7 @@ class Session(Closing):
                 self._fix_conflate()
 
     def log_out(self, reason: str = "") -> None:
-        """Send a Logout, if the member is logged on. From now on its messages are rejected.
+        """Send a Logout, if the member is logged on. The member's later messages are rejected.
 
         The connection closes when the member answers, or after 5 s. Until then the member can ask
         for resends.
@@ -171,7 +171,7 @@ class Session(Closing):
 
     @command(internal=True, frees=True)
     def fix_reset(self) -> int:
-        """The command form of `reset_numbers`."""
+        """A command that calls `reset_numbers`."""
         self._fix_check_known()
         return self.reset_numbers()
 

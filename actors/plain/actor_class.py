@@ -227,8 +227,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
       the key), "users" (any named caller), "anyone", or a function that takes the actor and returns
       the permitted names. Other clients get `Forbidden`.
     - `audience`: with "stored" (the default), the `allow` function runs when an event is emitted,
-      and the recipients' names are stored. With "current", it runs when the event is delivered to
-      pages, and no names are stored.
+      and the recipients' names are stored. With "current", the function runs when the event is
+      delivered to pages, and no names are stored.
     - `indexes`: a list of compound indexes; see `Index`.
     - `emits`: event classes that leftfold cannot detect because the actor looks them up at run
       time, for example with `getattr`.
@@ -236,7 +236,7 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     - `removed`: the fields and methods that you have deleted. Their stored values may be dropped.
     - `version`, `oldest`: the class's current version, and the oldest version that it can still
       read. Both start at 0.
-    - `id`: when converting an `@actor` class, pass its id to keep its data.
+    - `id`: when converting an `@actor` class to an `Actor`, pass its old id to keep its data.
     """
 
     __slots__ = ()
@@ -268,8 +268,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
 
     @classmethod
     def all(cls) -> list[Self]:
-        """All actors of this type, oldest first. Fails above 100,000 actors: paginate with
-        `find`."""
+        """All actors of this type, oldest first. Fails if there are more than 100,000; in that
+        case, paginate with `find`."""
         return _context()._lookup(cls).all()
 
     @classmethod

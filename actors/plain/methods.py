@@ -146,9 +146,9 @@ def command(
     - `allow`: who may call it. This overrides the class's `allow`; see `Actor`.
     - `creates`: it creates its actor, and is rejected if the actor exists. The class's other
       commands are then rejected if the actor does not exist.
-    - `frees`: accept it even when memory is full. Use this for commands that delete state.
+    - `frees`: accept the command even when memory is full. Use this for commands that delete state.
     - `leaves`: marks the command that a page's `presence` runs when the user leaves. It runs even
-      if the user has lost access. A client cannot create an actor by calling it.
+      if the user has lost access. A client cannot use this command to create an actor.
     - `was`: its former name, after a rename.
     - `id`: if this method replaces a message class, the id of that class.
     """
@@ -221,7 +221,7 @@ def timer(method: Callable[Concatenate[A, P], None], /) -> PlainMethod[A, P, Non
 @overload
 def timer(*, was: str | Iterable[str] = (), id: int | None = None) -> Decorator: ...
 def timer(method: Any = None, /, *, was: str | Iterable[str] = (), id: int | None = None) -> Any:
-    """Mark a method of an `Actor` that a timer calls.
+    """Mark a method of an `Actor` so that timers can call it.
 
         class Order(Actor[str]):
             @command

@@ -141,7 +141,7 @@ class Scenario(Folded):
         """Like `ask`, but skip the `allow=` check. Use it to imitate a cross-shard message or an
         import. `check_replay` cannot replay such a call.
 
-        The exception is an internal command listed in `App(imports=[...])`. It runs as if
+        An internal command listed in `App(imports=[...])` is a special case. It runs as if
         `leftfold import` had sent it, so it returns no reply and can be replayed."""
         if self._is_imported(key_and_message(key, command)[1]):
             return self._import(*key_and_message(key, command))

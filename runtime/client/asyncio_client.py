@@ -343,10 +343,10 @@ class Client(ClusterClient):
     ) -> Any:
         """Find the outcome of a request that raised Unknown: return its reply, or raise its error.
 
-        In the process that sent the request, its number is enough. In a process that resumed the
-        session, pass the key and the command too. If the command was already applied, you get its
-        stored reply; otherwise it is applied now. If that process passes only the number, an
-        unapplied request raises NotApplied.
+        In the process that sent the request, pass just the request number. In a process that
+        resumed the session, pass the key and the command too. If the command was already applied,
+        you get its stored reply; otherwise it is applied now. If you pass only the number in a
+        resumed session, an unapplied request raises NotApplied.
         """
         loop = self._running_loop()
         number, unresolved = self._take_unresolved(request)

@@ -403,7 +403,7 @@ class BlockingClient(ClusterClient):
         """Iterate over the events after a position (`after=None` yields only new events):
         `for event in client.events(actor=Account, key="alice"): ...`.
 
-        `silence_s` ends the iteration after that long without an event. For the other arguments,
+        The iteration ends after `silence_s` seconds without an event. For the other arguments,
         see Client.subscribe.
         """
         turns, deadline = self._one_thread(), self._deadline(silence_s)

@@ -99,7 +99,7 @@ class ClusterClient:
     deadline_s: float = field(default=DEADLINE_S, kw_only=True)
     """How long a call may take, including its retries, unless it has a deadline of its own."""
     connect_s: float = field(default=CONNECT_S, kw_only=True)
-    """How long the first connection may take."""
+    """The timeout for establishing the first connection."""
     patience_s: float = field(default=PATIENCE_S, kw_only=True)
     """How long a replica may be silent before another one is tried."""
     keep: bool = field(default=False, kw_only=True)

@@ -93,11 +93,11 @@ class Event(Generic[M_co]):
     actor_type: int
     key: Key
     message: M_co
-    """The message object; None if the subscription does not specify its class."""
+    """The message object; None if the subscription does not specify the message's class."""
     message_id: int
     body: bytes
     version: int = 0
-    """The version of the message in the body."""
+    """The schema version of the message encoded in `body`."""
 
 
 @frozen

@@ -60,7 +60,8 @@ class FoldedClient:
         """By request number, each lost reply or error."""
 
     def lose_next_reply(self) -> None:
-        """Make the next command run but raise `Unknown`, so that only `resolve` gives its outcome."""
+        """Drop the next command's reply: the command runs, but the call raises `Unknown`. Use
+        `resolve` to get the outcome."""
         self._loses_reply = True
 
     async def __aenter__(self) -> Self:

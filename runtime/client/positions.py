@@ -29,7 +29,7 @@ class ClusterPosition(tuple[int, int, int]):
 
     @staticmethod
     def parse(text: str) -> "ClusterPosition":
-        """Convert a saved `text` back to a position. Raises ValueError if it is invalid."""
+        """Rebuild a position from its `text` string. Raises ValueError if it is invalid."""
         match = _TEXT.fullmatch(text.strip())
         if match is None or max(int(match[3]), int(match[4])) > END_OF_INDEX:
             raise ValueError(f"{text!r} is not the `text` of a position")

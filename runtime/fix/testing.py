@@ -105,7 +105,7 @@ class FixMember:
 
     def log_on(self, *, reset: bool = False) -> None:
         """Connect again, and ask for the messages that were missed. With `reset`, first restart the
-        member's sequence numbers at 1, as an engine does for a new trading day."""
+        member's sequence numbers at 1, as a FIX engine does for a new trading day."""
         self.disconnect()
         if reset:
             self._next_in = self._next_out = 1
@@ -133,8 +133,8 @@ class FixMember:
     def receive(self) -> list[Any]:
         """Messages received since the last call, except logons, heartbeats and resend requests.
 
-        Messages without a class in `reads`, such as rejects, arrive untyped: `message.type` is the
-        MsgType, and `message[58]` reads tag 58.
+        Messages whose class is not listed in `reads`, such as rejects, arrive untyped:
+        `message.type` is the MsgType, and `message[58]` is the value of tag 58.
         """
         self._exchange()
         messages, self._inbox = self._inbox, []

@@ -114,10 +114,10 @@ def backup(
         newest. Default: keep all.
     max_age
         Remove backups of the series that reach this age, such as 14d, even if --keep would keep
-        them. The last good one always stays.
+        them. The newest backup and the newest verified backup are always kept.
     encrypt_to
         Encrypt the backup to this public key (age1... or an SSH key), in the age format. May be
-        repeated: each of the secret keys can decrypt the backup. If the target is a file, name it
+        repeated: any matching secret key can decrypt the backup. If the target is a file, name it
         NAME.tar.age. Default: the setting `backup-encrypt-to`, from the environment, leftfold.toml
         or the replica's last start.
     no_encryption

@@ -110,7 +110,7 @@ def ring(
     svg: Path | None = None,
     json: bool = False,
 ) -> None:
-    """Benchmark a ring between two processes, compared with other queues.
+    """Benchmark a ring buffer between two processes, and compare it with other queues.
 
     Parameters
     ----------
@@ -155,7 +155,7 @@ def replica(
     svg: Path | None = None,
     json: bool = False,
 ) -> None:
-    """Benchmark a replica, compared with a Redis that syncs before each reply.
+    """Benchmark a replica against a Redis server that syncs before each reply.
 
     Parameters
     ----------
@@ -286,7 +286,7 @@ def clients(
     runs
         The number of runs; the median is shown.
     directory
-        An existing directory on the disk to measure; the logs are removed afterwards.
+        An existing directory on the disk to measure. The benchmark's logs are removed afterwards.
     json
         Print one JSON object.
     """

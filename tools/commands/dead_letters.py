@@ -55,7 +55,7 @@ def dead_letters(
         The import source, as `leftfold streams` shows it. Required with --retry or --discard if
         several sources have dead letters.
     retry
-        Retry the dead letters. The value is your app, as module:attribute.
+        Retry the dead letters. Pass your app to this option, as module:attribute.
     format
         With --retry: the --format that `leftfold import` used.
     discard

@@ -52,7 +52,7 @@ PRICE_UNIT = 10_000
 """Prices are in ten-thousandths, as in the exchange's own feed."""
 FILE_HELP = "\n\n".join(
     (
-        "Send the orders in this file, which may be compressed: PITCH messages, or a table (CSV).",
+        "Send the orders in this file: PITCH messages or a table (CSV), optionally compressed.",
         "Default: generated orders.",
         "The first line of a table names these columns, in any order:",
         "\n".join(f"- {name}: {text}" for name, text in COLUMNS_TEXT),
@@ -94,7 +94,7 @@ def demo(
     web
         Instead of the terminal demo, serve a trading page with simulated order flow.
     fx
-        Serve the dealing page of an FX venue instead, on which simulated members trade over FIX.
+        Instead, serve the dealing page of an FX venue whose simulated members trade over FIX.
     host
         With --web or --fx: the address to listen on for browsers. To open the page from a phone on
         the same network, use this machine's own address.

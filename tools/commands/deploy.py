@@ -103,7 +103,7 @@ def deploy(
         With Kubernetes: `hosts` gives each replica its own node, in different zones if possible.
         `zones` also requires three zones. `none` lets replicas share a node, for testing.
     storage_class
-        With Kubernetes: the class of the replicas' volumes. Default: the cluster's default.
+        With Kubernetes: the class of the replicas' volumes. Default: the default storage class.
     storage_gib
         With Kubernetes: the size of each volume.
     prometheus

@@ -90,9 +90,9 @@ def dev(
     last
         How many recent commands to rerun after each save, to see which replies change.
     no_console
-        Do not start `leftfold console`. By default, it starts and opens in a browser.
+        Do not start `leftfold console`. By default, the console opens in a browser.
     fresh
-        Start with empty data. The present data is moved to a numbered directory next to it.
+        Start with empty data. The existing data is moved to a numbered sibling directory.
     """
     watch = _watchfiles()
     root, directory = Path.cwd(), directory.resolve()

@@ -73,8 +73,8 @@ def export(
     after
         Skip the events up to this position, INDEX.ORDINAL.NUMBER.
     accept_gap
-        Start even if events expired before they were exported. If an exported file has lost all its
-        events, including rotated ones, the export starts over.
+        Start even if events expired before they were exported. If the output file and its rotated
+        files have lost all their events, the export starts over.
     once
         Exit when all events have been written.
     json

@@ -82,15 +82,15 @@ def fix(
     dictionary
         Also validate messages against this data dictionary, in QuickFIX's XML format.
     grace_s
-        If the cluster hears nothing from this acceptor for this long, it disconnects the acceptor's
-        FIX members.
+        If this acceptor is silent for this long, the cluster disconnects the acceptor's FIX
+        members.
     tls_certificate
         PEM file with the certificate and chain that the acceptor presents to FIX members. A renewed
         file is reloaded without a restart.
     tls_key
         PEM file with the private key of that certificate.
     tls_client_authority
-        PEM file with the authorities of members' certificates. Every member must then present a
+        PEM file with the CAs that issue members' certificates. Every member must then present a
         certificate. The name on it must match the member's CompID, or the member's `certificate`
         setting in the members file.
     insecure_i_know
@@ -106,7 +106,8 @@ def fix(
     sessions
         List the FIX sessions with their sequence numbers, and exit.
     report_to
-        Show this acceptor in the `status` and `metrics` of the replica in this directory.
+        Show this acceptor in the `status` and `metrics` of the replica with the given data
+        directory.
     config
         The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     json

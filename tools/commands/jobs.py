@@ -75,12 +75,12 @@ def jobs(
         called.
     resume
         Resume this cancelled job on its remaining actors. Its final method runs again, unless that
-        method ignored `context.job` the first time.
+        method did not read `context.job` on its first run.
     retry
         Rerun the job with this id on the actors where it failed or was rejected, and then call
         its final method again. The job must have ended.
     discard
-        Remove this ended job, and its list of missed actors.
+        Remove this ended job, and the list of actors that it missed.
     limit
         The maximum number to list.
     json

@@ -52,7 +52,7 @@ def metrics(
     alerts
         Print alert rules for Prometheus instead of serving metrics.
     dashboard
-        Print a dashboard to import into Grafana instead of serving metrics.
+        Print an importable Grafana dashboard instead of serving metrics.
     json
         Print the endpoint's address as a JSON object.
     end_with

@@ -50,7 +50,7 @@ def new(name: Path, /, *, react: bool = False) -> None:
     name
         The project's directory. The app's module is named after it.
     react
-        Write the page with React, TypeScript and Vite. It needs Node.js to run.
+        Write the page with React, TypeScript and Vite. Requires Node.js to run the project.
     """
     module = _module_name(name.resolve().name)
     files = FILES | (REACT_FILES if react else PLAIN_FILES)

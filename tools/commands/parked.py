@@ -57,14 +57,14 @@ def parked(
         Retry the item with this id now; `all` retries every item. An item that fails again is
         parked again.
     discard
-        Remove the item with this id, or `all`. Its actor never receives it.
+        Remove the item with this id, or every item with `all`. Its actor never receives it.
     dropped
         With `--retry all` or `--discard all`: act on dropped results (whose handler raised
         `Rejected`) instead of parked items.
     dropped_timers
         Like --dropped, but for dropped timers.
     limit
-        The maximum number to list.
+        The maximum number of items to list.
     json
         Print one JSON object.
     """

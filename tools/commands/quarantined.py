@@ -40,7 +40,7 @@ def quarantined(
     actor
         Only the actors of this class.
     key
-        Only the actor with this key, as the list shows it.
+        Only the actor with this key, written as in this command's output.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect

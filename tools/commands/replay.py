@@ -95,8 +95,8 @@ def replay(
     invariants
         Stop after a command that breaks an @invariant. Add --exact to find the first such command.
     exact
-        Check after every command. Otherwise, checks that scan the state run at intervals, and can
-        miss a short-lived violation or match.
+        Check after every command. Otherwise, the state is scanned only at intervals, which can miss
+        a short-lived violation or --until match.
     from_
         With --until or --invariants: the first command to check. Default: the first that can be
         replayed.
@@ -107,7 +107,7 @@ def replay(
         Stop in the debugger, in the handler of the last command replayed.
     profile
         Run the last command under cProfile, and list the lookups that examined 100 actors or more.
-        If --to has no ordinal, profile the whole entry.
+        If --to is INDEX rather than INDEX.ORDINAL, profile the whole entry.
     profile_output
         Like --profile, but also write the result to this file, for pstats or a viewer such as
         SnakeViz.

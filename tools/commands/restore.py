@@ -97,16 +97,16 @@ def restore(
         stdin. For a series of backups: its directory, or s3://BUCKET/PREFIX.
     directory
         The new replica's data directory, which must be empty or not exist yet. Omit it to list the
-        backups in the series. To preview what a restore would lose, omit it and pass --later or
-        --forgotten.
+        backups in the series. To preview what a restore would lose, omit the directory and pass
+        --later or --forgotten.
     to
         The point to restore to: the INDEX of an entry, or a time such as '2026-12-23 14:00', in
         this machine's time zone unless you specify one. A bare 14:00 means its most recent
         occurrence. Default: the last entry in the backup.
     later
-        A surviving data directory, newer backup or backup series of the same cluster. It is read to
-        report what the restore loses. May be repeated. You need not list BACKUP or the other
-        backups in its series.
+        A surviving data directory, newer backup or backup series of the same cluster. leftfold
+        uses it to report what the restore loses. May be repeated. You need not list BACKUP or the
+        other backups in its series.
     forgotten
         Write the full list of what the restore loses to this new file, as JSON lines.
     cluster

@@ -164,8 +164,8 @@ def run(
     resp
         Also listen on this port for local Redis clients; 0 picks a free one.
     skip
-        Never apply the command at INDEX.ORDINAL. This is written to the log and cannot be undone.
-        May be repeated. A command that is already covered by a snapshot cannot be skipped.
+        Never apply the command at INDEX.ORDINAL. The skip is written to the log and cannot be
+        undone. May be repeated. A command that is already covered by a snapshot cannot be skipped.
     retry
         If this replica is parked (stopped at a command that crashes it), retry that command. Use
         this after fixing a cause outside the app's code.
@@ -189,16 +189,16 @@ def run(
     slow_ms
         Log each call, sync or pause that takes at least this long. 0 turns the slow log off.
     handler_budget_ms
-        Print the stack of a handler that runs for longer than this. After five times as long, the
-        replica is considered stuck and no longer reports ready.
+        Print the stack of a handler that runs for longer than this. If a handler takes five times
+        this budget, the replica is considered stuck and no longer reports ready.
     follower_logs
-        Emit handlers' logs and traces on followers too. By default only the leader does.
+        Emit handlers' logs and traces on followers too. By default, only the leader emits them.
     query_budget_ms
         Interrupt a query that runs for longer than this, and answer it with an error.
     drain_s
         How long a shutdown waits for the commands that were already accepted.
     snapshot_log_mib
-        Take a snapshot when the log has grown by this much since the last one.
+        Take a snapshot when the log has grown by this many MiB since the last snapshot.
     snapshot_replay_s
         Also take a snapshot when replaying the log would take more than this many seconds; 0 turns
         that off. If snapshots are slow, the threshold rises to ten times their duration.
@@ -214,8 +214,8 @@ def run(
         Remove deleted and overwritten data from every replica's files within this period, such as
         14d. The cluster remembers the period until you change it or set it to `never`.
     keep_before_release
-        Before a release changes or drops stored values, a snapshot is saved. This sets how long it
-        is kept. With `never`, none is kept.
+        Before a release changes or drops stored values, a snapshot is saved. This option sets how
+        long to keep the snapshot. With `never`, none is kept.
     keep_history
         How much of the log to keep for debugging: a minimum period, such as 90d, or a maximum size,
         such as 20GiB. `never` keeps only what a restart needs. Default: twice --snapshot-log-mib.
@@ -276,7 +276,7 @@ def run(
         your data.
     web
         Also serve the app to browsers on this port, as `leftfold web` does; 0 picks a free one. A
-        [web] section in the config file starts that server too, and holds its options.
+        [web] section in the config file also starts the web server, and holds its options.
     caller
         For the --web server: the function, as module:function, that maps a browser's token to its
         user. See `leftfold web`.
@@ -296,8 +296,8 @@ def run(
     backup_max_age
         With --backup: remove backups that reach this age, such as 14d, except the last good one.
     backup_encrypt_to
-        Encrypt backups with this public key. `leftfold backup` also uses it by default. May be
-        repeated.
+        Encrypt backups with this public key. `leftfold backup` also uses this key by default. May
+        be repeated.
     json
         Print each line of output as a JSON object, on stdout.
     end_with

@@ -51,7 +51,7 @@ PLAIN_KINDS = {"handler": "command", "query": "query", "on_timer": "timer"}
 def freeze(
     app: str, /, *, file: Path = DEFAULT_FILE, accept: bool = False, json: bool = False
 ) -> int:
-    """Write the app's schema to a file, to be kept with its sources.
+    """Write the app's schema to a file that you commit with your code.
 
     If the app would refuse or misread data written under the file's schema, the file is left
     unchanged and the exit code is 1.

@@ -74,7 +74,7 @@ def set(
     reason
         The reason for the correction. The log and the audit file keep it, with your login name.
     remove
-        Remove this item of a dict or a list. It may be repeated.
+        Remove this item of a dict or a list. Repeat the option for several items.
     from_
         Read the new values from this JSON or CSV file, such as `leftfold sql` output. The column
         `key` names the actor, and every other column names a PLACE. Normally, only fields that hold

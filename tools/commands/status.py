@@ -92,7 +92,7 @@ def status(
     watch
         Refresh every second, until Ctrl-C.
     verbose
-        Also show every histogram, and how full each ring is. --json always includes them.
+        Also show every histogram, and how full each ring is. --json always includes both.
     """
     directory = find_cluster(directory).replica()
     if is_running(directory):

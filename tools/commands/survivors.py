@@ -44,7 +44,7 @@ def survivors(
     ----------
     paths
         The survivors' data directories or backups, or the directory of `leftfold up`. Default,
-        without --connect: the project's directory.
+        without --connect: the project's data directory.
     connect
         Also ask the running survivors at these addresses: HOST:PORT, separated by commas.
     identity

@@ -60,7 +60,7 @@ def top(
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     interval
-        Seconds between updates. Each update covers that interval.
+        Seconds between updates. Each update shows the activity since the previous one.
     """
     directory = lasting_path(find_cluster(directory).replica())
     before = take_reading(directory)

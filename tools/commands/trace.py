@@ -59,7 +59,7 @@ def trace(
         replicas may be running. Default: the project's.
     session
         The session's id, 32 hex digits, as `leftfold log` shows it; or the command's position,
-        INDEX.ORDINAL. Without it, a typical recent command and the slowest one are traced.
+        INDEX.ORDINAL. By default, a typical recent command and the slowest one are traced.
     request
         The request's number within the session.
     app

@@ -87,24 +87,25 @@ def upgrade(
         With --back or --now: switch builds even if the target build lacks fields or timer methods
         that are in use. Their values and timers are lost.
     drop_actors
-        With --back: name a class that the previous build lacks. Its actors are deleted, with their
-        timers and effects. Repeat it for several classes.
+        With --back: drop this class, which the previous build lacks. Its actors are deleted, with
+        their timers and effects. Repeat the option for each class.
     check
         Check this app, given as module:attribute in the current directory. Report whether the
         cluster would accept the release, what data would be dropped, and whether a rollback is
         possible. Run the migrations and backfills on a copy of the state, and check the invariants
         before and after. Then replay recent commands with the new app, and show which replies,
         events, effects, timers and states would differ. Nothing is changed. To test a new Python or
-        new libraries, run the check with them. Without a value, it checks `app`
+        new libraries, run the check where they are installed. A bare --check uses the `app` setting
         under `[run]` in leftfold.toml.
     last
         With --check: how many recent commands to replay; 0 checks only what happens to the data.
     sample
         With --check: let each backfill visit only this many of its actors. Default: all.
     allow_differences
-        With --check: accept changed replies and states. Use it in CI. The check still fails for a
-        refused build, undeclared data loss, a failed backfill or a broken invariant. It also fails
-        if an upcaster would run twice, or if a new Python or library changes the results.
+        With --check: accept changed replies and states. Use it in CI, so that intended changes
+        pass. The check still fails for a refused build, undeclared data loss, a failed backfill or
+        a broken invariant. It also fails if an upcaster would run twice, or if a new Python or
+        library changes the results.
     schema
         With --check: the file written by `leftfold schema freeze`, which records the order of the
         releases. Default: schema.json, if it exists.

@@ -114,7 +114,7 @@ class SimulationFailed(ActorsError, AssertionError):
         super().__init__(text)
         self.history = history
         self.test: str = test
-        """A pytest function with its imports."""
+        """A pytest function that reproduces the failure, including imports."""
         self.directory: Path | None = directory
         """A replica data directory containing the failing history."""
 

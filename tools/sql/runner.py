@@ -118,7 +118,7 @@ def run_sql(
     `at` selects the point in the log to query: an index, INDEX.ORDINAL or a time. The `commands`
     and `events` tables begin at `since`, an index or a time. `app` replays the log with that app
     instead of the recorded builds. The statement runs in a subprocess, and the call blocks until
-    that process exits. You may call it from any thread. Raises OperatorError on failure.
+    that process exits. You may call `run_sql` from any thread. Raises OperatorError on failure.
     """
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
     with tempfile.TemporaryFile() as output:
