@@ -26,7 +26,7 @@ LARGE_OUTPUTS_BYTES_MAX = 64 << 20
 LARGE_REPLIES_BYTES_MAX = 256 << 20
 """The large replies that all sessions keep. Beyond it, the older ones are forgotten."""
 LARGE_DROPPED_BYTES_MAX = 64 << 20
-"""The same for the dropped results, for the dropped timers, and for one class's given-up effects."""
+"""Limits each of: large dropped results, large dropped timers, one class's large given-up effects."""
 NOTE_BYTES_MAX = 240
 """How much of the error of an effect, a post or an imported message is kept."""
 HOLDS_MAX = SOURCES_MAX = 64

@@ -44,7 +44,7 @@ class Admits(Enum):
     LISTED = "listed"
     """The callers that a function returns."""
     CURRENT = "current"
-    """The same, for events that do not store those callers."""
+    """The callers that a function returns, for events that do not store those callers."""
 
     @property
     def names_callers(self) -> bool:

@@ -77,7 +77,7 @@ class _Builder:
     """Replaces the data of each class with an instance, which msgspec then takes as it is."""
 
     native_types: tuple[type, ...]
-    """Those that the format has, so that no string stands for them."""
+    """The types that the format has, so that no string stands for them."""
 
     def value(self, data: object, info: inspect.Type, hint: Any, path: str) -> Any:
         return _located(path, self._convert, self._with_instances(data, info, path), hint)

@@ -33,7 +33,7 @@ ADMINISTRATIVE = frozenset("012345A")
 SESSION_TAGS = frozenset((8, 9, 10, 34, 35, 43, 49, 52, 56, 122))
 """The session writes these itself."""
 READABLE_TAGS = frozenset((43, 52, 122))
-"""Those of them that a class may declare, to read them."""
+"""The session's tags that a class may declare, to read them."""
 TRAILER_TAGS = frozenset((89, 93))
 PASSWORD_TAGS = frozenset((554, 925))
 HEADER_TAGS = (SESSION_TAGS - {10}) | {

@@ -29,11 +29,11 @@ class Candidates(NamedTuple):
     """The paths that may serve a lookup."""
 
     direct: Path | None
-    """It is the best whatever the counts are. The others are then empty."""
+    """The path that is best whatever the counts are. The other fields are then empty."""
     ordered: Sequence[Path] = ()
-    """Those that have the order, or its beginning."""
+    """The paths that have the order, or its beginning."""
     narrowed: Sequence[Path] = ()
-    """Those that a condition has shaped."""
+    """The paths that a condition has shaped."""
 
 
 class Term(NamedTuple):

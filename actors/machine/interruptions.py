@@ -30,7 +30,7 @@ class EntryStart:
     index: int
     time_ns: int
     session: Session | None
-    """That of its command, if it has one command for the app and nothing else."""
+    """The command's session, if the entry has one command for the app and nothing else."""
 
     @classmethod
     def of(cls, machine: Machine, kind: EntryKind, body: bytes) -> Self:

@@ -65,7 +65,7 @@ class Forgetting:
     expired: Mark = Mark()
     """The replies up to this entry are gone."""
     marks: list[Mark] = Factory(list[Mark])
-    """Those of the last period, oldest first."""
+    """The marks of the last period, oldest first."""
     exporter: str = ""
     """The hold that kept the oldest copy at the last sweep, if one did."""
     parked_timer: int = 0

@@ -45,9 +45,9 @@ class AppliedMigration:
     code: str
     """A hash of its body; empty if that is unknown."""
     actor_types: tuple[int, ...]
-    """Those that it names."""
+    """The actor types that the migration names."""
     attributes: tuple[str, ...]
-    """Those that it reads, of any object."""
+    """The attributes that the migration reads, of any object."""
 
 
 @frozen

@@ -49,7 +49,7 @@ PARKED_RUNS_MAX = 100
 DROPPED_MAX = 1_000
 """Beyond this many dropped results, or dropped timers, the oldest is forgotten."""
 GIVEN_UP_MAX = 10_000
-"""The same for the effects of one class that were given up, so that no class displaces another."""
+"""The most given-up effects that are kept. It applies to each class, so that none displaces another."""
 SMALL_DROPPED_BYTES_MAX = 64 << 10
 """No timer or effect was longer before cluster version 13. With its result, it had up to twice that."""
 

@@ -60,7 +60,7 @@ class WillOwner:
     deadline_ns: int
     commands: list[EncodedCommand]
     admitted: list[EncodedCommand] | UnsetType = UNSET
-    """Those of the commands that have passed their guards. Unset, it is left out of snapshots."""
+    """The commands that have passed their guards. Unset, it is left out of snapshots."""
 
     def has_admitted(self, command: EncodedCommand) -> bool:
         """Whether the command runs without its guard."""

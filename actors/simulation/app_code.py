@@ -129,9 +129,9 @@ class Code:
             values.sort()
         found += (value for each in self._reachable for value in times_written_in(*each))
         self.durations = sorted({value for value in found if type(value) is timedelta})
-        """The constant ones, and those that it writes in place."""
+        """The app's constant durations, and those that it writes in place."""
         self.moments = sorted({_moment(at) for at in found if type(at) in (date, datetime)})
-        """Likewise, its dates and times."""
+        """The app's constant dates and times, and those that it writes in place."""
 
     @classmethod
     def of(cls, *apps: App | None) -> "Code":

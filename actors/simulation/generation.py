@@ -73,7 +73,7 @@ class Generator:
         self._shortener = Shortener(self._new_run, self.values)
         self._logins = Logins(self._new_run, self.guide, self.values, code)
         self._repetitions = deque[tuple[Beginning, bool]]()
-        """Those that are still to run, each with whether it begins with the previous version."""
+        """The repetitions still to run, each with whether it begins with the previous version."""
         self._repetition_steps = 0
         """The steps of those that have been planned."""
         self._known_steps = 0

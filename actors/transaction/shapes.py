@@ -66,7 +66,7 @@ class Shapes:
         self.has_constraints = False
         self._known: dict[object, Shape] = {}
         self._converted: set[Shape] = set()
-        """Those for which a default such as `[]` or `(0, 0)` needs conversion."""
+        """The shapes for which a default such as `[]` or `(0, 0)` needs conversion."""
         self._inside: dict[Shape, list[Shape]] = {}
         self._flags: dict[Shape, int] = {}
         self._fields: dict[type, list[Part]] = {}

@@ -56,7 +56,7 @@ class Batch:
     requests: deque[Request] = field(factory=deque[Request], init=False)
     """The requests whose outcomes were not taken yet, in order."""
     outcomes: list[Any] = field(factory=list[Any], init=False)
-    """Those that were taken, until the client removes them; an exception is a failure."""
+    """The outcomes that were taken, until the client removes them; an exception is a failure."""
     input_error: Exception | None = field(default=None, init=False)
     """What the input raised. The client raises it once the earlier commands have outcomes."""
     is_stopped: bool = field(default=False, init=False)

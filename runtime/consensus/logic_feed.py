@@ -42,7 +42,7 @@ class LogicFeed:
     applied_index: int = field(init=False)
     """The last entry that logic has reported as applied."""
     digest: int = field(default=0, init=False)
-    """That of logic's outputs up to `applied_index`."""
+    """The digest of the logic process's outputs up to `applied_index`."""
     asked_through: int = field(init=False)
     unfed_bytes: int = field(default=0, init=False)
     """The room that entries proposed by this replica still need in `apply`."""

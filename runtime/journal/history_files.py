@@ -66,7 +66,7 @@ class HistoryFiles:
     """What a replica's history holds. The lists have the oldest first."""
 
     starts: list[Start]
-    """Those in the replica's own snapshots are included."""
+    """Includes the starts in the replica's own snapshots."""
     segments: list[KeptSegment]
     useless: list[Path]
 

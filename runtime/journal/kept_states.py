@@ -60,7 +60,7 @@ class KeptStates:
     reads them again only if this has changed."""
     _is_reviewing: bool = field(default=False, init=False)
     _warnings: set[object] = field(factory=set[object], init=False)
-    """Those that each review would repeat. There is one for each kind of error at most."""
+    """The warnings that each review would repeat. There is one for each kind of error at most."""
     _reports: deque[dict[str, str]] = field(
         factory=lambda: deque[dict[str, str]](maxlen=REPORTS_MAX), init=False
     )

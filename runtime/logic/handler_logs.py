@@ -36,7 +36,7 @@ class HandlerLogs:
 
     machine: Callable[[], Machine]
     words: memoryview
-    """Those of running_command.py."""
+    """The shared words of running_command.py."""
     replay: ReplayOutput
     speaks: Callable[[], bool]
     """Whether this replica reports on the entries that it applies now. A follower does not."""

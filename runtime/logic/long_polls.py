@@ -24,7 +24,7 @@ POLLS_MAX = 1_000
 POLL_BYTES_MAX = 8 * 1024
 """A query beyond either limit is answered at once, so its client falls back to polling."""
 QUEUES_MAX = 64
-"""The same for different things to wait for, each of which is checked after every entry."""
+"""The limit on different things to wait for, each of which is checked after every entry."""
 WAIT_MS_MAX = 10_000
 TURN_NS = 20_000_000
 """How long a woken worker has to lease an effect, before all others are woken too."""

@@ -66,7 +66,7 @@ class ActiveBuild:
     frees: tuple[int, ...] = field(default=(), converter=_ids)
     """The ids of its commands that are marked `frees=True`."""
     frees_by_name: dict[str, int] = field(factory=dict[str, int], kw_only=True, hash=False)
-    """Those of them that a request may name instead."""
+    """The commands in `frees` that a request may name instead."""
     cache_id: int = 0
     """The id of the message that carries the cache's commands; 0 if it has no cache."""
     cache_reads: str = ""

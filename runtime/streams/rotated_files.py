@@ -52,7 +52,7 @@ class Rotation:
     modified_ns: int | None = None
     """When the newest was last written; None if there are none."""
     oldest_ns: int | None = None
-    """The same for the oldest."""
+    """When the oldest was last written; None if there are none."""
     unreadable: str = ""
     """Which file may hold a later event than `end`, and why that is unknown."""
     is_compressing: bool = False

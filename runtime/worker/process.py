@@ -93,7 +93,7 @@ class Worker:
     _calls: dict[asyncio.Task[None], Slot] = field(
         factory=dict[asyncio.Task[None], Slot], init=False
     )
-    """Those of them whose function has not ended."""
+    """The attempts whose function has not ended."""
     _watching: asyncio.Task[None] = field(init=False)
     _is_leasing: bool = field(default=False, init=False)
     """Whether a request for leases awaits its reply."""

@@ -49,11 +49,11 @@ class Summary:
     commands: int = 0
     effects: dict[Fate, int] = Factory(lambda: dict.fromkeys(FATES, 0))
     effects_revived: int = 0
-    """Those that run again, although they had been cancelled, given up or deleted since."""
+    """The effects that run again, although they had been cancelled, given up or deleted since."""
     posts_sent: int = 0
     posts_received: int = 0
     posts_returned: int = 0
-    """Those of the received posts that went back to their senders."""
+    """The received posts that went back to their senders."""
     returns_received: int = 0
     streams: list[dict[str, Any]] = Factory(list[dict[str, Any]])
     releases: list[dict[str, Any]] = Factory(list[dict[str, Any]])

@@ -43,7 +43,7 @@ class EffectTrail:
     _ignored: set[str] = field(factory=set[str], init=False)
     """The machine's other effects, such as results that wait for their actors."""
     _running: list[str] = field(factory=list[str], init=False)
-    """Those that had a lease before the first entry, until they are reported."""
+    """The effects that had a lease before the first entry, until they are reported."""
 
     def __attrs_post_init__(self) -> None:
         timers = self.machine.state.timers

@@ -87,7 +87,7 @@ class OutsideWork(Steps):
     _positions: dict[StreamName, str] = field(init=False)
     _build: BuildRecord | None = field(init=False)
     _migrations: list[str] = field(factory=list[str], init=False)
-    """Those that this entry has run."""
+    """The migrations that this entry has run."""
 
     def __attrs_post_init__(self) -> None:
         Steps.__attrs_post_init__(self)

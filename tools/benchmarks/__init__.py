@@ -43,7 +43,7 @@ export.py        events into JetStream, and back
 
 load/      the apps that are measured, and the clients that load them
 crowds/    buyers who do not wait, and what they visit
-mixes/     the untuned apps, and the calls that they get
+mixes/     the apps of untuned.py, and the calls that they get
 rivals/    the systems that leftfold is compared with
 measure/   measurements that several programs share, and report.py: options and output
 

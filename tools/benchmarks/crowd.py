@@ -46,7 +46,7 @@ from .rivals import postgresql_bank
 POSTGRESQL = "postgresql"
 WAYS = (*venues.CLIENT_CALLS, *venues.WEB_BUYERS, POSTGRESQL)
 MIXED_COSTS = (*[0.1] * 19, 18.1)
-"""One call in twenty is 181 times as dear as the others. The mean is 1."""
+"""One call in twenty is 181 times as expensive as the others. The mean is 1."""
 OFFERED_SHARE_MIN = 0.9
 LABELS = {POSTGRESQL: "PostgreSQL", "http": "leftfold, HTTP"}
 COLUMNS = {
@@ -69,7 +69,7 @@ class Peaks:
     loads: Annotated[Sequence[float], Flag("multiples of capacity")] = (0.5, 0.8, 1.5, 3, 10)
     retries: Annotated[Sequence[int], Flag("how often a buyer tries again")] = (0,)
     cost_ms: Annotated[float, Flag("the mean time of the sale's handlers")] = 2.0
-    mixed: Annotated[bool, Flag("make most of the sale's calls cheap, and a few dear")] = False
+    mixed: Annotated[bool, Flag("make most of the sale's calls cheap, and a few expensive")] = False
     deadline_s: float = 2.0
     capacity_s: Annotated[float, Flag("for each of two measurements of capacity")] = 1.5
     peak_s: float = 20.0

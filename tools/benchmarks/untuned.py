@@ -1,4 +1,4 @@
-"""What apps that nobody has tuned cost in the state machine, next to their own Python.
+"""What four whole apps cost in the state machine, next to their own Python.
 
     python -m leftfold.tools.benchmarks.untuned [--only APP ...] [--weeks N] [--per-day N]
     [--baseline DIR] [--json]
@@ -6,6 +6,7 @@
 Each app in mixes/ runs whole life cycles on a state machine, and on bare Python objects as its floor.
 The sides are processes that take turns on one core, a simulated day at a time, and they must end in the
 same state. `--baseline` adds one with another release, such as an unpacked wheel.
+leftfold's fast paths were chosen by profiling these apps, so other apps may gain less from them.
 
 A call is a command, a query, a timer, a job's visit, or a result together with its poll and its lease.
 """
@@ -113,7 +114,7 @@ def _row(title: str, calls: int, cpu_ns: dict[str, int]) -> list[str]:
 
 
 def show(results: dict[str, Any]) -> None:
-    """Print a table for each app, with its dearest steps first. The total includes collections."""
+    """Print a table for each app, most expensive steps first. The total includes collections."""
     for app, result in results["apps"].items():
         calls, sides = result["calls"], result["cpu_ns"]
         baseline = ["baseline µs", "x floor"] if "baseline" in sides else []

@@ -55,7 +55,7 @@ class Deployment:
     backup: str
     services: tuple[Service, ...] = ()
     run_settings: Mapping[str, Any] = field(factory=dict[str, Any])
-    """Those of the project's [run] that are carried over, apart from `backup`."""
+    """The settings in the project's [run] that are carried over, apart from `backup`."""
     app_settings: Mapping[str, Any] = field(factory=dict[str, Any], kw_only=True)
     cluster: str = field(factory=lambda: secrets.token_hex(16))
     spare_hosts: tuple[str, ...] = field(default=(), kw_only=True)

@@ -40,7 +40,7 @@ class FixRecord:
     """A Unix timestamp; 0 once the acceptor has stopped."""
     address: str
     members: list[str]
-    """Those that are logged on."""
+    """The members that are logged on."""
     counters: dict[str, int]
 
     def save(self, directory: Path) -> None:

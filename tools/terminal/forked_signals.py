@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import Any
 
 _handlers: dict[signal.Signals, Any] = {}
-"""Those that a child gets. It is empty outside the block, and in the child."""
+"""The handlers that a child gets. Empty outside the block, and in the child."""
 _forking = threading.local()
 
 

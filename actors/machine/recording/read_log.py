@@ -42,7 +42,7 @@ class ReadLog:
     indexes: dict[int, dict[str, _native.Index]]
     actor_types: Collection[int]
     _numbers: dict[_native.Index, int] = field(factory=dict[_native.Index, int], init=False)
-    """Those of the indexes that the change log already follows."""
+    """The numbers of the indexes that the change log already follows."""
 
     def types(self) -> set[int]:
         """Return the types of all that was read."""

@@ -29,7 +29,7 @@ class Costs:
 
     seed: int = 0
     usual_ns: int = 0
-    """The usual cost of the dearest method. The cheapest takes a tenth of that."""
+    """The usual cost of the most expensive method. The cheapest takes a tenth of that."""
     slow_share: float = 0
     """The share of the actors that are slow."""
     slow_factor: int = 100

@@ -26,7 +26,7 @@ async def who(token: str) -> str:
 
 
 def who_in_thread(token: str) -> str:
-    """The same. The web server calls it in a thread, since it is not async."""
+    """A caller function that the web server calls in a thread, since it is not async."""
     return token
 
 

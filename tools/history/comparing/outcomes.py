@@ -15,7 +15,7 @@ class Outcomes(LaterWork):
 
     _index: int = field(default=0, init=False)
     _reasons: dict[Position, str] = field(factory=dict[Position, str], init=False)
-    """Those of the latest entry with a failure."""
+    """The reasons in the latest entry with a failure."""
 
     def failed(self, position: Position, status: Status, reason: object) -> None:
         """An import gives its reason as text."""

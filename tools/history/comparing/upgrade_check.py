@@ -122,7 +122,7 @@ class UpgradeCheck:
     upcast: CountedDifferences = field(factory=CountedDifferences)
     """What the new code's upcasters make of the current state. That is their job, so it passes."""
     migrations: list[str] = field(factory=list[str])
-    """Those that the upgrade would run."""
+    """The migrations that the upgrade would run."""
     migrated: CountedDifferences = field(factory=CountedDifferences)
     """What they make of the current state, after the upcasters. It passes too."""
     migration_seconds: float = 0.0

@@ -49,7 +49,7 @@ def findings_for(old: Schema, app: App) -> list[Incompatibility]:
 
 
 def applied_migrations(schema: Schema) -> dict[str, AppliedMigration]:
-    """Those that a saved schema lists. Raises ValueError if that part of it is damaged."""
+    """The migrations that a saved schema lists. Raises ValueError if that part of it is damaged."""
     return msgspec.convert(schema.get("migrations", {}), dict[str, AppliedMigration])
 
 

@@ -50,7 +50,7 @@ arranged."""
 STEP_MAX = 256
 """The most actors between two looks at the clock. A step through the writer has a high fixed cost."""
 UPCAST_STEP_MAX = 8
-"""The same if upcasters run, which may be far slower for the next actors than for the last ones."""
+"""Replaces STEP_MAX if upcasters run, since they may be far slower for some actors than for others."""
 SWITCH_SLICE = 4_096
 """The switch converts this many actors at a time, which bounds the memory for their encodings."""
 

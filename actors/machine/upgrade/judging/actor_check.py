@@ -43,7 +43,7 @@ class ActorCheck:
     """None before cluster version 11, where an actor that cannot be read also ends the check."""
     findings: Findings = Factory(Findings)
     examples: Examples = Factory(Examples)
-    """Those of the actor that was last found to have each problem."""
+    """The examples from the actor that was last found to have each problem."""
 
     @property
     def converts(self) -> bool:

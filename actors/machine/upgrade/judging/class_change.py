@@ -34,7 +34,7 @@ class ClassChange(TypeChanges):
         return problems
 
     def problems_after(self, stored: Fields, results: list[Fields]) -> set[Problem]:
-        """The same, given each upcaster's result, and that the new class has decoded the last."""
+        """Like `problems`, given each upcaster's result, once the new class has decoded the last."""
         problems = {each for each in self.problems(stored) if each.harm not in DECODER_HARMS}
         problems.update(self._left_out(stored, results))
         problems.update(self._moved_to_gone_fields(results[-1]))
