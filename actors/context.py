@@ -397,8 +397,7 @@ class Context:
         now. To visit several classes, use a command of their common base, which must not be in
         `App(actors=...)`. Returns an id for `cancel_job`.
 
-        Each actor gets the command exactly once, in a later transaction of its own. A rejection or
-        a failure is counted, and does not stop the job.
+        Each actor gets the command exactly once, in a later transaction of its own.
 
         `then` is the job's final method: a call to this actor or to a standalone function. It runs
         even if the job ends early, so check `context.job.is_complete` there.

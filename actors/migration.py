@@ -75,10 +75,9 @@ def migration(
             for user in User.all():
                 user.initial = user.name[:1]
 
-    No command or query sees the new build before the migration has run. If the migration
-    raises an exception, the old build
-    stays active. A migration is identified by its name, and does not run on a new cluster. To get
-    the context, give the function a parameter of type `Context`.
+    No command or query sees the new build before the migration has run. If the migration raises an
+    exception, the old build stays active. A migration is identified by its name, and does not run
+    on a new cluster. To get the context, give the function a parameter of type `Context`.
 
     `after`: the names of migrations that must run first when deployed in the same release.
 

@@ -20,8 +20,7 @@ class Response:
 
 @effect(id=65_001)
 class Webhook(Effect[Response]):
-    """An HTTP request. It is retried if there is no response, or if the status is retryable:
-    408, 425, 429, or 500 and above."""
+    """An HTTP request. A worker retries it after a temporary failure."""
 
     url: str
     body: str = ""

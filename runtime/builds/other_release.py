@@ -16,8 +16,8 @@ from .source_finder import without_bytecode
 def import_release(module: str, /, *directories: str | PathLike[str]) -> ModuleType:
     """Import a module from the folders of another release, such as a checkout of the last tag.
 
-    The module's own imports search those folders first, too. An `import` inside a
-    handler still loads your current code.
+    The module's own imports search those folders first, too. An `import` inside a handler still
+    loads your current code.
 
     ```python
     from leftfold.testing import import_release

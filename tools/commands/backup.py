@@ -106,8 +106,7 @@ def backup(
         '2026-12-23 14:00', or `earliest` for the replica's entire history. Older snapshots and more
         of the log are copied as needed. Default: the newest snapshot.
     every
-        Take a backup at this interval, such as 15m or 1h, until Ctrl-C. If several replicas share
-        the target, one follower takes the backup.
+        Take a backup at this interval, such as 15m or 1h, until Ctrl-C.
     keep
         Remove older backups of the series: 24h,7d,4w keeps one for each of the last 24 hours, 7
         days and 4 weeks. The units mo and y also work, and a bare number keeps that many of the

@@ -79,8 +79,7 @@ def set(
         Read the new values from this JSON or CSV file, such as `leftfold sql` output. The column
         `key` names the actor, and every other column names a PLACE. Normally, only fields that hold
         their default value are changed. For any other field, give its expected current value in
-        a column such as `if cents`. Each row is one transaction. After an interruption or a failed
-        row, the remaining rows are written to a new file: resume with that file.
+        a column such as `if cents`. Each row is one transaction.
     overwrite
         With --from: where there is no `if` column, overwrite any current value.
     allow_exponents

@@ -94,9 +94,8 @@ def upgrade(
         cluster would accept the release, what data would be dropped, and whether a rollback is
         possible. Run the migrations and backfills on a copy of the state, and check the invariants
         before and after. Then replay recent commands with the new app, and show which replies,
-        events, effects, timers and states would differ. Nothing is changed. To test a new Python or
-        new libraries, run the check where they are installed. A bare --check uses the `app` setting
-        under `[run]` in leftfold.toml.
+        events, effects, timers and states would differ. Nothing is changed. A bare --check uses the
+        `app` setting under `[run]` in leftfold.toml.
     last
         With --check: how many recent commands to replay; 0 checks only what happens to the data.
     sample

@@ -108,7 +108,6 @@ def web(
         this server by a host name, list the server's own origin too. May be repeated.
     trusted_proxy
         The IP address or network of a proxy that adds each client's address to X-Forwarded-For.
-        Without this option, every client behind the proxy appears to come from the proxy's address.
         May be repeated.
     security_headers
         Send headers that require https for a year (HSTS), forbid framing by other sites, and hide
@@ -122,8 +121,7 @@ def web(
     caller
         The function, as module:function, that identifies a browser by its token. It returns the
         user's name (which becomes `context.caller`), Guest() to admit a guest, or None to refuse
-        access. It may be async, and may take the request as a second argument. For a login that
-        expires, return (name, expiry).
+        access.
     default_allow
         Who may use the methods and events that have no `allow=`. "users" excludes guests.
     private_openapi
