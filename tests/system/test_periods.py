@@ -25,7 +25,7 @@ PERIODS_S = (NIGHT_S, 2 * DAY_S, WEEK_S, 35 * DAY_S, 400 * DAY_S)
 GRACE_S = 10
 OUTAGE = re.compile("Waiting for the cluster|No replica has served|are served again")
 EXPIRED_LOGIN = re.compile("Refused a login from .*: it has expired")
-"""This is true if a page's token is rechecked after the clock has moved, and before it is renewed."""
+"""After a suspension, a page's token may be rechecked before it is renewed."""
 
 
 def quiet(deployment, seconds):
@@ -59,8 +59,8 @@ def check(deployment, spend, seconds):
     """Spend the time in this way, and then use each party."""
     spend(deployment, seconds)
     failures, warnings = use_all(deployment), deployment.new_warnings()
-    warnings = [line for line in warnings if not EXPIRED_LOGIN.search(line)]
-    false_warnings = [line for line in warnings if not (spend is down and OUTAGE.search(line))]
+    expected = {down: OUTAGE, suspended: EXPIRED_LOGIN}.get(spend)
+    false_warnings = [line for line in warnings if not (expected and expected.search(line))]
     assert (failures, false_warnings) == ({}, []), f"after {seconds} s {spend.__name__}"
 
 
