@@ -51,6 +51,7 @@ from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reaso
 from ..protocol.plain_text import shown
 from ..schema.declared_values import may_gain_fields, without_subclasses
 from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
+from ..system_messages.web_requests import actor_hash
 from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
 from ..transaction.shapes import message_shape
@@ -187,6 +188,7 @@ class TransactionContext(Context):
             _native.unindex_actor(instance)
         del state.actors[actor.id][key]
         state.actors_count -= 1
+        self._creations.note_deletion(self._index, actor_hash(actor.id, key))
 
     _delete = delete
 

@@ -98,7 +98,7 @@ class KeepPresent(Command[Done]):
 
 
 def actor_hash(actor_type: int, key: bytes) -> int:
-    """Identifies an actor in `Tracked` and `Changes`. A collision only reruns a query."""
+    """Identifies an actor in `Tracked`, `Changes` and `Creations`. A collision only reruns a query."""
     return crc32(key, actor_type)
 
 
@@ -168,7 +168,7 @@ class Changes:
     """A checksum of the active build's record."""
     has_wills: bool
     created_index: int
-    """The last log index at which a handler created an actor for a caller."""
+    """The last log index at which a handler created an actor for a caller, or deleted any."""
     entries: tuple[tuple[int, list[bytes] | None], ...] = ()
     """For each changed index that a query has read: its number, and the entries that were added or
     removed, or None if they are too many."""
@@ -240,10 +240,12 @@ class Creations:
     """A caller, a command's message id, and how many actors its handlers have created."""
     more_after: tuple[int, int] | None
     """The position at which to continue, if the answer is incomplete."""
+    deleted: tuple[int, ...] | None = ()
+    """The hashes of the actors that handlers may have deleted; None if they are too many."""
 
 
 @system_message(45, since=6, role="gateway")
 class ReadCreations(Command[Creations]):
-    """A query: the actors that handlers have created after this (index, ordinal)."""
+    """A query: the actors that handlers have created or deleted after this (index, ordinal)."""
 
     after: tuple[Count, Uint32]

@@ -3,7 +3,7 @@
 The actor that a command addresses is charged before the command is sent. Those that its handler
 creates are charged afterwards, when the cluster reports them (actors/machine/recording/creation_log.py), so a
 burst can overdraw the quota. Until that debt is paid, the caller may send none of the commands whose
-handlers have created actors for it.
+handlers have created actors for it. The same reports name the deleted actors, which count as new again.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ from collections.abc import Container, Iterable
 from attrs import define, field
 
 from ...actors.schema.routes import Route
-from ...actors.system_messages.web_requests import FindActor, ReadCreations
+from ...actors.system_messages.web_requests import FindActor, ReadCreations, actor_hash
 from .cluster_calls import ClusterCalls
 from .quotas import Quota, Quotas
 
@@ -33,8 +33,8 @@ class ActorQuota:
 
     calls: ClusterCalls
     quotas: Quotas
-    _known: OrderedDict[Address, None] = field(factory=OrderedDict[Address, None], init=False)
-    """Actors that exist, or that a caller has been charged for."""
+    _known: OrderedDict[int, Address] = field(factory=OrderedDict[int, Address], init=False)
+    """By hash: actors that exist, or that a caller has been charged for."""
     _charged_index: int | None = field(default=None, init=False)
     """What handlers have created up to this log index has been charged."""
 
@@ -45,7 +45,18 @@ class ActorQuota:
 
     def unknown(self, commands: Iterable[Sent]) -> list[Sent]:
         """The commands whose actors `charge` has to look up."""
-        return [(route, key) for route, key in commands if (route.actor.id, key) not in self._known]
+        return [(route, key) for route, key in commands if not self._knows(route.actor.id, key)]
+
+    def _knows(self, actor_type: int, key: bytes) -> bool:
+        """The hash alone is not enough, since a caller can choose keys that collide."""
+        return self._known.get(actor_hash(actor_type, key)) == (actor_type, key)
+
+    def _forget(self, deleted: Iterable[int] | None) -> None:
+        if deleted is None:
+            self._known.clear()
+            return
+        for each in deleted:
+            self._known.pop(each, None)
 
     async def charge(self, quota: Quota, caller: str, commands: list[Sent]) -> set[Sent]:
         """Charge a caller for the actors that do not exist. Returns the commands over quota.
@@ -64,12 +75,12 @@ class ActorQuota:
         now_s = asyncio.get_running_loop().time()
         for (route, key), (_, answer) in zip(commands, answers, strict=True):
             actor = route.actor.id, key
-            if actor in self._known or (answer is not None and answer.is_forbidden):
+            if self._knows(*actor) or (answer is not None and answer.is_forbidden):
                 continue
             if answer is not None and not answer.exists and not quota.actors.take(now_s):
                 denied.add((route, key))
                 continue
-            self._known[actor] = None
+            self._known[actor_hash(*actor)] = actor
             if len(self._known) > KNOWN_ACTORS_MAX:
                 self._known.popitem(last=False)
         return denied
@@ -83,7 +94,7 @@ class ActorQuota:
 
     async def charge_handlers(self, index: int, created_index: int, web: Container[int]) -> None:
         """Charge for what the handlers of the `web` commands have created. The cluster is at
-        `index`, and a handler last created an actor at `created_index`."""
+        `index`, and a handler last created or deleted an actor at `created_index`."""
         if self._charged_index is None:
             self._charged_index = index
         if created_index <= self._charged_index:
@@ -93,6 +104,7 @@ class ActorQuota:
             self._charged_index, answer = await self.calls.system_query(ReadCreations(after))
             if answer is None:
                 return
+            self._forget(answer.deleted)
             now_s = asyncio.get_running_loop().time()
             for caller, message_id, count in answer.counts:
                 if message_id in web and (quota := self.quotas.find(caller)) is not None:

@@ -1,6 +1,7 @@
 """How many actors the handlers of recent commands have created, for the quotas of web servers.
 
 A web server sees only the actor that a command addresses, so the others are recorded here, by caller.
+So are deletions, since a web server remembers which actors exist.
 This is not replicated state, but every replica records it, so a failover loses nothing.
 """
 
@@ -15,6 +16,8 @@ from ...system_messages.web_requests import Creations
 RECORDS_MAX = 16_384
 REPORTED_MAX = 128
 """Pairs of a caller and a command in one answer, which has to fit into a frame."""
+DELETIONS_MAX = 2_048
+"""They have to fit into the same answer."""
 
 
 @define
@@ -32,11 +35,21 @@ class CreationLog:
     """The most recent records, in log order."""
 
     _records: deque[Record] = field(factory=lambda: deque(maxlen=RECORDS_MAX), init=False)
+    _deletions: deque[tuple[int, int]] = field(
+        factory=lambda: deque(maxlen=DELETIONS_MAX), init=False
+    )
+    """Each is a log index and an actor's hash."""
 
     @property
     def last_index(self) -> int:
-        """The log index of the newest record, or 0."""
-        return self._records[-1].position[0] if self._records else 0
+        """The log index of the newest record or deletion, or 0."""
+        created_index = self._records[-1].position[0] if self._records else 0
+        deleted_index = self._deletions[-1][0] if self._deletions else 0
+        return max(created_index, deleted_index)
+
+    def note_deletion(self, index: int, actor_hash: int) -> None:
+        """A rollback need not undo this: a false report costs only a lookup."""
+        self._deletions.append((index, actor_hash))
 
     def add(self, position: tuple[int, int], caller: str, message_id: int) -> None:
         """Count an actor that the running command has created."""
@@ -54,10 +67,17 @@ class CreationLog:
     def after(self, position: tuple[int, int]) -> Creations:
         """The totals of the records after a position, as many as fit into one answer."""
         first = bisect_right(self._records, position, key=lambda record: record.position)
+        deleted = self._deleted_after(position[0])
+        more_after = None
         counts = Counter[tuple[str, int]]()
         for record in islice(self._records, first, None):
             if len(counts) == REPORTED_MAX:
-                return Creations([(*name, count) for name, count in counts.items()], position)
+                more_after = position
+                break
             counts[record.caller, record.message_id] += record.count
             position = record.position
-        return Creations([(*name, count) for name, count in counts.items()], None)
+        return Creations([(*name, count) for name, count in counts.items()], more_after, deleted)
+
+    def _deleted_after(self, index: int) -> tuple[int, ...] | None:
+        hashes = tuple(actor for deleted_index, actor in self._deletions if deleted_index > index)
+        return hashes if len(hashes) < DELETIONS_MAX else None

@@ -7,7 +7,7 @@ from whispers import Leave, Room, Say, app
 from leftfold import Folded, Rejected
 from leftfold.actors.limits import OUTSIDE_BYTES_MAX, SECOND_NS
 from leftfold.actors.machine.recording.change_log import OBSERVED_MAX
-from leftfold.actors.machine.recording.creation_log import CreationLog
+from leftfold.actors.machine.recording.creation_log import DELETIONS_MAX, CreationLog
 from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.machine_state.receipts import Receipt, Receipts
 from leftfold.actors.message import message_version
@@ -242,6 +242,8 @@ def test_creations_of_many_callers_are_paginated() -> None:
     log, callers = CreationLog(), [f"{number:256}" for number in range(300)]
     for ordinal, caller in enumerate(callers):
         log.add((7, ordinal), caller, 1)
+    for _ in range(DELETIONS_MAX - 1):
+        log.note_deletion(8, 2**32 - 1)
 
     reported, after = [], (0, 0)
     while after is not None:
