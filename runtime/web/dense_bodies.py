@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager
 from typing import Any, TypeVar
+from urllib.parse import unquote_to_bytes
 
 from attrs import define, field
 
@@ -21,14 +22,13 @@ from .cluster_calls import TurnedAway
 from .http_connection import BODIES_BYTES_MAX, SMALL_BODY_BYTES
 from .http_messages import too_large
 from .principal import Principal
-from .waiting_room import Ticket, WaitingRoom
+from .user_reserve import UserReserve
+from .waiting_room import WaitingRoom
 
 T = TypeVar("T")
 DENSE_VALUES = 2_000
 VALUES_MAX = MESSAGE_BYTES_MAX
 """Each takes at least one byte of the message."""
-GUEST_BYTES_MAX = BODIES_BYTES_MAX // 2
-"""For the waiting HTTP bodies of all guests. Small ones are rounded up, which limits their number."""
 SWITCH_S = 0.0002
 """The event loop waits this long for the interpreter after each system call. The default is 5 ms."""
 
@@ -41,6 +41,14 @@ def is_dense(body: bytes) -> bool:
     if count > VALUES_MAX:
         raise too_large(f"A request has at most {VALUES_MAX} values: {REQUEST_REMEDY}.")
     return count > DENSE_VALUES
+
+
+def is_dense_query(text: str) -> bool:
+    """The same for a query string. Its strings need no quotes, so their commas count too."""
+    if len(text) <= DENSE_VALUES:
+        return False
+    plain = unquote_to_bytes(text.encode(errors="replace"))
+    return sum(plain.count(mark) for mark in b"&,[{") > DENSE_VALUES
 
 
 def are_dense(bodies: Iterable[bytes]) -> bool:
@@ -75,46 +83,35 @@ def _count_values(body: bytes) -> int:
 class DenseBodies:
     """The line for the thread. A page has at most one place in it, and HTTP limits `http_count`."""
 
+    reserve: UserReserve
     http_count: int = field(default=0, init=False)
-    _guest_bytes: int = field(default=0, init=False)
+    _http_bytes: int = field(default=0, init=False)
     _room: WaitingRoom = field(factory=lambda: WaitingRoom(is_limited=True, ceiling=1), init=False)
 
     @contextmanager
     def http_place(self, principal: Principal, size_bytes: int) -> Generator[None]:
-        """Count an HTTP request while it waits. Raises TurnedAway if guests have used their part."""
-        guest_bytes = 0 if principal.guest is None else max(size_bytes, SMALL_BODY_BYTES)
-        if self._guest_bytes + guest_bytes > GUEST_BYTES_MAX:
+        """Count an HTTP request while it waits. Raises TurnedAway if only the reserve is left."""
+        size_bytes = max(size_bytes, SMALL_BODY_BYTES)  # This limits the number of small ones.
+        if self.reserve.refuses_another(principal, self._http_bytes + size_bytes, BODIES_BYTES_MAX):
             raise TurnedAway
-        self._guest_bytes += guest_bytes
+        self._http_bytes += size_bytes
         self.http_count += 1
         try:
             yield
         finally:
-            self._guest_bytes -= guest_bytes
+            self._http_bytes -= size_bytes
             self.http_count -= 1
 
     async def read(self, work: Callable[[], T], caller: str) -> T:
         """The result of a function that changes no state of the server."""
-        await self._wait_for_turn(caller)
-        reading = asyncio.get_running_loop().run_in_executor(None, _with_quick_switches, work)
+        loop = asyncio.get_running_loop()
+        await self._room.wait_for_turn(caller, loop.time())
+        reading = loop.run_in_executor(None, _with_quick_switches, work)
         reading.add_done_callback(self._end_turn)
         try:
             return await asyncio.shield(reading)  # The thread goes on if the client hangs up.
         finally:
             del reading  # Its exception refers to this frame, and that cycle would keep the values.
-
-    async def _wait_for_turn(self, caller: str) -> None:
-        started = asyncio.Event()
-        ticket = Ticket(caller, asyncio.get_running_loop().time(), started.set)
-        self._room.enter(ticket)
-        try:
-            await started.wait()
-        except asyncio.CancelledError:
-            if ticket.has_started:
-                self._room.finish(None)
-            else:
-                self._room.withdraw(ticket)
-            raise
 
     def _end_turn(self, reading: "asyncio.Future[T]") -> None:
         self._room.finish(None)

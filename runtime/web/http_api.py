@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Hashable
 from functools import cached_property, partial
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 from urllib.parse import parse_qsl, unquote
 
 import msgspec
@@ -39,7 +39,7 @@ from .cluster_calls import (
     TurnedAway,
     system_reply,
 )
-from .dense_bodies import is_dense
+from .dense_bodies import is_dense, is_dense_query
 from .exposure import Unreadable
 from .extreme_numbers import extreme_number, may_be_extreme
 from .http_messages import JSON, Problem, Request, Response, bad_request, busy, too_large, too_many
@@ -64,6 +64,7 @@ from .user_reserve import NO_ROOM_FOR_GUESTS
 if TYPE_CHECKING:
     from .process import WebServer
 
+T = TypeVar("T")
 WAITING_MAX = 10_000
 """The most requests that may wait for the cluster."""
 OVERLOADED = Problem(
@@ -101,6 +102,17 @@ class Client:
     """Whose limits it uses; empty if there are none."""
     user: str
     """Whose turns it takes under overload."""
+    has_turn: bool = False
+
+
+@define
+class Body:
+    """The JSON of a command."""
+
+    text: bytes = field(repr=False)
+    size_bytes: int
+    """With its compressed form, which stays in memory too."""
+    is_dense: bool
 
 
 def login_request(request: Request) -> LoginRequest:
@@ -191,12 +203,13 @@ class HttpApi:
         try:
             with self._time_limit:
                 await overload.wait_for_turn(client.user)
+                client.has_turn = True
                 try:
                     index, outcome = await self._execute(client, request, verb, names)
                 except BaseException:
-                    overload.end_turn(is_answered=False)
+                    self._end_turn(client, is_answered=False)
                     raise
-                overload.end_turn(is_answered=True)
+                self._end_turn(client, is_answered=True)
                 return await self._respond(index, outcome)
         except Rejected as error:
             return await self._respond(0, rejected(error))
@@ -215,6 +228,22 @@ class HttpApi:
                 "The cluster has not answered in time. A command may have been executed: "
                 "retry with the same Idempotency-Key.",
             ) from None
+
+    def _end_turn(self, client: Client, *, is_answered: bool) -> None:
+        if client.has_turn:
+            client.has_turn = False
+            self._server.overload.end_turn(is_answered=is_answered)
+
+    async def _in_thread(self, client: Client, read: Callable[[], T], size_bytes: int) -> T:
+        """Read a dense request. That is no wait for the cluster, so it gives up its turn, and takes
+        a new one if it succeeds. The policy may change meanwhile. Raises TurnedAway."""
+        server = self._server
+        self._end_turn(client, is_answered=False)
+        with server.dense_bodies.http_place(client.principal, size_bytes):
+            result = await server.dense_bodies.read(read, client.principal.caller)
+            await server.overload.wait_for_turn(client.user)
+        client.has_turn = True
+        return result
 
     def _target(self, client: Client, verb: str, names: list[str]) -> tuple[Route, bytes]:
         """The route and the key that a path names in the current build."""
@@ -243,7 +272,7 @@ class HttpApi:
             if not await self._has_used(client.principal, idempotency_key):
                 return None
             return 0, Outcome(Status.ANSWER_FORGOTTEN, 0, 0, NO_LONGER_EXPOSED)
-        body, _ = self._charged_body(client, request)
+        body = self._charged_body(client, request)
         return await self._stored_outcome(
             client, route, _key_in(names, route), body, idempotency_key
         )
@@ -258,10 +287,18 @@ class HttpApi:
         return outcome is not None and outcome.status != NO_KEYS_LEFT
 
     async def _stored_outcome(
-        self, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
+        self, client: Client, route: Route, key: bytes, body: Body, idempotency_key: str
     ) -> tuple[int, Outcome] | None:
-        empty = EncodedCommand(cast(Any, route.actor.key.__name__), key, 0, 0, b"")
-        once = self._once(client, route, empty, fields_of_body(body), idempotency_key)
+        def read() -> RunOnce:
+            empty = EncodedCommand(cast(Any, route.actor.key.__name__), key, 0, 0, b"")
+            return self._once(client, route, empty, fields_of_body(body.text), idempotency_key)
+
+        if not body.is_dense:
+            once = read()
+        elif await self._keys.may_be_used(_stored_key(client.principal, idempotency_key)):
+            once = await self._in_thread(client, read, body.size_bytes)
+        else:
+            return None
         reply = await self._keys.recall(once, client.principal.caller.encode())
         if reply and (outcome := system_reply(RunOnce, reply)):
             return reply.index, outcome
@@ -314,21 +351,29 @@ class HttpApi:
     async def _query(
         self, client: Client, route: Route, key: bytes, request: Request
     ) -> tuple[int, Outcome]:
-        text = request.query_string
-        parameters = parse_qsl(text, keep_blank_values=True) if text else ()
-        message = message_of_parameters(route.message, parameters)
-        command = self._encoded(self._server.exposure.app, route, key, message)
+        app, text = self._server.exposure.app, request.query_string
+        if is_dense_query(text):
+            read = partial(self._read_query, app, route, key, text)
+            command = await self._in_thread(client, read, len(text) + len(request.body))
+            self._check_policy(client, route, is_command=False)
+        else:
+            command = self._read_query(app, route, key, text)
         caller = client.principal.caller.encode()
         arguments = command.message_id, command.version, key, command.body
         answer = await self._server.calls.query(*arguments, caller, client.user)
         self._charge_bytes(client, len(answer.body))
         return _outcome(answer)
 
-    def _charged_body(self, client: Client, request: Request) -> tuple[bytes, bool]:
-        """The body, and whether it is dense."""
-        body = body_of(request, self._server.limits.body_bytes_max)
-        self._charge_bytes(client, len(body))
-        return body, is_dense(body)
+    def _read_query(self, app: App, route: Route, key: bytes, text: str) -> EncodedCommand:
+        """The query in a query string. It may run in a thread."""
+        parameters = parse_qsl(text, keep_blank_values=True) if text else ()
+        return self._encoded(app, route, key, message_of_parameters(route.message, parameters))
+
+    def _charged_body(self, client: Client, request: Request) -> Body:
+        text = body_of(request, self._server.limits.body_bytes_max)
+        self._charge_bytes(client, len(text))
+        compressed_bytes = 0 if text is request.body else len(request.body)
+        return Body(text, len(text) + compressed_bytes, is_dense(text))
 
     def _charge_bytes(self, client: Client, size: int) -> None:
         if size >= BYTES_PER_REQUEST and client.account:
@@ -338,21 +383,21 @@ class HttpApi:
         self, client: Client, route: Route, key: bytes, request: Request
     ) -> tuple[int, Outcome]:
         server, caller = self._server, client.principal.caller.encode()
-        body, needs_thread = self._charged_body(client, request)
+        body = self._charged_body(client, request)
         idempotency_key = _idempotency_key(request)
         read = partial(self._read, server.exposure.app, client, route, key, body, idempotency_key)
         try:
-            if needs_thread:
-                with server.dense_bodies.http_place(client.principal, len(body)):
-                    async with server.overload.stepping_aside(client.user):
-                        command, once = await server.dense_bodies.read(read, caller.decode())
-                self._check_policy(client, route, is_command=True)  # It may have changed meanwhile.
+            if body.is_dense:
+                command, once = await self._in_thread(client, read, body.size_bytes)
+                self._check_policy(client, route, is_command=True)
             else:
                 command, once = read()
-        except (Problem, Rejected):
+        except (Problem, Rejected) as error:
             # An earlier attempt may have been valid, at another time or under another build.
             if not idempotency_key:
                 raise
+            # These refer to the parsed values, which must not stay in memory during the wait.
+            error.__traceback__ = error.__context__ = error.__cause__ = None
             if stored := await self._stored_outcome(client, route, key, body, idempotency_key):
                 return stored
             raise
@@ -377,10 +422,10 @@ class HttpApi:
         return _outcome(reply) if outcome is None else (reply.index, outcome)
 
     def _read(
-        self, app: App, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
+        self, app: App, client: Client, route: Route, key: bytes, body: Body, idempotency_key: str
     ) -> tuple[EncodedCommand, RunOnce | None]:
         """The command in a body. It may run in a thread."""
-        message, fields = message_of_body(route.message, body)
+        message, fields = message_of_body(route.message, body.text)
         command = self._encoded(app, route, key, message)
         if not idempotency_key:
             return command, None

@@ -14,8 +14,7 @@ connections that it has not accepted, and it is *swamped*. That is a sustained o
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import AsyncGenerator, Callable, Hashable, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Hashable, Mapping
 from functools import cached_property
 from math import inf
 from statistics import fmean
@@ -26,7 +25,7 @@ from attrs import define, field
 from ..protocol import client_frames as frames
 from .cluster_calls import ANSWER_S_MAX, ClusterCalls, TurnedAway
 from .live_queries import LiveQueries
-from .waiting_room import Ticket, WaitingRoom
+from .waiting_room import WaitingRoom
 
 if TYPE_CHECKING:
     from .browser_connection import BrowserConnection
@@ -199,24 +198,13 @@ class Overload:
         self._period.arrived += 1
         if self.http.pass_through():
             return
-        decided = asyncio.Event()
-        ticket = Ticket(user, self._clock(), decided.set, decided.set)
-        self.http.enter(ticket)
-        if ticket.has_started:
-            return
-        self._waited_s = ticket.since_s
+        now_s = self._waited_s = self._clock()
         try:
-            await decided.wait()
-        except asyncio.CancelledError:
-            if ticket.has_started:
-                self.end_turn(is_answered=False)
-            else:
-                self._period.ended += 1
-                self.http.withdraw(ticket)
-            raise
-        if not ticket.has_started:
+            if not await self.http.wait_for_turn(user, now_s):
+                raise TurnedAway
+        except (TurnedAway, asyncio.CancelledError):
             self._period.ended += 1
-            raise TurnedAway
+            raise
 
     def end_turn(self, *, is_answered: bool) -> None:
         """A request without an answer, such as an invalid one, says nothing about the leader's pace."""
@@ -230,20 +218,6 @@ class Overload:
             self._period.was_queueing |= self.http.waiting > 0
         self._earlier_answers_s.append(now_s)
         self.http.finish(now_s)
-
-    @asynccontextmanager
-    async def stepping_aside(self, user: Hashable) -> AsyncGenerator[None]:
-        """Give up a turn during a wait that is not for the cluster, and then wait for a new one.
-        Raises TurnedAway."""
-        self.end_turn(is_answered=False)
-        try:
-            yield
-            await self.wait_for_turn(user)
-        except BaseException:
-            # The request's own `end_turn` still follows.
-            self._period.arrived += 1
-            self.http.in_flight += 1
-            raise
 
     @property
     def _is_sustained(self) -> bool:

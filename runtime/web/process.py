@@ -99,7 +99,7 @@ class WebServer:
         self.actor_quota = ActorQuota(self.calls, self.quotas)
         self.reserve = UserReserve(self.limits.user_reserve_percent, self.warn)
         self.guest_window = GuestWindow()
-        self.dense_bodies = DenseBodies()
+        self.dense_bodies = DenseBodies(self.reserve)
         self.presence = Presence(self.calls, config.grace_s, on_lapse=self._welcome_all)
         self.welcome: frames.Welcome | None = None
         """From the last connection to the cluster."""

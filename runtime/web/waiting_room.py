@@ -8,6 +8,7 @@ Guarantees: users take turns, and each user's requests start in order. A request
 it starts, is withdrawn, or is turned away.
 """
 
+import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Callable, Hashable
 from math import inf
@@ -120,6 +121,21 @@ class WaitingRoom:
         self._lines.setdefault(ticket.user, OrderedDict())[ticket] = None
         self.waiting += 1
         self._start_next()
+
+    async def wait_for_turn(self, user: Hashable, now_s: float) -> bool:
+        """Returns whether the request has started. One that is cancelled leaves nothing behind."""
+        decided = asyncio.Event()
+        ticket = Ticket(user, now_s, decided.set, decided.set)
+        self.enter(ticket)
+        try:
+            await decided.wait()
+        except asyncio.CancelledError:
+            if ticket.has_started:
+                self.finish(None)
+            else:
+                self.withdraw(ticket)
+            raise
+        return ticket.has_started
 
     def withdraw(self, ticket: Ticket) -> None:
         """Remove a ticket, if it is still waiting."""

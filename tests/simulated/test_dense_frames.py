@@ -1,6 +1,7 @@
 """Requests with very many values wait for the thread, and are admitted only afterwards."""
 
 import asyncio
+import weakref
 from copy import copy
 from types import SimpleNamespace
 
@@ -9,11 +10,12 @@ from attrs import evolve
 from simulated_cluster import Cluster
 from simulated_cluster.web import web_server
 
-from leftfold.runtime.web import browser_connection, dense_bodies, page_arguments
+from leftfold.runtime.web import browser_connection, dense_bodies, http_api, page_arguments
 from leftfold.runtime.web.dense_bodies import DENSE_VALUES, DenseBodies
+from leftfold.runtime.web.http_messages import bad_request
 
 APP = """
-from leftfold import Actor, App, command
+from leftfold import Actor, App, command, query
 
 
 class Chart(Actor[int]):
@@ -22,6 +24,10 @@ class Chart(Actor[int]):
     @command(web=True)
     def plot(self, points: list[float], title: str = "") -> None:
         self.sizes.append(len(points))
+
+    @query(web=True)
+    def count(self, points: list[float]) -> int:
+        return len(points)
 
 
 app = App(actors=[Chart])
@@ -120,6 +126,76 @@ def test_a_waiting_http_body_takes_no_place_at_an_overloaded_leader(
     site.is_free.set()
     web.cluster.run_until(dense.done)
     assert (dense.result().status, room.in_flight) == (status, 0)
+
+
+@pytest.mark.parametrize("is_invalid", [False, True])
+@pytest.mark.parametrize("key", ["used", "new"])
+def test_a_failing_retry_is_parsed_in_the_thread_and_waits_without_its_values(
+    site, monkeypatch, is_invalid, key
+):
+    monkeypatch.setattr(dense_bodies, "DENSE_VALUES", 10)
+    web, parse = site.web, http_api.fields_of_body
+    steps, alive = [], weakref.WeakValueDictionary()
+
+    def plot(key):
+        return web.cluster.complete(web.http("ask", "Chart.plot", key=key, points=[0] * 10)).status
+
+    async def read(bodies, work, caller):
+        assert not alive
+        steps.append("thread")
+        return work()
+
+    def fields_of_body(body):
+        steps.append("fingerprint")
+        return parse(body)
+
+    def message_of_body(cls, body):
+        steps.append("check")
+        values = alive["values"] = {0}
+        raise bad_request(f"{values} are no longer valid.")
+
+    site.is_free.set()
+    assert plot("used") == 200
+    monkeypatch.setattr(DenseBodies, "read", read)
+    monkeypatch.setattr(http_api, "fields_of_body", fields_of_body)
+    monkeypatch.setattr(http_api, "message_of_body", message_of_body)
+    if not is_invalid:
+        site.server.policy = evolve(site.server.policy, commands={})
+
+    assert plot(key) == (200 if key == "used" else 400 if is_invalid else 404)
+    assert steps == ["thread", "check"] * is_invalid + ["thread", "fingerprint"] * (key == "used")
+    assert (site.sizes(), site.server.overload.http.in_flight) == ([10], 0)
+
+
+@pytest.mark.parametrize(("verb", "method"), [("ask", "Chart.plot"), ("query", "Chart.count")])
+@pytest.mark.parametrize(
+    ("event", "status"), [("none", 200), ("policy", 404), ("turned away", 503), ("hangup", None)]
+)
+def test_a_dense_http_request_is_judged_at_its_second_turn(
+    site, monkeypatch, verb, method, event, status
+):
+    monkeypatch.setattr(dense_bodies, "DENSE_VALUES", 10)
+    web, room = site.web, site.server.overload.http
+    site.plot(1)
+    dense = web.cluster.spawn(web.http(verb, method, query="points=0&" * 11, points=[0] * 11))
+    assert site.sizes() == [1]
+    room.is_limited = True
+    room.ceiling = 1
+    assert room.pass_through()
+    site.is_free.set()
+    web.cluster.run_until(lambda: room.waiting)
+
+    if event == "policy":
+        site.server.policy = evolve(site.server.policy, commands={}, queries={})
+    elif event == "turned away":
+        room.turn_away(site.loop.time() + 1)
+    elif event == "hangup":
+        dense.cancel()
+    room.finish(None)
+    web.cluster.run_until(dense.done)
+
+    assert (None if dense.cancelled() else dense.result().status) == status
+    assert (room.in_flight, room.waiting, site.server.dense_bodies.http_count) == (0, 0, 0)
 
 
 def test_others_run_between_buffered_messages_that_are_almost_dense(site, monkeypatch):

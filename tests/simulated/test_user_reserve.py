@@ -13,12 +13,13 @@ from simulated_cluster.builds import Loader
 
 from leftfold import Guest
 from leftfold.actors.machine.jobs import starting
+from leftfold.actors.machine.recording import creation_log
 from leftfold.actors.machine.requests import web_requests
 from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, SessionKind, SlotType, Status
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web import browser_protocol as protocol
-from leftfold.runtime.web import dense_bodies, guest_window
+from leftfold.runtime.web import dense_bodies, guest_window, http_api
 from leftfold.runtime.web.config import WebConfig, WebLimits
 from leftfold.runtime.web.http_connection import SMALL_BODY_BYTES
 from leftfold.runtime.web.principal import PAGE_MARK
@@ -58,7 +59,7 @@ class Cart(Actor[str], allow="anyone"):
     @command(web=True, leaves=True)
     def leave(self) -> None: ...
 
-    @command
+    @command(web=True)
     def remove(self) -> None:
         self.context.delete()
 
@@ -242,7 +243,8 @@ def test_idempotency_keys_events_and_evictable_sessions_need_no_reserve(monkeypa
         assert Page(shop, "ann").send(1, "hold") == Status.OK
 
 
-def test_guests_cannot_fill_the_line_of_dense_bodies(monkeypatch):
+@with_and_without
+def test_guests_fill_the_line_of_dense_bodies(percent, monkeypatch):
     is_free = asyncio.Event()
     statuses = []
 
@@ -257,19 +259,40 @@ def test_guests_cannot_fill_the_line_of_dense_bodies(monkeypatch):
 
     monkeypatch.setattr(dense_bodies.DenseBodies, "read", read)
     monkeypatch.setattr(dense_bodies, "DENSE_VALUES", 0)
-    monkeypatch.setattr(dense_bodies, "GUEST_BYTES_MAX", 2 * SMALL_BODY_BYTES)
-    with open_shop(0) as shop:
+    monkeypatch.setattr(dense_bodies, "BODIES_BYTES_MAX", 3 * SMALL_BODY_BYTES)
+    monkeypatch.setattr(http_api, "WAITING_MAX", LIMIT)
+    with open_shop(percent) as shop:
         path = "/ask/Cart/a/hold"
-        for number in range(3):
+        for number in range(LIMIT + 1):
             connection = shop.idle_connection(f"127.0.2.{number}")
             connection.send(path, {}, '{"cost_ns": 0}', receive)
         shop.cluster.run_until(lambda: statuses)
-        assert shop.http("ann", path, cost_ns=0) == 200
+        assert shop.http("ann", path, cost_ns=0) == (200 if percent else 503)
 
         is_free.set()
-        shop.cluster.run_until(lambda: len(statuses) == 3)
-        assert statuses == [503, 200, 200]
+        shop.cluster.run_until(lambda: len(statuses) > LIMIT)
+        assert set(statuses) == {200, 503}
+        assert statuses.count(200) == (2 if percent else LIMIT)
         assert shop.http(GUEST, path, cost_ns=0) == 200
+
+
+@pytest.mark.parametrize("caller", ["ann", GUEST])
+@pytest.mark.parametrize("deletions_max", [1, 100])
+def test_a_deleted_actor_counts_as_new_again(caller, deletions_max, monkeypatch):
+    monkeypatch.setattr(creation_log, "DELETIONS_MAX", deletions_max)
+    with open_shop(0, caller_actors_per_hour_max=3) as shop:
+        for key in ("kept", "a", "b"):
+            assert shop.http("bob", f"/ask/Cart/{key}/hold") == 200
+        statuses = []
+        for _ in range(2):
+            for key in "ab":
+                assert shop.http("bob", f"/ask/Cart/{key}/remove") == 200
+            shop.cluster.run(2 * POLL_IDLE_S)
+            statuses += [shop.http(caller, f"/ask/Cart/{key}/hold") for key in "ab"]
+
+        assert statuses == [200, 200, 200, 429]
+        assert shop.http(caller, "/ask/Cart/kept/hold") == 200
+        assert Page(shop, "bob").send(1, "hold", key=b"b") == 429
 
 
 def test_a_refused_guest_gets_earlier_replies_may_leave_and_is_admitted_again():

@@ -19,7 +19,9 @@ from leftfold.runtime.web.dense_bodies import (
     DenseBodies,
     are_dense,
     is_dense,
+    is_dense_query,
 )
+from leftfold.runtime.web.user_reserve import UserReserve
 
 APP = """
 import time
@@ -60,9 +62,15 @@ def test_values_are_counted_at_any_depth_but_not_in_strings(item, values):
     assert are_dense(map(msgspec.msgpack.encode, (items, [0])))
 
 
+@pytest.mark.parametrize("value", ["&a=0", ",0", "%2c0", "%5B"])
+def test_the_values_of_a_query_string_are_counted_even_after_a_quote(value):
+    assert not is_dense_query('a="' + value * DENSE_VALUES)
+    assert is_dense_query('a="' + value * (DENSE_VALUES + 1))
+
+
 def test_a_client_that_hangs_up_keeps_its_turn_until_the_thread_is_free():
     async def main():
-        bodies, go_on = DenseBodies(), threading.Event()
+        bodies, go_on = DenseBodies(UserReserve(0, print)), threading.Event()
         *gone, last = (asyncio.create_task(bodies.read(go_on.wait, "")) for _ in range(3))
         await asyncio.sleep(0)
         for task in gone:
@@ -77,7 +85,7 @@ def test_a_client_that_hangs_up_keeps_its_turn_until_the_thread_is_free():
 
 def test_callers_take_turns():
     async def main():
-        bodies, order = DenseBodies(), []
+        bodies, order = DenseBodies(UserReserve(0, print)), []
         callers = ["", "", "", "", "ann", "ann", "bob"]
         await asyncio.gather(*(bodies.read(partial(order.append, each), each) for each in callers))
         assert order == ["", "", "ann", "bob", "", "ann", ""]

@@ -33,11 +33,11 @@ class Web:
         self.server.link.addresses.rng.seed(cluster.rng.random())
         self._api = HttpApi(self.server)
 
-    async def http(self, verb, method, *, remote="crowd", key="", **fields):
+    async def http(self, verb, method, *, remote="crowd", key="", query="", **fields):
         """The response to a request for a method such as "Show.hold"."""
         headers, body = CIMultiDict({"Idempotency-Key": key}), json.dumps(fields).encode()
         request = Request(
-            None, "POST" if verb == "ask" else "GET", "", "", headers, remote, body=body
+            None, "POST" if verb == "ask" else "GET", "", query, headers, remote, body=body
         )
         if not self.server.overload.let_in(remote):
             return OVERLOADED
