@@ -237,7 +237,7 @@ class Folded:
         self.apps = [app]
         """The first App, and those that `upgrade` has activated."""
         self.offered = [app]
-        """Those, and the Apps that were refused. The log names each by its position here."""
+        """The Apps in `apps`, and those that were refused. The log names each by its position here."""
         self._strict = strict
         with _issuing_warnings():
             self.machine = Machine(app, limits, seed, strict=strict)
@@ -245,7 +245,7 @@ class Folded:
         _warn_of_release(advice_for(app))
         self._is_strict = strict
         self._near_limits: set[tuple[str, object, object]] = set()
-        """Those that it has warned of. Each further command would do so with another count."""
+        """The limits that it has warned of. Each further command would do so with another count."""
         self.log: list[LoggedEntry] = []
         self.events: list[Event] = []
         """All events so far, oldest first. Each has its `message`, its `actor` class and `key`, its

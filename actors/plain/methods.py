@@ -138,7 +138,7 @@ def command(
         assert Folded(App(actors=[Jar])).at(Jar, "bar").tip(50) == 50
 
     A command runs as a transaction. A standalone function in an actor's module can be a command
-    too. It is called without a key, and receives the context if its first parameter is a
+    too. Such a function needs no key, and receives the context if its first parameter is a
     `Context`.
 
     - `internal`: only other actors may call it.

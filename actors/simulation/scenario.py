@@ -112,8 +112,8 @@ class Scenario(Folded):
         self._needs_checkpoint |= method.startswith("given")
 
     def connect(self, caller: str) -> None:
-        """Open a caller's session, as their first request would. This shifts the log positions of
-        later commands, which changes their `context.rng` values."""
+        """Open a caller's session now, instead of at their first request. This shifts the log
+        positions of later commands, which changes their `context.rng` values."""
         self._ensure_session(caller)
 
     def _warn_of_unanswered(self, next_ns: int) -> None:

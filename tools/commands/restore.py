@@ -105,8 +105,8 @@ def restore(
         occurrence. Default: the last entry in the backup.
     later
         A surviving data directory, newer backup or backup series of the same cluster. leftfold
-        uses it to report what the restore loses. May be repeated. You need not list BACKUP or the
-        other backups in its series.
+        uses it to report what the restore loses. May be repeated. The backup that you restore, and
+        the rest of its series, are read automatically.
     forgotten
         Write the full list of what the restore loses to this new file, as JSON lines.
     cluster
