@@ -9,6 +9,7 @@ import sys
 
 from ..limits import LARGE_REPLIES_BYTES_MAX
 from ..machine_state.state import State
+from ..protocol.guest_sessions import alias_of
 from ..protocol.slot_layout import LAST_REQUEST, SlotType, Status, reply_slot
 from .answers import SKIPPED_TEXT
 from .cursor import Cursor
@@ -74,9 +75,14 @@ class SessionSlots:
             return sessions.open(id, clock_ns)
         if not _is_text(caller):
             return -1
+        if self._rules.guest_sessions_aliased and not caller and self._is_open_as_alias(id):
+            return -1
         if not self._rules.sessions_evicted:
             return sessions.open(id, clock_ns, caller)
         return sessions.open_as(kind, id, clock_ns, caller, since=since, index=self._state.index)
+
+    def _is_open_as_alias(self, id: bytes) -> bool:
+        return id not in self.table and alias_of(id) in self.table
 
 
 def _is_text(caller: bytes) -> bool:

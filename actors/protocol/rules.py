@@ -407,6 +407,9 @@ class Rules:
     session_callers_checked = Rule(13)
     """A command that is marked WITHOUT_CALLER does not find a session that has a caller. Before, any
     token that could send commands could go on using such a session."""
+    guest_sessions_aliased = Rule(13)
+    """No session without a caller is opened while its alias is open (guest_sessions.py). Before, there
+    were no aliases, so a guest could choose the id that a user was about to use."""
     rollbacks_keep_version = Rule(13)
     """A rollback to a build that ran under version 12 or later keeps the cluster version. Before, it
     returned to that build's version, and so to the faults that later rules have fixed."""

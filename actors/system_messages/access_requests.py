@@ -55,6 +55,8 @@ class SessionOwner:
     has_caller: bool
     checks_marks: bool = False
     """Whether the cluster version knows the mark WITHOUT_CALLER."""
+    uses_alias: bool = False
+    """Whether a guest who chooses this id gets its alias (protocol/guest_sessions.py)."""
 
 
 @system_message(172, since=6)

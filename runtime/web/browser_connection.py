@@ -27,7 +27,7 @@ from ...actors.protocol.slot_layout import (
     Status,
 )
 from ...actors.schema.routes import Route, encode_body
-from ...actors.system_messages.access_requests import FindSession
+from ...actors.system_messages.access_requests import FindSession, SessionOwner
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ...actors.system_messages.web_requests import FindActor, Outcome, SetWill
 from ..client import tracing
@@ -122,10 +122,9 @@ class BrowserConnection:
         self.address = b""
         """The session in the cluster. It differs for each caller, so that a user who logs in
         on somebody else's page does not continue that user's session."""
-        self.may_use_address = False
-        """Whether the session was no other user's at the last check."""
+        self._has_used_alias = False
         self._mark = 0
-        """WITHOUT_CALLER keeps a guest's commands out of a session that a user opens after that."""
+        """WITHOUT_CALLER keeps the commands of a guest without an alias out of a user's session."""
         self._session_changes = Bucket(
             SESSION_CHANGES_PER_HOUR_MAX, SESSION_CHANGES_PER_HOUR_MAX / HOUR_S
         )
@@ -235,22 +234,34 @@ class BrowserConnection:
         return True
 
     def _enter(self, session: bytes) -> None:
-        """Raises Violation."""
-        address = self._principal.address_of(session)
-        holder = self.server.browsers.get(address)
-        if holder is not None and holder.caller and not self.caller:
-            raise Violation(FOREIGN_SESSION)
-        self.session, self.address = session, address
-        self.may_use_address = self._principal.owns(address)
+        self.session, self.address = session, self._principal.address_of(session)
+        self._has_used_alias = False
+        self._mark = 0
 
     async def _check_session(self) -> None:
-        """Raise Violation if a guest's session is a user's. This is asked for each batch, since that
-        user could open it at any time. A replica before 0.8.0 cannot tell."""
-        _, owner = await self.server.calls.system_query(FindSession(self.address))
-        if owner is not None and owner.has_caller:
+        """Ask whether a guest's session has its alias. This is done for each batch, since an older
+        web server's OPEN may be under way. A replica before 0.8.0 cannot tell. Raises Violation."""
+        _, owner = await self.server.calls.system_query(FindSession(self.session))
+        owner = owner or SessionOwner(has_caller=False)
+        if owner.has_caller:
             raise Violation(FOREIGN_SESSION)
-        self.may_use_address = True
-        self._mark = WITHOUT_CALLER if owner is not None and owner.checks_marks else 0
+        self._mark = WITHOUT_CALLER if owner.checks_marks else 0
+        if self.address == self.session or self._closing is not None:
+            return
+        if owner.uses_alias:
+            self._has_used_alias = True
+        elif self._has_used_alias:  # The answers that are under way would be lost.
+            self.refuse("This session has moved.", again=True)
+        else:
+            self._leave_alias()
+
+    def _leave_alias(self) -> None:
+        """Use the id that the guest has chosen, as older web servers do. Raises Violation."""
+        holder = self.server.browsers.get(self.session)
+        if holder is not None and holder.caller:
+            raise Violation(FOREIGN_SESSION)
+        alias, self.address = self.address, self.session
+        self.server.moved(self, alias)
 
     @property
     def owner(self) -> bytes:
@@ -411,7 +422,7 @@ class BrowserConnection:
                 denied = await server.actor_quota.charge(self._quota, self.caller.decode(), unknown)
         if server.reserve.applies_to(self._principal):
             await self._make_way_for_users(requests)
-        is_doubtful = not self._principal.owns(self.address)
+        is_doubtful = self._principal.may_have_older_address(self.session)
         if is_doubtful and any(frame.kind not in SESSIONLESS for frame in requests):
             await self._check_session()
         if self._closing is None:
@@ -423,7 +434,7 @@ class BrowserConnection:
         """Wait until a guest's commands can be judged by a recent usage, and judge its session."""
         server = self.server
         if sizes := [len(frame.body) for frame in requests if frame.kind in NUMBERED]:
-            await server.guest_window.enter(self.address, sizes)
+            await server.guest_window.enter(self.session, sizes)
         if any(map(_opens_lasting_session, requests)):
             server.poll_soon()
             if server.reserve.refuses_lasting_session(self._principal):
@@ -468,7 +479,7 @@ class BrowserConnection:
     def _command(self, frame: Frame, denied: set[Sent], ready: CheckedFrames) -> bytes:
         kind, id, number, unanswered, version, key, body = frame
         if self.server.reserve.needs_confirmation(self._principal, unanswered):
-            self.server.guest_window.answered(self.address)
+            self.server.guest_window.answered(self.session)
             status = Status.WINDOW_EXCEEDED
             self.send_frame(reply_frame(SlotType.REPLY, number, (0, 0), status, 0, 0, b""))
             return b""

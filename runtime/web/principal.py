@@ -10,9 +10,7 @@ from hashlib import blake2b
 from attrs import evolve, frozen
 
 from ...actors.access.web_options import Guest
-
-PAGE_MARK = b"page"
-"""The script begins each session id with this (leftfold-session.js). No user's address does."""
+from ...actors.protocol.guest_sessions import PAGE_MARK, alias_of
 
 
 def digest(data: bytes) -> bytes:
@@ -39,16 +37,15 @@ class Principal:
         """The id that a page's session has in the cluster. Every release must compute the same one,
         or a page that moves to another web server could run a command twice."""
         if not self.caller:
-            return session
+            return alias_of(session)
         address = digest(session + self.caller.encode())
         while address.startswith(PAGE_MARK):
             address = digest(address)
         return address
 
-    def owns(self, address: bytes) -> bool:
-        """Whether a result of `address_of` is certain to be no other user's. A guest with an older
-        script may have chosen any id, so only the cluster can tell."""
-        return bool(self.caller) or address.startswith(PAGE_MARK)
+    def may_have_older_address(self, session: bytes) -> bool:
+        """Whether the session may be open under its own id instead. Only the cluster can tell."""
+        return not self.caller and not session.startswith(PAGE_MARK)
 
     @property
     def key_space(self) -> bytes:

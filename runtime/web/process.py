@@ -397,8 +397,6 @@ class WebServer:
                 has_live_answers = True
             elif (connection := self.browsers.get(session)) is None:
                 self.calls.take(kind, frame)
-            elif not connection.may_use_address:
-                pass  # It answers an earlier connection, which may have been a user's.
             elif kind == SlotType.REFUSED:
                 connection.take_refusal(frame)
                 connection.requests.answered()
@@ -413,7 +411,7 @@ class WebServer:
         _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)
         self._newest_index = max(self._newest_index, index)
         if self.reserve.percent and not connection.caller and kind == SlotType.REPLY and number:
-            self.guest_window.answered(connection.address)
+            self.guest_window.answered(connection.session)
             self.poll_soon()
         visible = frame
         if status or id:

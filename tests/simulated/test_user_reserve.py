@@ -16,13 +16,13 @@ from leftfold.actors.machine.jobs import starting
 from leftfold.actors.machine.recording import creation_log
 from leftfold.actors.machine.requests import web_requests
 from leftfold.actors.machine_state import receipts, wills
+from leftfold.actors.protocol.guest_sessions import PAGE_MARK
 from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, SessionKind, SlotType, Status
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web import browser_protocol as protocol
 from leftfold.runtime.web import dense_bodies, guest_window, http_api
 from leftfold.runtime.web.config import WebConfig, WebLimits
 from leftfold.runtime.web.http_connection import SMALL_BODY_BYTES
-from leftfold.runtime.web.principal import PAGE_MARK
 from leftfold.runtime.web.process import POLL_IDLE_S
 
 APP = """

@@ -29,11 +29,11 @@ from rich.console import Console
 
 from ...actors.examples.exchange import ImmediateOrCancel, Limit, Traded
 from ...actors.message import Command, message_id
+from ...actors.protocol.guest_sessions import PAGE_MARK
 from ...runtime.client.codec import call
 from ...runtime.protocol import client_frames as frames
 from ...runtime.web.browser_protocol import EVENTS, PATH, VERSION
 from ...runtime.web.config import WebLimits
-from ...runtime.web.principal import PAGE_MARK
 from ..metrics.sample import cpu_of
 from ..replicas.child_process import Child
 from ..replicas.web_sidecar import web_sidecar

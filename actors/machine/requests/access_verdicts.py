@@ -16,6 +16,7 @@ from ...access import Guard, class_guard, is_among
 from ...access.private_events import has_audience_method, only_the_owner
 from ...app import App
 from ...machine_state.state import State
+from ...protocol.guest_sessions import alias_of
 from ...protocol.slot_layout import Status
 from ...schema.routes import ActorType
 from ...system_messages import access_requests as requests
@@ -48,11 +49,14 @@ class AccessRequests:
         return requests.AdmittedReaders([self.readers(*actor) for actor in request.actors])
 
     def find_session(self, request: requests.FindSession) -> requests.SessionOwner:
-        """Whether a session belongs to a user."""
+        """Whether a session belongs to a user, and under which id a guest has it."""
         session = self.state.sessions.find(request.session)
         has_caller = session is not None and bool(session.caller)
         rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
-        return requests.SessionOwner(has_caller, rules.session_callers_checked)
+        # An alias that is open outlasts a return to an older cluster version.
+        has_alias = alias_of(request.session) in self.state.sessions.table
+        uses_alias = session is None and (rules.guest_sessions_aliased or has_alias)
+        return requests.SessionOwner(has_caller, rules.session_callers_checked, uses_alias)
 
     def readers(self, actor_type: int, key: bytes, callers: list[str]) -> list[str]:
         """Return those of the callers who are in an actor's audience now."""

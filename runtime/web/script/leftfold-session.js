@@ -23,7 +23,7 @@ export const TRANSITIONS = {
 };
 
 export const randomId = () => hex(crypto.getRandomValues(new Uint8Array(16)));
-/** PAGE_MARK of principal.py. With it, the web server need not ask the cluster if a guest's session is a user's. */
+/** PAGE_MARK of guest_sessions.py. With it, the web server need not ask the cluster about a guest's session. */
 const PAGE_MARK = "70616765";
 const sessionId = () => PAGE_MARK + randomId().slice(PAGE_MARK.length);
 /** `last` is the number of the newest command, and `at` the log position of the newest reply. The `visitor` is the id

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from leftfold.actors.protocol.guest_sessions import PAGE_MARK
 from leftfold.runtime.web import principal, script
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.logins import (
@@ -16,7 +17,7 @@ from leftfold.runtime.web.logins import (
     Logins,
     LoginWatch,
 )
-from leftfold.runtime.web.principal import PAGE_MARK, Principal, digest
+from leftfold.runtime.web.principal import Principal, digest
 from leftfold.runtime.web.refusal_log import LINES_MAX
 
 REQUEST = LoginRequest({"session": "SECRET"}, {"Cookie": "session=SECRET"}, "192.0.2.7")
@@ -73,7 +74,7 @@ def test_no_address_of_a_user_passes_for_a_session_of_the_script(monkeypatch):
     assert Principal("ann").address_of(session) == usual
 
     monkeypatch.setattr(principal, "PAGE_MARK", usual[:4])
-    assert not Principal("").owns(Principal("ann").address_of(session))
+    assert not Principal("ann").address_of(session).startswith(usual[:4])
 
 
 def test_the_script_has_the_same_mark():

@@ -10,8 +10,8 @@ from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web import browser_protocol as protocol
 
 from .judge import require
-from .model import GUEST
-from .pages import request_frame
+from .model import GUEST, may_affect_session
+from .pages import Page, request_frame
 from .stage import ROOMS
 from .wire import WebSocket
 
@@ -60,7 +60,7 @@ def reuse_session(stage, page):
     """Continue a page's session under other logins, by each id that the page has seen."""
     for session in dict.fromkeys((page.session, *page.addresses)):
         for caller in (GUEST, STRANGER):
-            if caller != page.login.caller:
+            if not may_affect_session(caller, page.login.caller):
                 _continue_session(stage, page, caller, session)
 
 
@@ -80,6 +80,24 @@ def _continue_session(stage, page, caller, session):
     forger.socket.send(b"".join(forger.command(session, number) for number in numbers))
     if rng.random() < 0.3:
         forger.socket.send(frames.close_session(session))
+    forger.finish()
+
+
+def anticipate_session(stage, visitor):
+    """As a guest, open or close the session of a user's next page, just before that page opens it.
+    The judge finds out whether the page is served as its user."""
+    rng, session, caller = stage.rng, stage.new_session(), visitor.login.caller
+    if may_affect_session(GUEST, caller):
+        return
+    address = blake2b(session + caller.encode(), digest_size=16).digest()
+    stage.note(f"a guest uses the session {address.hex()} before {caller!r}")
+    forger = Forger(stage, GUEST, address)
+    forger.socket.send(rng.choice((frames.open_session, frames.close_session))(address))
+    stage.cluster.run(rng.uniform(0, WAIT_S))
+    page = Page(stage, visitor, session)
+    stage.pages.append(page)
+    page.request("command", rng.choice(ROOMS), "say")
+    stage.settle()
     forger.finish()
 
 

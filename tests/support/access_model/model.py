@@ -168,6 +168,12 @@ class World:
         return self.is_in_audience(caller, event.room) and not self.is_lost(event)
 
 
+def may_affect_session(caller, owner):
+    """Whether a caller can use, occupy or close a page's session, or get what is sent to it. Knowing
+    its id makes no difference, even before it is open."""
+    return caller == owner
+
+
 def client_address(peer, forwarded_for, trusted_proxies):
     """Each trusted proxy vouches for the one address that it has added."""
     hops = [*forwarded_for, peer]

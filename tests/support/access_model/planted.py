@@ -9,6 +9,7 @@ from leftfold.actors.machine.requests.access_verdicts import AccessRequests
 from leftfold.actors.machine.requests.tracked_queries import TrackedQueries
 from leftfold.actors.machine.requests.web_requests import WebRequests
 from leftfold.actors.machine_state.wills import Wills
+from leftfold.actors.system_messages.access_requests import SessionOwner
 from leftfold.runtime.web import event_stream, logins, server_sent_events
 from leftfold.runtime.web.browser_connection import BrowserConnection
 from leftfold.runtime.web.browser_protocol import ABSENT, PRESENT
@@ -33,12 +34,26 @@ def wrapped(cls, name, wrapper):
     return mock.patch.object(cls, name, lambda *args, **kwargs: wrapper(original, *args, **kwargs))
 
 
+async def _trust_the_guest(connection):
+    if connection.address != connection.session:
+        connection._leave_alias()
+
+
 # Bugs of version 0.7.0
 
 
 @planted
 def guest_continues_a_users_session():
-    return mock.patch.object(Principal, "owns", lambda self, address: True)
+    return mock.patch.object(BrowserConnection, "_check_session", _trust_the_guest)
+
+
+@planted
+def guest_takes_a_session_before_its_user():
+    def find_session(original, requests, request):
+        owner = original(requests, request)
+        return SessionOwner(owner.has_caller, owner.checks_marks, uses_alias=False)
+
+    return wrapped(AccessRequests, "find_session", find_session)
 
 
 @planted
@@ -109,7 +124,8 @@ def only_the_first_session_is_checked():
     async def check_once(check, connection):
         if connection.session == connection.visitor:
             await check(connection)
-        connection.may_use_address = True
+        else:
+            await _trust_the_guest(connection)
 
     return wrapped(BrowserConnection, "_check_session", check_once)
 

@@ -7,8 +7,8 @@ from attrs import evolve
 from simulated_cluster import backups
 from simulated_cluster.builds import Loader
 
+from leftfold.actors.protocol.guest_sessions import PAGE_MARK
 from leftfold.runtime.web.config import WebConfig, WebLimits
-from leftfold.runtime.web.principal import PAGE_MARK
 
 from . import apps
 from .judge import Judge, after, require

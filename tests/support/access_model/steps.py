@@ -334,6 +334,11 @@ def reuse_session(stage):
 
 
 @step(CHANGES, 2)
+def anticipate_session(stage):
+    forgeries.anticipate_session(stage, _visitor(stage))
+
+
+@step(CHANGES, 2)
 def guess_idempotency_key(stage):
     call = _call(stage, "command", "say")
     if call.key and call.visitor.login.caller != GUEST:

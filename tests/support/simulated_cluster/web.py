@@ -9,6 +9,7 @@ from unittest import mock
 from aiohttp import WSMsgType
 from multidict import CIMultiDict
 
+from leftfold.actors.protocol.guest_sessions import PAGE_MARK
 from leftfold.actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType
 from leftfold.actors.schema.routes import encode_key
 from leftfold.runtime.protocol import client_frames as frames
@@ -19,7 +20,6 @@ from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http_api import OVERLOADED, HttpApi
 from leftfold.runtime.web.http_messages import Problem, Request
 from leftfold.runtime.web.logins import LoginRequest
-from leftfold.runtime.web.principal import PAGE_MARK
 from leftfold.runtime.web.process import WebServer
 
 
@@ -59,9 +59,9 @@ class Page:
 
     draining = None
 
-    def __init__(self, web):
+    def __init__(self, web, session=None):
         self._server = web.server
-        self._session = PAGE_MARK + web.cluster.rng.randbytes(12)
+        self._session = session or PAGE_MARK + web.cluster.rng.randbytes(12)
         self._messages = asyncio.Queue()
         self._last_number = 0
         self.unanswered = {0: frames.open_session(self._session)}

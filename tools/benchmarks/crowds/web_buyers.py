@@ -23,11 +23,11 @@ from picows import (
     ws_connect,  # pyright: ignore[reportUnknownVariableType]
 )
 
+from ....actors.protocol.guest_sessions import PAGE_MARK
 from ....actors.protocol.slot_layout import Status
 from ....actors.schema.routes import encode_key
 from ....runtime.protocol import client_frames as frames
 from ....runtime.web.browser_protocol import PATH, VERSION
-from ....runtime.web.principal import PAGE_MARK
 from .arrivals import Buyer, Call, Outcome
 
 HOST = "127.0.0.1"

@@ -1,0 +1,20 @@
+"""Keeps the session ids of guests apart from those of users.
+
+A script before 0.8.0 chooses any id, which could be that of a user's session. So its guest gets an
+*alias*, unless a session without a caller is already open under the id, as after an upgrade.
+
+Guarantee: no command runs under both. A page sends commands only after its OPEN is answered, and
+while the alias is open, the id cannot be opened without a caller.
+"""
+
+from hashlib import blake2b
+
+PAGE_MARK = b"page"
+"""The script begins each session id with this (leftfold-session.js). No user's address does."""
+
+
+def alias_of(session: bytes) -> bytes:
+    """An id that no user's session can have. One that has the mark is its own alias."""
+    if session.startswith(PAGE_MARK):
+        return session
+    return PAGE_MARK + blake2b(session, digest_size=16 - len(PAGE_MARK)).digest()
