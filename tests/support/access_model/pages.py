@@ -291,6 +291,8 @@ class Page:
         _, _, _, address, number, _, _, status, _ = REPLY.unpack_from(frame)
         if any(address):
             self.addresses[address] = None
+        if kind == SlotType.REPLY and number == 0:
+            require(status != Status.SESSION_EXPIRED, "another caller has taken a session", self)
         waiting = self.unanswered if kind == SlotType.REPLY else self.queries
         if (request := waiting.get(number)) is None:
             return

@@ -1,5 +1,6 @@
 """Bugs to plant in the product, which the histories must find without a case written for them."""
 
+from contextlib import contextmanager
 from unittest import mock
 
 from attrs import evolve
@@ -13,6 +14,7 @@ from leftfold.actors.system_messages.access_requests import SessionOwner
 from leftfold.runtime.web import event_stream, logins, server_sent_events
 from leftfold.runtime.web.browser_connection import BrowserConnection
 from leftfold.runtime.web.browser_protocol import ABSENT, PRESENT
+from leftfold.runtime.web.cluster_calls import ClusterCalls
 from leftfold.runtime.web.http_api import HttpApi
 from leftfold.runtime.web.policy import Policy, Verdict
 from leftfold.runtime.web.presence import Presence
@@ -49,11 +51,13 @@ def guest_continues_a_users_session():
 
 @planted
 def guest_takes_a_session_before_its_user():
-    def find_session(original, requests, request):
-        owner = original(requests, request)
-        return SessionOwner(owner.has_caller, owner.checks_marks, uses_alias=False)
+    async def without_alias(ask, calls, request):
+        index, answer = await ask(calls, request)
+        if isinstance(answer, SessionOwner):
+            answer = SessionOwner(answer.has_caller, answer.checks_marks, uses_alias=False)
+        return index, answer
 
-    return wrapped(AccessRequests, "find_session", find_session)
+    return wrapped(ClusterCalls, "system_query", without_alias)
 
 
 @planted
@@ -89,8 +93,11 @@ def login_error_is_printed():
 
 
 @planted
+@contextmanager
 def guest_supplies_the_reply_for_a_key():
-    return mock.patch.object(WebRequests, "_is_own", lambda *_: True)
+    any_session_counts = mock.patch.object(WebRequests, "_is_own", lambda *_: True)
+    with guest_takes_a_session_before_its_user(), any_session_counts:
+        yield
 
 
 @planted
