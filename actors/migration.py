@@ -147,7 +147,7 @@ class FormerTimer:
     arguments: dict[str, Any]
     """By name."""
     cron: str | None = None
-    """For a recurring timer, this field and the next three are the arguments of
+    """For a recurring timer, `cron`, `every`, `zone` and `catch_up` hold what was passed to
     `Context.schedule`."""
     every: timedelta | None = None
     zone: str | None = None
