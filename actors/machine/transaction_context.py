@@ -51,7 +51,6 @@ from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reaso
 from ..protocol.plain_text import shown
 from ..schema.declared_values import may_gain_fields, without_subclasses
 from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
-from ..system_messages.web_requests import actor_hash
 from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
 from ..transaction.shapes import message_shape
@@ -87,7 +86,8 @@ class TransactionContext(Context):
     """If it is a set, it gets (actor type id, key) of each actor that a query reaches, and
     (actor type id, None) for a lookup."""
     _changes: set[object] | None = field(default=None, init=False)
-    """The same for the transactions that change something."""
+    """If it is a set, it gets (actor type id, key) of each actor that a transaction reaches, if that
+    transaction changes something."""
     _live_reads: Reads | None = field(default=None, init=False)
     """If it is set, a lookup adds the ranges that it reads there, instead of its type to `_reads`."""
     _tracked_lookups: dict[type, Lookup] = field(factory=dict[type, Lookup], init=False)
@@ -188,7 +188,6 @@ class TransactionContext(Context):
             _native.unindex_actor(instance)
         del state.actors[actor.id][key]
         state.actors_count -= 1
-        self._creations.note_deletion(self._index, actor_hash(actor.id, key))
 
     _delete = delete
 

@@ -48,7 +48,7 @@ class CreationLog:
         return max(created_index, deleted_index)
 
     def note_deletion(self, index: int, actor_hash: int) -> None:
-        """A rollback need not undo this: a false report costs only a lookup."""
+        """Record a deletion that has committed."""
         self._deletions.append((index, actor_hash))
 
     def add(self, position: tuple[int, int], caller: str, message_id: int) -> None:

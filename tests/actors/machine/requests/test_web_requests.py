@@ -8,6 +8,7 @@ from leftfold import Folded, Rejected
 from leftfold.actors.limits import OUTSIDE_BYTES_MAX, SECOND_NS
 from leftfold.actors.machine.recording.change_log import OBSERVED_MAX
 from leftfold.actors.machine.recording.creation_log import DELETIONS_MAX, CreationLog
+from leftfold.actors.machine.warnings.lost_writes import DELETIONS_SAMPLE
 from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.machine_state.receipts import Receipt, Receipts
 from leftfold.actors.message import message_version
@@ -236,6 +237,17 @@ def test_the_actors_that_handlers_create_are_counted_by_caller() -> None:
     assert counts(0) == [("ann", 2), ("bob", 1)]
     assert counts(after) == [("bob", 1)]
     assert fold.ask_system(requests.ReadChanges(None)).created_index == last
+
+
+def test_deletions_are_reported_even_after_c_has_taken_over() -> None:
+    fold = Folded(tips.app, strict=False)
+    [jar_type] = (actor.id for actor in tips.app.actor_types.values() if actor.cls is tips.Jar)
+    keys = [str(number) for number in range(DELETIONS_SAMPLE + 10)]
+    for key in keys:
+        fold.at(tips.Jar, key).delete()
+
+    deleted = fold.ask_system(requests.ReadCreations((0, 0))).deleted
+    assert deleted == tuple(requests.actor_hash(jar_type, key.encode()) for key in keys)
 
 
 def test_creations_of_many_callers_are_paginated() -> None:
