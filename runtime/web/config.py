@@ -88,7 +88,7 @@ class WebConfig:
     tokens: tuple[str, ...] = field(default=(), repr=False)
     """Each browser must send one of these or of `file_tokens`, if there are any."""
     file_tokens: tuple[Token, ...] = ()
-    """Those of `token_file` at startup. One with the role read may send no commands."""
+    """The tokens in `token_file` at startup. One with the role read may send no commands."""
     token_file: Path | None = None
     """The file to reload, if any."""
     caller_of: Callable[..., Any] | None = None

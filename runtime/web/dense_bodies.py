@@ -44,7 +44,8 @@ def is_dense(body: bytes) -> bool:
 
 
 def is_dense_query(text: str) -> bool:
-    """The same for a query string. Its strings need no quotes, so their commas count too."""
+    """Whether a query string should be read in the thread. Its strings need no quotes, so their
+    commas count too."""
     if len(text) <= DENSE_VALUES:
         return False
     plain = unquote_to_bytes(text.encode(errors="replace"))

@@ -32,7 +32,7 @@ EXCEPTION = re.compile(rb"(\w+): ")
 QUARANTINE = re.compile(rb" is quarantined: A1\d\d ")
 """In the reason of a TargetQuarantined, which continues with the exception that caused it."""
 VALIDATION_ERRORS = (b"ValidationError", b"DecodeError", b"ValueError")
-"""These say what is wrong with a request. Any other exception of a validator is the app's bug."""
+"""The exceptions that say what is wrong with a request. Any other from a validator is the app's bug."""
 
 
 class Unreadable(Exception):

@@ -9,7 +9,8 @@ from attrs import define, field
 UNKNOWN_S = 0.01
 """The guess for a query that has not been measured."""
 WEIGHT = 0.1
-"""That of the newest measurement. Answers arrive in clumps, so only their mean distance counts."""
+"""The weight of the newest measurement. Answers arrive in clumps, so only their mean distance
+counts."""
 
 
 @define(eq=False)

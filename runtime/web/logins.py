@@ -83,7 +83,7 @@ class Logins:
         factory=lambda: ThreadPoolExecutor(THREADS_MAX, "caller"), init=False
     )
     _calls: set[Future[object]] = field(factory=set[Future[object]], init=False)
-    """Those that the threads have not finished, even if their pages have stopped waiting."""
+    """The calls that the threads have not finished, even if their pages have stopped waiting."""
     _file_tokens: tuple[Token, ...] = field(init=False)
     _option_tokens: tuple[Token, ...] = field(init=False)
     _is_async: bool = field(init=False)

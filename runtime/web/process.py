@@ -115,9 +115,9 @@ class WebServer:
         """Set while the cluster accepts more requests."""
         self.writable.set()
         self.browsers: dict[bytes, BrowserConnection] = {}
-        """By session in the cluster."""
+        """The greeted connections, by session in the cluster."""
         self._visitors: dict[tuple[bytes, bytes], BrowserConnection] = {}
-        """The same, by caller and visitor."""
+        """The greeted connections, by caller and visitor."""
         self.overload = Overload(self.calls, self.live, self.browsers)
         self.syncing: set[BrowserConnection] = set()
         """The browsers that wait for their live queries to reach an index."""

@@ -19,7 +19,7 @@ IN_FLIGHT_MIN = 4
 CROWDED_FACTOR = 2
 """A request is in for a long wait if this many times the number in flight are ahead of it."""
 HURRIED_FACTOR = 0.25
-"""The same, for a request that loses much time elsewhere."""
+"""Replaces CROWDED_FACTOR for a request that loses much time elsewhere."""
 
 
 @define(eq=False)

@@ -11,6 +11,7 @@ from processes.replica import wait_until
 
 from leftfold.actors import exchange
 from leftfold.actors.ledger import app
+from leftfold.actors.protocol.guest_sessions import PAGE_MARK
 from leftfold.actors.protocol.slot_layout import SlotType
 from leftfold.runtime.client.reconnecting.reconnect import Addresses
 from leftfold.runtime.client.refusals import DISK_FULL, NOT_READY
@@ -19,7 +20,6 @@ from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.browser_connection import SESSION_CHANGES_PER_HOUR_MAX
 from leftfold.runtime.web.cluster_link import ClusterLink
 from leftfold.runtime.web.config import WebConfig
-from leftfold.runtime.web.principal import PAGE_MARK
 from leftfold.runtime.web.process import WebServer
 
 
