@@ -33,7 +33,7 @@ F = TypeVar("F", bound=Invariant)
 
 
 class BrokenInvariant(ActorsError, AssertionError):
-    """An invariant returned a false value, or raised the exception in `__cause__`.
+    """An invariant returned a false value, or raised an exception, which `__cause__` holds.
 
     ```python
     def is_small() -> bool:

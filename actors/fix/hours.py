@@ -30,9 +30,10 @@ class Hours:
         class Member(fix.Session):
             hours = fix.Hours(time(8), time(17, 30), zone="Europe/London", weekdays=range(5))
 
-    If `opens` is at or after `closes`, the trading day runs overnight. `weekdays` lists the days on
-    which trading closes, with 0 for Monday. Members' clocks may differ from yours, so logons are
-    refused within `margin` of closing time, on either side.
+    If `opens` is at or after `closes`, the trading day runs overnight. `weekdays` lists the trading
+    days, with 0 for Monday. An overnight session counts as the day on which it ends. Members'
+    clocks may differ from yours, so logons are refused within `margin` of closing time, on either
+    side.
 
     For a week-long session, use `week` instead of `weekdays`, and give the opening and closing
     days. With `week=(6, 4)`, a trading day lasts from `opens` on Sunday to `closes` on Friday.

@@ -112,8 +112,8 @@ def restore(
     cluster
         The id, or id prefix, of the cluster to restore, if the series has backups of several.
     history
-        The id, or id prefix, of the history to restore. A cluster begins a new history when
-        restarted with empty directories.
+        Restore the backups with this history id, or id prefix. A cluster gets a new history id when
+        it is restarted with empty directories.
     identity
         For an encrypted backup: a file with the secret key, from `age-keygen` or SSH. May be
         repeated.
