@@ -5,6 +5,7 @@ under `x-constraints`. Adding the same constraints again changes nothing.
 """
 
 import math
+import re
 from collections.abc import Generator
 from contextlib import contextmanager
 from typing import Any
@@ -85,6 +86,8 @@ def add_constraints(schema: dict[str, Any], members: list[Member]) -> None:
 
 def _add_keyword(schema: dict[str, Any], info: inspect.Type, test: Constraint) -> bool:
     """Returns whether a keyword now expresses the constraint."""
+    if test.name == "pattern" and getattr(test.bound, "flags", re.UNICODE) != re.UNICODE:
+        return False  # JSON Schema has no flags.
     bound: Any = getattr(test.bound, "pattern", test.bound)
     if type(bound) not in (int, str) and not (type(bound) is float and math.isfinite(bound)):
         return False

@@ -206,6 +206,17 @@ def test_openapi_has_constraints_and_no_defaults(release):
     assert schemas["Days"]["type"] == "integer" and "enum" not in schemas["Days"]
 
 
+@pytest.mark.parametrize("flags", ["0", "re.IGNORECASE"])
+def test_openapi_allows_what_a_compiled_pattern_does(release, flags):
+    hint = f"Annotated[str, pydantic.Field(pattern=re.compile('^a', {flags}))]"
+    module = taking(release, "import re", hint)
+    document = openapi(Exposure(module.app), WebConfig(app="a:app"))
+    content = document["paths"]["/ask/Account/{key}/take"]["post"]["requestBody"]["content"]
+    accepts = Draft202012Validator(document | content["application/json"]["schema"]).is_valid
+
+    assert accepts({"value": "A"}) == (flags == "re.IGNORECASE")
+
+
 PRICED = """
 @dataclass
 class Cash:
