@@ -100,6 +100,7 @@ class ReaderChecks:
             for actor, callers in part.items():
                 await self._check({actor: callers}, admitted)
         elif answer is None:
+            # Strangers may subscribe too, so a gap would tell them when this actor emits events.
             self.warn(
                 "The leader could not check who may read some events, so they are withheld. "
                 "Its leftfold is older than 0.8.0, or a guard has exceeded --query-budget-ms."

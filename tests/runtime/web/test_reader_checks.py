@@ -100,8 +100,10 @@ def test_events_are_withheld_if_the_leader_cannot_check_them(monkeypatch):
     web.team.post("hello")
     web.receive()
     monkeypatch.setattr(Folded, "ask_system", lambda *_: None)
+    member, stranger = web.cursor("ann"), web.cursor("eve")
 
-    assert web.read(web.cursor("ann")) == [[]]
+    assert web.read(member, stranger) == [[], []]
+    assert not stranger.skip_gap(), "a gap would reveal the event"
     assert "withheld" in web.warnings[0]
 
 
