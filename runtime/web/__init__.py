@@ -4,6 +4,7 @@ a regular client of the replicas.
 process.py             the process, and what all browsers share
 config.py              its options and limits
 ports.py               its listening sockets
+open_sockets.py        closes idle connections when file descriptors are scarce
 http_connection.py     one HTTP connection; request_reader.py parses its requests with httptools
 http_messages.py       requests, responses and problems
 proxies.py             a client's address behind trusted proxies

@@ -16,6 +16,7 @@ from multidict import CIMultiDict
 from ..replica.server_socket import unmapped
 from .config import KIB, MIB, WebLimits
 from .http_messages import WITHOUT_BODY, Problem, Request, Response, no_room_for_body
+from .open_sockets import OpenSockets
 from .proxies import TrustedProxies
 from .request_reader import SLICE_BYTES, RequestReader
 
@@ -60,6 +61,7 @@ class HttpServer:
     loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
     context: contextvars.Context = field(factory=contextvars.copy_context, init=False)
     connections: set["HttpConnection"] = field(factory=set, init=False)
+    sockets: OpenSockets = field(factory=OpenSockets, init=False)
     bodies_bytes: int = field(default=0, init=False)
     uploads: dict["HttpConnection", float] = field(factory=dict, init=False)
     """The connections on which a large body is arriving, and since when. The oldest comes first."""
@@ -126,6 +128,7 @@ class HttpConnection(asyncio.Protocol):
         self._peer = unmapped(host)
         self._is_from_proxy = self._server.proxies.includes(self._peer)
         self._server.connections.add(self)
+        self._server.sockets.add(self, self.transport.abort)
         self._check_later()
 
     def data_received(self, data: bytes) -> None:
@@ -139,6 +142,7 @@ class HttpConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Cancel the current request."""
         self._server.connections.remove(self)
+        self._server.sockets.remove(self)
         self.reserve_body(0)
         self._timer.cancel()
         self.closed.set_result(None)
@@ -193,6 +197,7 @@ class HttpConnection(asyncio.Protocol):
             elif len(request.body) > SMALL_BODY_BYTES and not self.reserve_body(len(request.body)):
                 self._respond(request, no_room_for_body().response())
             else:
+                server.sockets.idle.pop(self, None)
                 context = server.context.copy()
                 self._task = server.loop.create_task(self._answer(request), context=context)
         if reader.unread or not self._is_reading:
@@ -246,6 +251,8 @@ class HttpConnection(asyncio.Protocol):
             self.transport.abort()
             raise
         self._task = None
+        if not self.closed.done():
+            self._server.sockets.idle[self] = self.transport.abort
         if self._reserved_bytes:  # `_advance` would not free it while the client does not read.
             self.reserve_body(0)
         self._advance()

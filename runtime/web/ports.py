@@ -16,6 +16,7 @@ from ..replica.host_address import address_text
 from ..replica.server_socket import ANY_HOST, server_socket
 from .config import WebConfig
 from .http_connection import HttpConnection, HttpServer
+from .open_sockets import OpenSockets
 from .overload import BacklogWatch
 from .proxies import TrustedProxies
 from .routes import Routes
@@ -47,7 +48,7 @@ async def listening(
             else:
                 sockets = [socket.socket(fileno=inherited_fd)]
             for bound in sockets:
-                listener = Listener(bound, protocol, tls, BacklogWatch(on_swamped))
+                listener = Listener(bound, protocol, tls, BacklogWatch(on_swamped), server.sockets)
                 cleanup.callback(listener.close)
                 listener.start()
         except OSError as error:
@@ -82,6 +83,7 @@ class Listener:
     protocol: Callable[[], asyncio.Protocol]
     tls: ssl.SSLContext | None
     backlog: BacklogWatch
+    sockets: OpenSockets
     _loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
     _handshakes: "set[asyncio.Task[None]]" = field(factory=set, init=False)
     _accepted_s: float = field(default=0.0, init=False)
@@ -127,6 +129,12 @@ class Listener:
         self.backlog.observe(length, now_s)
 
     async def _establish(self, connection: socket.socket) -> None:
+        self.sockets.make_room()
+        if self.tls is not None:  # The protocol gets the socket only after the handshake.
+            handshake = asyncio.current_task()
+            assert handshake is not None
+            self.sockets.add(handshake, handshake.cancel)
+            handshake.add_done_callback(self.sockets.remove)
         # If the client has left, or speaks no TLS, the loop closes the socket.
         with suppress(OSError):
             await self._loop.connect_accepted_socket(self.protocol, connection, ssl=self.tls)

@@ -74,6 +74,7 @@ def serve(request):
             await asyncio.wait_for(talk(echo, await echo.connect()), 60)
         await echo.server.stop()
         assert (errors, echo.server.connections, echo.server.bodies_bytes) == ([], set(), 0)
+        assert not echo.server.sockets.idle
 
     return lambda talk, **options: request.param(main(talk, **options))
 

@@ -19,6 +19,7 @@ from whispers import app
 from leftfold.runtime.web import overload, ports
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http_messages import Request
+from leftfold.runtime.web.open_sockets import OpenSockets
 from leftfold.runtime.web.ports import Listener, listening
 from leftfold.runtime.web.process import WebServer
 from leftfold.runtime.web.routes import Routes
@@ -207,7 +208,7 @@ def test_a_backlog_is_accepted_in_batches_even_after_a_failure(run, monkeypatch)
         bound, counts = Failing(), set()
         bound.bind(("127.0.0.1", 0))
         watch = SimpleNamespace(observe=lambda length, now_s: lengths.append(length))
-        with closing(Listener(bound, Counted, None, watch)) as listener:
+        with closing(Listener(bound, Counted, None, watch, OpenSockets())) as listener:
             listener.start()
             for _ in range(40):
                 socket.create_connection(bound.getsockname()).close()

@@ -1,0 +1,46 @@
+"""Keeps idle connections from using up the file descriptors.
+
+A connection is idle unless a handler is serving it. That includes one that is within its TLS handshake,
+a request or a download, since a client can draw those out. WebSockets and streams are never idle.
+"""
+
+import resource
+from collections import OrderedDict
+from collections.abc import Callable
+
+from attrs import define, field
+
+SPARE_DESCRIPTORS = 512
+"""For files, the cluster, the caller function, and sockets that are being accepted or closed."""
+IDLE_MIN = 128
+"""So many may always stay, or new connections would close each other before their first requests."""
+
+Close = Callable[[], object]
+
+
+@define(eq=False)
+class OpenSockets:
+    """The accepted sockets of all ports."""
+
+    idle: OrderedDict[object, Close] = field(factory=OrderedDict[object, Close], init=False)
+    """By its holder, the function that closes each idle socket. The longest idle comes first."""
+    _count: int = field(default=0, init=False)
+
+    def add(self, holder: object, close: Close) -> None:
+        """A socket starts out idle."""
+        self._count += 1
+        self.idle[holder] = close
+
+    def remove(self, holder: object) -> None:
+        """The socket is closed, or has another holder."""
+        self._count -= 1
+        self.idle.pop(holder, None)
+
+    def make_room(self) -> None:
+        """Close the longest idle socket, if descriptors are scarce."""
+        if len(self.idle) <= IDLE_MIN:
+            return
+        descriptors_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        if self._count + SPARE_DESCRIPTORS >= descriptors_max:
+            _, close = self.idle.popitem(last=False)
+            close()
