@@ -81,7 +81,7 @@ from .policy import Refusal, Verdict
 from .presence import owner_of, page_owners
 from .principal import Principal
 from .quotas import BYTES_PER_REQUEST, HOUR_S
-from .user_reserve import NO_ROOM_FOR_GUESTS
+from .user_reserve import NO_ROOM_FOR_GUESTS, UNMARKED_WILL
 from .websocket import WebSocket
 
 if TYPE_CHECKING:
@@ -485,8 +485,12 @@ class BrowserConnection:
             return b""
         if isinstance(route := self._route(frame), Refusal):
             return self._fail_command(frame, *route)
+        runs_later = kind in (WILL, PRESENT)
+        is_marked = route.method.leaves
+        if runs_later and self.server.reserve.refuses_will(self._principal, is_marked=is_marked):
+            return self._fail_command(frame, Status.FORBIDDEN, UNMARKED_WILL)
         if kind != CANCEL_WILL:
-            is_leaving = route.method.leaves and kind not in (WILL, PRESENT)
+            is_leaving = is_marked and not runs_later
             if not self.server.admit_command(self._principal, is_leaving=is_leaving):
                 return self._fail_command(frame, TOO_MANY_REQUESTS, NO_ROOM_FOR_GUESTS)
             if isinstance(checked := self._checked(route, frame, ready), Outcome):
@@ -501,7 +505,7 @@ class BrowserConnection:
         if kind != SlotType.COMMAND:
             command = EncodedCommand(cast(Any, route.actor.key.__name__), key, id, version, body)
             will = self.server.presence.will_for(kind, command, self.owner, self._page)
-            if kind in (WILL, PRESENT):
+            if runs_later:
                 self.server.presence.expect_will(will.owner)
             id, version, key, body = SYSTEM, message_version(SetWill), NO_KEY, encode_body(will)
             if COMMAND.size + len(body) > self.server.calls.frame_bytes_max:

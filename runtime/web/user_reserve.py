@@ -16,6 +16,10 @@ from ...actors.system_messages.web_requests import SharedUsage
 from .principal import Principal
 
 NO_ROOM_FOR_GUESTS = "There is no room for guests at the moment: log in, or try again later."
+UNMARKED_WILL = (
+    "The web server has --user-reserve-percent, so a guest's leave command needs `leaves=True`: "
+    "mark the command if it creates no data, or log in."
+)
 UNANSWERED_MAX = 4
 """A guest's window while memory is short. A session keeps each unconfirmed reply, even a refusal."""
 NAMES = {"timers": "timers and effects", "wills": "commands for leaving"}
@@ -51,6 +55,10 @@ class UserReserve:
     def refuses_command(self, principal: Principal, *, is_leaving: bool) -> bool:
         """Any command might use what is scarce. But a guest who is present must be able to leave."""
         return self.applies_to(principal) and not is_leaving and bool(self._scarce - {"sessions"})
+
+    def refuses_will(self, principal: Principal, *, is_marked: bool) -> bool:
+        """A will runs later, whatever is scarce then. Only `leaves=True` says that it needs no room."""
+        return self.applies_to(principal) and not is_marked
 
     def refuses_lasting_session(self, principal: Principal) -> bool:
         """Only older scripts ask for a session that cannot be evicted."""

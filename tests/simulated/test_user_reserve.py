@@ -197,6 +197,23 @@ def test_guests_fill_the_commands_for_leaving(percent, monkeypatch):
 
 
 @with_and_without
+@pytest.mark.parametrize("kind", [protocol.WILL, protocol.PRESENT])
+def test_guests_fill_the_timers_by_leaving(percent, kind):
+    with open_shop(percent, {"timers_max": LIMIT}) as shop:
+        pages = [Page(shop, GUEST) for _ in range(LIMIT)]
+        for number, page in enumerate(pages):
+            status = page.send(1, "hold", kind, key=b"%d" % number)
+            assert status == (Status.FORBIDDEN if percent else Status.OK)
+            assert page.send(2, "leave", kind) == Status.OK
+        for page in pages:
+            page.socket.close()
+        shop.cluster.run(25)
+
+        assert shop.http("ann", "/ask/Cart/ann/hold") == (200 if percent else 409)
+        assert Page(shop, "ann").send(1, "hold", kind) == Status.OK
+
+
+@with_and_without
 def test_guests_fill_the_connections(percent):
     with open_shop(percent, connections_max=LIMIT) as shop:
         guests = [Page(shop, GUEST) for _ in range(2 * LIMIT)]

@@ -109,10 +109,14 @@ class World:
 
     def has_room(self, caller, room, method, kind):
         """Whatever guests have done, users have room. During a shortage, a guest may only read.
-        Exception: a guest may still leave."""
-        if caller != GUEST or not self.is_short or kind in ("query", "live", "access"):
+        Exception: a guest may still leave. A will might run during a later shortage, so a guest's
+        will may do nothing else."""
+        if caller != GUEST or kind in ("query", "live", "access"):
             return True
-        return kind == "command" and method == "leave" and self.rules[room.cls].leaves
+        is_marked = method == "leave" and self.rules[room.cls].leaves
+        if kind == "command":
+            return is_marked or not self.is_short
+        return is_marked and not self.is_short
 
     def may_run(self, caller, room, method):
         """Whether a replica runs it. `--default-allow` is an option of the web server alone."""

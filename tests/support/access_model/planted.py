@@ -105,6 +105,11 @@ def guests_take_all_timers():
     return mock.patch.object(UserReserve, "applies_to", lambda self, principal: False)
 
 
+@planted
+def guests_leave_with_any_command():
+    return mock.patch.object(UserReserve, "refuses_will", return_value=False)
+
+
 # Bugs that let too much through
 
 
