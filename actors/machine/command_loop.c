@@ -21,6 +21,21 @@ static int is_skipped(const struct execution *execution, PyObject *skips)
     return skipped;
 }
 
+int is_withdrawn(const struct command_loop *self, uint16_t message_id, uint32_t stamp)
+{
+    if (!message_id || !stamp || !self->executor)
+        return 0;
+    PyObject *new_id = PyLong_FromLong(message_id);
+    int is_exposed = new_id ? PySet_Contains(self->exposed, new_id) : -1;
+    Py_XDECREF(new_id);
+    if (is_exposed)
+        return is_exposed < 0 ? -1 : 0;
+    PyObject *new_verdict = PyObject_CallFunction(self->is_withdrawn, "HI", message_id, stamp);
+    int verdict = new_verdict ? PyObject_IsTrue(new_verdict) : -1;
+    Py_XDECREF(new_verdict);
+    return verdict;
+}
+
 /* Apply one command, starting with its session. */
 static int take(struct command_loop *self, struct execution *execution, PyObject *skips)
 {
@@ -36,7 +51,8 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
     uint32_t mark = self->checks_callers ? command->unanswered & WITHOUT_CALLER : 0;
     if (!session || (mark && session->caller_bytes))
         return refuse(self, execution, STATUS_SESSION_EXPIRED);
-    enum verdict verdict = session_admit(session, command->request, command->unanswered - mark, self->window,
+    uint32_t stamp = self->checks_stamps ? stamp_in(command) : 0;
+    enum verdict verdict = session_admit(session, command->request, command->unanswered - mark - stamp, self->window,
                                          self->replies_bytes_max);
     if (verdict == VERDICT_AGAIN) {
         const uint8_t *reply = session_reply(session, command->request);
@@ -54,6 +70,9 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
         return answer_fixed(self, execution, STATUS_BAD_REQUEST);
     if (is_system_request)
         return run_system_request(self, execution, skips != Py_None);
+    int withdrawn = is_withdrawn(self, command->tag, stamp);
+    if (withdrawn)
+        return withdrawn < 0 ? 0 : answer_fixed(self, execution, STATUS_UNKNOWN_MESSAGE);
     execution->caller = (struct caller_name){session->caller, session->caller_bytes};
     return run(self, execution);
 }
@@ -354,9 +373,22 @@ static int add_cursor(struct command_loop *self, PyObject *cursor)
     return done;
 }
 
+static int add_stamps(struct command_loop *self, PyObject *sessions)
+{
+    self->exposed = read_typed(sessions, "exposed", &PyFrozenSet_Type);
+    if (!self->exposed)
+        return 0;
+    self->is_withdrawn = PyObject_GetAttrString(sessions, "is_withdrawn");
+    if (!self->is_withdrawn)
+        return 0;
+    return read_limit(sessions, "checks_stamps", &self->checks_stamps);
+}
+
 /* The `SessionSlots` of session_slots.py. */
 static int add_sessions(struct command_loop *self, PyObject *sessions)
 {
+    if (!add_stamps(self, sessions))
+        return 0;
     return (self->sessions = read_typed(sessions, "table", sessions_type)) &&
            (self->control = PyObject_GetAttrString(sessions, "take")) && read_limit(sessions, "window", &self->window) &&
            read_limit(sessions, "replies_bytes_max", &self->replies_bytes_max) &&
@@ -484,6 +516,8 @@ static int loop_traverse(PyObject *object, visitproc visit, void *arg)
     Py_VISIT(self->control);
     Py_VISIT(self->timers);
     Py_VISIT(self->holds);
+    Py_VISIT(self->exposed);
+    Py_VISIT(self->is_withdrawn);
     for (size_t at = 0; at < self->targets_count; at++) {
         Py_VISIT(self->targets[at].decode);
         Py_VISIT(self->targets[at].instances);
@@ -516,6 +550,8 @@ static int loop_clear(PyObject *object)
     Py_CLEAR(self->control);
     Py_CLEAR(self->timers);
     Py_CLEAR(self->holds);
+    Py_CLEAR(self->exposed);
+    Py_CLEAR(self->is_withdrawn);
     while (self->targets_count) {
         struct target target = self->targets[--self->targets_count];
         Py_DECREF(target.decode);

@@ -75,6 +75,9 @@ struct command_loop {
     Py_buffer position;           /* index, ordinal, message id: three words, which others read */
     uint64_t window, replies_bytes_max, large_replies_bytes_max, reply_bytes_max;
     uint64_t checks_callers;      /* the rule session_callers_checked */
+    uint64_t checks_stamps;       /* the rule withdrawn_methods_refused */
+    PyObject *exposed;            /* a frozenset of message ids */
+    PyObject *is_withdrawn;       /* of withdrawn_methods.py; it takes a message id and a stamp */
     Py_ssize_t timers_max, holds_max, reason_bytes_max;
     int slow;                    /* every command in Python, for strict mode and for watchers */
     int has_failures;            /* a reply of this entry says FAILED */
@@ -112,6 +115,14 @@ struct execution {
 /* All slots of an entry; `skips` is a set or None. 0: an exception is set. */
 int apply_commands(struct command_loop *self, struct execution *execution, const uint8_t *slots, size_t bytes,
                    PyObject *skips);
+/* `is_withdrawn` of withdrawn_methods.py; -1: an exception is set. */
+int is_withdrawn(const struct command_loop *self, uint16_t message_id, uint32_t stamp);
+
+static inline uint32_t stamp_in(const struct command *request)
+{
+    return request->unanswered & STAMPED ? request->unanswered & STAMP_BITS : 0;
+}
+
 /* entry_loop.c */
 PyObject *apply_entries(PyObject *self, PyObject *arguments);
 /* jobs/visit_loop.c */

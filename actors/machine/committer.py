@@ -23,7 +23,6 @@ from ..protocol.failure import (
 )
 from ..protocol.slot_layout import AUDIENCE_SHIFT
 from ..schema.routes import encode_body
-from ..system_messages.web_requests import actor_hash
 from . import lifetimes
 from .cursor import Cursor
 from .failures import Failure
@@ -88,18 +87,14 @@ class Committer:
         if change.begins:
             return
         owner = change.actor_type, change.key
-        self._note_deletion(*owner)
+        context = self._context
+        assert isinstance(context, TransactionContext), "no other context deletes actors"
+        context._creations.deletions.append((state.index, owner))  # pyright: ignore[reportPrivateUsage]
         has_dropped = state.timers.dropped or state.timers.dropped_timers or state.timers.given_up
         if has_dropped and self._rules.dropped_orphans_refused:
             state.timers.orphan_dropped(owner)
         if owner in state.jobs.by_owner and self._rules.jobs_accounted:
             lifetimes.orphan_jobs(self._app, state, owner)
-
-    def _note_deletion(self, actor_type: int, key: bytes) -> None:
-        context = self._context
-        assert isinstance(context, TransactionContext), "no other context deletes actors"
-        log = context._creations  # pyright: ignore[reportPrivateUsage]
-        log.note_deletion(self._state.index, actor_hash(actor_type, key))
 
     def emit_post(self, post: Post, number: int) -> None:
         """Emit a post. The first one to a cluster creates a hold, since its exporter may start

@@ -7,7 +7,7 @@
 #include "reply_slots.h"
 
 /* The fields of a `TrackQuery` and of a `ContextReads`. */
-enum { MESSAGE_ID, VERSION, KEY, BODY, CALLER, WITH_DETAILS, WITH_RANGES, OTHER_CALLERS };
+enum { MESSAGE_ID, VERSION, KEY, BODY, CALLER, WITH_DETAILS, WITH_RANGES, OTHER_CALLERS, STAMP };
 enum { HAS_READ_TIME, HAS_READ_CALLER };
 
 static PyObject **field_in(const struct output_class *class, PyObject *object, int field)
@@ -172,7 +172,9 @@ static PyObject *track(struct command_loop *self, const struct execution *execut
     struct execution query;
     struct command command;
     PyObject *instance;
-    struct target *target = unwrap_query(live, request, &query, &command) ? reach_for_query(self, &query, &instance) : NULL;
+    uint32_t stamp = (uint32_t)natural_number(asked(live, request, STAMP));
+    int is_usual = unwrap_query(live, request, &query, &command) && is_withdrawn(self, command.tag, stamp) == 0;
+    struct target *target = is_usual ? reach_for_query(self, &query, &instance) : NULL;
     if (!target)
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
     begin_timing(self, target, &query, 1);
@@ -235,7 +237,7 @@ int read_live_calls(struct command_loop *loop, PyObject *executor)
            find_output_fields(&self->context_reads, (const char *[]){"time_ns", "caller", NULL}) &&
            find_output_fields(&self->outcome, (const char *[]){"status", "message_id", "version", "body", NULL}) &&
            find_output_fields(&self->request, (const char *[]){"message_id", "version", "key", "body", "caller", "with_details",
-                                                               "with_ranges", "other_callers", NULL}) &&
+                                                               "with_ranges", "other_callers", "stamp", NULL}) &&
            find_output_fields(&self->tracked, (const char *[]){"outcome", "actors", "actor_types", "whole_types", "reads_time", "ranges",
                                                                "refusals", "is_shared", NULL});
 }

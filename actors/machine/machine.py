@@ -36,7 +36,16 @@ from ..machine_state.timers import Timer
 from ..protocol.assigned_ids import assign
 from ..protocol.build_record import BuildRecord, is_rollback, python_of
 from ..protocol.rules import FIRST, Rules
-from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
+from ..protocol.slot_layout import (
+    CALLER_FOLLOWS,
+    COMMAND,
+    STAMP_BITS,
+    STAMPED,
+    EntryKind,
+    SlotType,
+    Status,
+    reply_slot,
+)
 from ..protocol.timer_pace import read_pace, split_wait
 from ..schema.routes import Route
 from ..snapshot import comparison, reader, writer
@@ -65,6 +74,7 @@ from .upgrade.transfer import Transfer
 from .warnings.declaration_warnings import warn_about_declarations
 from .warnings.ignored_fields import IgnoredFields
 from .warnings.shared_counts import SharedCounts
+from .withdrawn_methods import WITHDRAWN, cancel_unguarded_wills, is_withdrawn
 
 T = TypeVar("T")
 
@@ -260,7 +270,10 @@ class Machine:
             self.state.uuid_key = mix_entropy(self.state.uuid_key, record.entropy)
         body = self.state.take_build_entry(body)
         is_skipped = (self.state.index, 0) in self._cursor.skips
+        former_app = self.app
         activation.change_build(self, kind, body, is_skipped=is_skipped)
+        if self.active_rules.withdrawn_methods_refused and self.state.wills.by_owner:
+            cancel_unguarded_wills(self.state.wills, former_app, self.app)
         if not self.active_rules.uuids_secret:  # An older snapshot has no place for the key.
             self.state.uuid_key = b""
         # A rollback names no build, and has the same leader as the entries before it.
@@ -389,10 +402,13 @@ class Machine:
             return native
         slot = bytes(slot)
         length, _, tag, session, request, asks, key_length, version = COMMAND.unpack_from(slot)
-        caller_length = asks - CALLER_FOLLOWS if asks >= CALLER_FOLLOWS else 0
+        stamp = asks & STAMP_BITS if asks & STAMPED else 0
+        caller_length = asks - CALLER_FOLLOWS - stamp if asks >= CALLER_FOLLOWS else 0
         body_at, end = COMMAND.size + key_length, length - caller_length
         if not body_at <= end <= length <= len(slot):
             status, id, body = Status.BAD_REQUEST, 0, REFUSALS[Status.BAD_REQUEST]
+        elif is_withdrawn(self.app, self.state, tag, stamp):
+            status, id, body = Status.UNKNOWN_MESSAGE, 0, WITHDRAWN
         elif tag == SYSTEM and version:
             status, id, body = system.answer(
                 self.app, self.state, self._executor, version, slot[body_at:end], is_query=True

@@ -6,6 +6,7 @@ objects.
 """
 
 import sys
+from functools import partial
 
 from ..limits import LARGE_REPLIES_BYTES_MAX
 from ..machine_state.state import State
@@ -14,6 +15,7 @@ from ..protocol.slot_layout import LAST_REQUEST, SlotType, Status, reply_slot
 from .answers import SKIPPED_TEXT
 from .cursor import Cursor
 from .program import Program
+from .withdrawn_methods import WITHDRAWN, exposed_ids, is_withdrawn
 
 NO_SESSION = bytes(16)
 REFUSALS = {
@@ -24,6 +26,7 @@ REFUSALS = {
     Status.TOO_MANY_SESSIONS: b"too many sessions",
     Status.ANSWER_FORGOTTEN: b"the client said that it has this answer",
     Status.SKIPPED: SKIPPED_TEXT,
+    Status.UNKNOWN_MESSAGE: WITHDRAWN,
 }
 """The bodies of the replies that no handler has a part in."""
 
@@ -39,6 +42,9 @@ class SessionSlots:
         is_bounded = program.rules.messages_enlarged
         self.large_replies_bytes_max = LARGE_REPLIES_BYTES_MAX if is_bounded else sys.maxsize
         self.checks_callers = program.rules.session_callers_checked
+        self.checks_stamps = program.rules.withdrawn_methods_refused
+        self.exposed = exposed_ids(program.app)
+        self.is_withdrawn = partial(is_withdrawn, program.app, state)
         self.refusals = REFUSALS
         self._state = state
         self._slots = cursor.slots

@@ -149,6 +149,11 @@ AUDIENCE_SHIFT: Final = 16
 WITHOUT_CALLER = 1 << 31
 # A QUERY has this in place of `unanswered`, plus the length of the caller, who follows the body.
 CALLER_FOLLOWS: Final = 1 << 31
+# A web server adds a stamp to that field of either (machine/withdrawn_methods.py). It takes the
+# STAMP_BITS, of which STAMPED is always set.
+STAMPED: Final = 1 << 30
+STAMP_BITS: Final = 0x7FFF_0000
+STAMPED_UNANSWERED_MAX: Final = 0xFFFF
 
 # What a replica takes, for `Folded`. A test compares them with the runtime's.
 FRAME_BYTES_MAX: Final = 272 << 10

@@ -27,6 +27,8 @@ class AccessRules:
     need_key: list[int]
     """The ids of the events that a page may follow only with an actor's key."""
     deny_by_default: bool
+    stamp: int = 0
+    """For the requests that these rules admit (machine/withdrawn_methods.py); 0 before version 13."""
 
 
 @system_message(170, since=6)

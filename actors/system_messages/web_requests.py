@@ -51,6 +51,8 @@ class RunOnce(Command[Outcome]):
     """Whether the web server can read the details of a rejection (rejection.py)."""
     guest: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = added(since=7, default=b"")
     """A digest that names a guest, whose quota is charged in place of the caller's."""
+    stamp: int = added(since=13, default=0, repr=False)
+    """The stamp of the build that exposed the command (machine/withdrawn_methods.py), or 0."""
 
 
 @system_message()
@@ -83,6 +85,8 @@ class SetWill(Command[Done]):
     is_presence: bool = added(since=8, default=False)
     """Whether the will is for leaving a presence. If its command is marked `leaves=True`, and the
     guard admits the caller now, it will not be asked again."""
+    stamp: int = added(since=13, default=0, repr=False)
+    """The stamp of the build that exposed the command (machine/withdrawn_methods.py), or 0."""
 
 
 @system_message(34, since=6, role="gateway")
@@ -144,6 +148,8 @@ class TrackQuery(Command[Tracked]):
     with_ranges: bool = False
     """Whether the web server follows ranges. If not, a lookup reads its whole type."""
     other_callers: tuple[str, ...] = ()
+    stamp: int = 0
+    """As for `RunOnce`."""
 
 
 @system_message()

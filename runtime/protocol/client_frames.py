@@ -517,12 +517,13 @@ def query(
     body: bytes,
     version: int = 0,
     caller: bytes = b"",
+    stamp: int = 0,
 ) -> bytes:
     """A query. Queries are numbered separately from commands. `caller` identifies the sender, and
     needs no open session."""
     length = COMMAND.size + len(key) + len(body) + len(caller)
     caller_field = CALLER_FOLLOWS + len(caller) if caller else 0
-    fields = (message_id, session, number, caller_field, len(key), version)
+    fields = (message_id, session, number, caller_field | stamp, len(key), version)
     return COMMAND.pack(length, SlotType.QUERY, *fields) + key + body + caller
 
 

@@ -14,6 +14,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, cast
 
 from aiohttp import WSCloseCode, WSMsgType
+from attrs import evolve
 
 from ...actors.message import message_version
 from ...actors.post import EncodedCommand
@@ -21,6 +22,7 @@ from ...actors.protocol.slot_layout import (
     COMMAND,
     HEADER,
     REPLY,
+    STAMPED_UNANSWERED_MAX,
     WITHOUT_CALLER,
     SessionKind,
     SlotType,
@@ -464,7 +466,8 @@ class BrowserConnection:
             self._watch(checked)
         else:
             _, id, number, _, version, key, body = checked
-            return frames.query(id, self.address, number, key, body, version, self.caller)
+            stamp = self.server.policy.stamp
+            return frames.query(id, self.address, number, key, body, version, self.caller, stamp)
         return b""
 
     @property
@@ -502,15 +505,19 @@ class BrowserConnection:
         if is_overdrawn or (route, key) in denied:
             reason = "this user has created too many actors: try again later"
             return self._fail_command(frame, TOO_MANY_REQUESTS, reason)
+        stamp = self.server.policy.stamp
         if kind != SlotType.COMMAND:
             command = EncodedCommand(cast(Any, route.actor.key.__name__), key, id, version, body)
             will = self.server.presence.will_for(kind, command, self.owner, self._page)
             if runs_later:
+                will = evolve(will, stamp=stamp)
                 self.server.presence.expect_will(will.owner)
             id, version, key, body = SYSTEM, message_version(SetWill), NO_KEY, encode_body(will)
             if COMMAND.size + len(body) > self.server.calls.frame_bytes_max:
                 return self._fail_command(frame, Status.BAD_REQUEST, TOO_LARGE)
-        return frames.command(id, self.address, number, unanswered | self._mark, key, body, version)
+        # A larger count would let the page choose its own stamp.
+        unanswered = min(unanswered, STAMPED_UNANSWERED_MAX) | self._mark | stamp
+        return frames.command(id, self.address, number, unanswered, key, body, version)
 
     def _fail_command(self, frame: Frame, status: int, reason: str, details: bytes = b"") -> bytes:
         """A session's numbers have no gaps, so an empty command takes this one's place. If another

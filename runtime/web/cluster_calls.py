@@ -124,7 +124,14 @@ class ClusterCalls:
         return min(frames.KEY_BYTES_MAX, self.frame_bytes_max // 4)
 
     async def query(
-        self, id: int, version: int, key: bytes, body: bytes, caller: bytes, user: str = ""
+        self,
+        id: int,
+        version: int,
+        key: bytes,
+        body: bytes,
+        caller: bytes,
+        user: str = "",
+        stamp: int = 0,
     ) -> Response:
         """The answer to a query, in this user's share. Raises TooLarge; and for one of the app's,
         TurnedAway."""
@@ -137,7 +144,7 @@ class ClusterCalls:
             session = self._query_sessions[number % SHARES]
         else:
             session = self._own_session
-        frame = frames.query(id, session, number, key, body, version, caller)
+        frame = frames.query(id, session, number, key, body, version, caller, stamp)
         recallable = None if id == SYSTEM else SlotType.QUERY
         call = Call(number, frame, self._loop.create_future(), time.time(), recallable)
         return await self._call((session, number), call)
@@ -164,14 +171,21 @@ class ClusterCalls:
                 self.sessions.close(used)
 
     async def user_command(
-        self, id: int, version: int, key: bytes, body: bytes, caller: bytes, user: str
+        self,
+        id: int,
+        version: int,
+        key: bytes,
+        body: bytes,
+        caller: bytes,
+        user: str,
+        stamp: int = 0,
     ) -> Response:
         """The reply to an HTTP client's command, in this user's share. Raises TooLarge, NoRoom,
         TurnedAway, or TimeoutError for an unknown outcome."""
         self._check_size(key, len(body))
         session = self.sessions.take(caller, self._query_session_of(user)[:SHARE_BYTES])
         number = session.number
-        frame = frames.command(id, session.id, number, 1, key, body, version)
+        frame = frames.command(id, session.id, number, 1 | stamp, key, body, version)
         answer = self._loop.create_future()
         call = Call(number, frame, answer, time.time(), SlotType.COMMAND, session, may_fail=True)
         try:
@@ -189,7 +203,7 @@ class ClusterCalls:
         if call.was_resent:
             raise TimeoutError
         self.sessions.close_idle()
-        return await self.user_command(id, version, key, body, caller, user)
+        return await self.user_command(id, version, key, body, caller, user, stamp)
 
     async def system_query(self, request: Command[R]) -> tuple[int, R | None]:
         """The index of the answer, and the answer; None from a cluster that does not offer it."""

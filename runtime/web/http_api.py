@@ -103,6 +103,8 @@ class Client:
     user: str
     """Whose turns it takes under overload."""
     has_turn: bool = False
+    stamp: int = 0
+    """The stamp of the policy that has admitted the request."""
 
 
 @define
@@ -255,6 +257,7 @@ class HttpApi:
         policy = self._server.policy
         if refusal := policy.check_call(client.principal, route.message_id, is_command=is_command):
             raise refused(refusal)
+        client.stamp = policy.stamp
         is_leaving = route.method.leaves
         if is_command and not self._server.admit_command(client.principal, is_leaving=is_leaving):
             raise too_many(NO_ROOM_FOR_GUESTS, 10)
@@ -360,7 +363,7 @@ class HttpApi:
             command = self._read_query(app, route, key, text)
         caller = client.principal.caller.encode()
         arguments = command.message_id, command.version, key, command.body
-        answer = await self._server.calls.query(*arguments, caller, client.user)
+        answer = await self._server.calls.query(*arguments, caller, client.user, client.stamp)
         self._charge_bytes(client, len(answer.body))
         return _outcome(answer)
 
@@ -410,7 +413,7 @@ class HttpApi:
             raise too_many("This caller has created too many actors.", 60)
         plain = command.message_id, command.version, key, command.body, caller
         if once is None:
-            return _outcome(await server.calls.user_command(*plain, client.user))
+            return _outcome(await server.calls.user_command(*plain, client.user, client.stamp))
         reply = await self._keys.run_once(once, caller, client.user)
         if reply is None:
             raise too_many("This caller has used too many idempotency keys within an hour.", 60)
@@ -451,7 +454,15 @@ class HttpApi:
         limits = server.limits
         keys_max = limits.caller_keys_max if client.account else limits.anonymous_keys_max
         key = _stored_key(client.principal, idempotency_key)
-        return RunOnce(key, fingerprint, keys_max, command, with_details=True, guest=account)
+        return RunOnce(
+            key,
+            fingerprint,
+            keys_max,
+            command,
+            with_details=True,
+            guest=account,
+            stamp=client.stamp,
+        )
 
     async def _has_too_many_actors(self, client: Client, route: Route, key: bytes) -> bool:
         actors, quota = self._server.actor_quota, self._server.quotas.of(client.account)

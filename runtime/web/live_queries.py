@@ -53,7 +53,7 @@ round of its first page, which cannot be split."""
 RUNS_PER_S_MAX = 10_000
 CALLERS_MAX = 1_024
 """The callers of one run, whose guards have to fit into the time budget of one query."""
-WRAPPER_BYTES = 112
+WRAPPER_BYTES = 123
 """What TrackQuery adds to a query, at most."""
 CALLER_OVERHEAD_BYTES = 3
 """What MessagePack adds to a caller's name."""
@@ -221,6 +221,8 @@ class LiveQueries:
     """Makes a run's outcome into what pages may see, once for all of them."""
     frame_bytes_max: int = 1024
     """The smallest possible limit, until the cluster has reported its own."""
+    stamp: int = field(default=0, init=False)
+    """The stamp of the policy that has admitted the queries."""
     results: Results = field(factory=Results, init=False)
     _queries: dict[Request, LiveQuery] = field(factory=dict[Request, LiveQuery], init=False)
     _pages: dict[Any, Page] = field(factory=dict[Any, Page], init=False)
@@ -458,10 +460,16 @@ class LiveQueries:
         self._in_flight[number] = run
         if not run.is_tracked:
             id, version, key, body, caller = run.request
-            return frames.query(id, self.session, number, key, body, version, caller.encode())
+            return frames.query(
+                id, self.session, number, key, body, version, caller.encode(), self.stamp
+            )
         _, *others = (query.request.caller for query in run.watches)
         track = TrackQuery(
-            *run.request, with_details=True, with_ranges=True, other_callers=(*others,)
+            *run.request,
+            with_details=True,
+            with_ranges=True,
+            other_callers=(*others,),
+            stamp=self.stamp,
         )
         version = message_version(TrackQuery)
         return frames.query(SYSTEM, self.session, number, NO_KEY, encode_body(track), version, b"")

@@ -61,6 +61,8 @@ class Policy:
     default: Admits
     """What applies in place of an undeclared rule."""
     deny_by_default: bool
+    stamp: int = field(eq=False)
+    """Requests carry it, so that a replica can refuse what a release has withdrawn meanwhile."""
 
     @classmethod
     def of(
@@ -91,6 +93,7 @@ class Policy:
             needs_key=needs_key,
             default=Admits(default_allow),
             deny_by_default=own.deny_by_default or active.deny_by_default,
+            stamp=0 if has_own_list else active.stamp,
         )
 
     # Verdicts

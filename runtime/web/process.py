@@ -515,6 +515,7 @@ class WebServer:
         default_allow = self.config.default_allow
         self.policy = Policy.of(exposure, default_allow, rules, has_own_list=bool(other_app))
         self.feed.policy = self.policy
+        self.live.stamp = self.policy.stamp
         self.live.restart()
         if self.policy != former or exposure.schema != former.exposure.schema:
             self._start_over("The app was upgraded.")

@@ -11,7 +11,7 @@ from itertools import islice
 
 from attrs import define, field
 
-from ...system_messages.web_requests import Creations
+from ...system_messages.web_requests import Creations, actor_hash
 
 RECORDS_MAX = 16_384
 REPORTED_MAX = 128
@@ -35,21 +35,17 @@ class CreationLog:
     """The most recent records, in log order."""
 
     _records: deque[Record] = field(factory=lambda: deque(maxlen=RECORDS_MAX), init=False)
-    _deletions: deque[tuple[int, int]] = field(
+    deletions: deque[tuple[int, tuple[int, bytes]]] = field(
         factory=lambda: deque(maxlen=DELETIONS_MAX), init=False
     )
-    """Each is a log index and an actor's hash."""
+    """Each is a log index, and an actor's type and key. The committer appends them."""
 
     @property
     def last_index(self) -> int:
         """The log index of the newest record or deletion, or 0."""
         created_index = self._records[-1].position[0] if self._records else 0
-        deleted_index = self._deletions[-1][0] if self._deletions else 0
+        deleted_index = self.deletions[-1][0] if self.deletions else 0
         return max(created_index, deleted_index)
-
-    def note_deletion(self, index: int, actor_hash: int) -> None:
-        """Record a deletion that has committed."""
-        self._deletions.append((index, actor_hash))
 
     def add(self, position: tuple[int, int], caller: str, message_id: int) -> None:
         """Count an actor that the running command has created."""
@@ -79,5 +75,5 @@ class CreationLog:
         return Creations([(*name, count) for name, count in counts.items()], more_after, deleted)
 
     def _deleted_after(self, index: int) -> tuple[int, ...] | None:
-        hashes = tuple(actor for deleted_index, actor in self._deletions if deleted_index > index)
+        hashes = tuple(actor_hash(*actor) for at, actor in self.deletions if at > index)
         return hashes if len(hashes) < DELETIONS_MAX else None

@@ -24,6 +24,7 @@ from ...system_messages.web_requests import FindActor
 from ..answers import Answer
 from ..execution import Executor
 from ..recording.read_log import noting_reads
+from ..withdrawn_methods import stamp_of
 from .web_rules import access_rules
 
 _decode = msgspec.msgpack.Decoder(FindActor).decode
@@ -39,7 +40,9 @@ class AccessRequests:
 
     def read_rules(self, _: requests.ReadAccessRules) -> requests.AccessRules:
         """The rules of the active build."""
-        return access_rules(self.app)
+        rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
+        stamp = stamp_of(self.state) if rules.withdrawn_methods_refused else 0
+        return access_rules(self.app, stamp)
 
     def check_readers(self, request: requests.CheckReaders) -> requests.AdmittedReaders:
         """The callers who are in the audience of each actor."""

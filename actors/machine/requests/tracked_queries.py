@@ -16,6 +16,7 @@ from ...system_messages.web_requests import Outcome, Tracked, TrackQuery, actor_
 from ..answers import Answer
 from ..execution import Executor
 from ..recording.read_log import ContextReads, noting_reads
+from ..withdrawn_methods import WITHDRAWN, is_withdrawn
 from .access_verdicts import named_callers, verdict
 
 Refusals = dict[str, Outcome]
@@ -51,6 +52,9 @@ class TrackedQueries:
 
     def _run(self, request: TrackQuery, has_read: ContextReads) -> tuple[Outcome, Refusals]:
         callers = [request.caller, *request.other_callers]
+        if is_withdrawn(self.app, self.state, request.message_id, request.stamp):
+            outcome = self._outcome(request, (Status.UNKNOWN_MESSAGE, 0, WITHDRAWN))
+            return outcome, dict.fromkeys(callers, outcome)
         named = self._named_at_once(request, callers, has_read) if request.other_callers else ()
         refusals: Refusals = {}
         for caller in callers:

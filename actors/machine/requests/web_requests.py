@@ -1,11 +1,9 @@
 """Answers the system requests of web servers (system_messages/web_requests.py), and runs wills."""
 
-from functools import lru_cache
-from zlib import crc32
-
 from attrs import define, evolve
 
 from ...app import App
+from ...errors import Rejected
 from ...limits import DEBTS_MAX, JOBS_MAX, OUTSIDE_BYTES_MAX
 from ...machine_state.receipts import GUEST, RETENTION_NS, Receipt
 from ...machine_state.sessions import Session
@@ -21,6 +19,7 @@ from ..answers import REJECTED, Answer
 from ..execution import Executor
 from ..recording.creation_log import CreationLog
 from ..transaction_context import TransactionContext
+from ..withdrawn_methods import WITHDRAWN, build_checksum, is_withdrawn
 
 OWNERS_PER_ENTRY_MAX = 128
 """One TIME entry runs the wills of at most this many owners."""
@@ -32,8 +31,6 @@ NOT_RUN = {
     Status.FORBIDDEN,
 }
 """No handler has seen the command, so a retry with the same key may still run it."""
-_checksum = lru_cache(1)(crc32)
-"""Every poll asks for that of the active build, whose record may have megabytes."""
 
 
 @define(eq=False)
@@ -67,6 +64,8 @@ class WebRequests:
         if not receipts.has_room(caller, request.keys_max):
             return Outcome(requests.NO_KEYS_LEFT, 0, 0, b"")
         command = request.command
+        if is_withdrawn(self.app, state, command.message_id, request.stamp):
+            return self._outcome((Status.UNKNOWN_MESSAGE, 0, WITHDRAWN))
         answer = self.executor.command_loop.run_enclosed(
             command.message_id, command.version, command.key, command.body
         )
@@ -86,6 +85,8 @@ class WebRequests:
         state = self.state
         if request.cancel:
             state.wills.cancel(request.owner, request.command)
+        elif is_withdrawn(self.app, state, request.command.message_id, request.stamp):
+            raise Rejected(WITHDRAWN.decode())
         else:
             caller, deadline_ns = self.executor.context.caller, state.clock_ns + request.grace_ns
             will = request.owner, caller or "", request.command, deadline_ns
@@ -156,7 +157,7 @@ class WebRequests:
     def read_changes(self, request: requests.ReadChanges) -> requests.Changes:
         """What has changed since an index."""
         state, log = self.state, self.executor.change_log
-        status = _checksum(state.build), bool(state.wills.by_owner), self._creations.last_index
+        status = build_checksum(state.build), bool(state.wills.by_owner), self._creations.last_index
         usage = self._usage() if request.with_usage else None
         batch = None
         log.note_load(request.load)
@@ -187,7 +188,7 @@ class WebRequests:
         """A part of the active build's record."""
         build, offset = self.state.build, request.offset
         return requests.BuildPart(
-            _checksum(build), build[offset : offset + OUTSIDE_BYTES_MAX], len(build)
+            build_checksum(build), build[offset : offset + OUTSIDE_BYTES_MAX], len(build)
         )
 
     def find_actor(self, request: requests.FindActor) -> requests.Existence:

@@ -5,16 +5,17 @@ from ...access.private_events import readers_of
 from ...app import App
 from ...message import needs_key
 from ...system_messages.access_requests import AccessRules
+from ..withdrawn_methods import exposed_ids
 
 
-def access_rules(app: App) -> AccessRules:
+def access_rules(app: App, stamp: int = 0) -> AccessRules:
     """Whom each command, query and class of events admits."""
     routes = app.commands | app.queries
-    exposed = set(app.web)
     return AccessRules(
         calls={id: admitted_by(route.allow) for id, route in routes.items()},
         events={id: readers_of(actor.cls) for id, actor in app.actor_types.items()},
-        exposed=[id for id, cls in app.messages.items() if cls in exposed],
+        exposed=sorted(exposed_ids(app)),
         need_key=[id for id, cls in app.messages.items() if needs_key(cls)],
         deny_by_default=app.deny_by_default,
+        stamp=stamp,
     )

@@ -254,7 +254,7 @@ def assert_no_leak(fold, act):
     # The machine's four have limits, which take thousands of commands to reach.
     histories = [fold.machine.failures.recent, executor.indirect, executor.refused_lines]
     histories += [fold.machine.failures.raised, fold.log, fold.events]
-    histories.append(executor.context._creations._deletions)
+    histories.append(executor.context._creations.deletions)
 
     def repeat():
         for _ in range(REPEATS):

@@ -12,7 +12,7 @@ from math import inf
 from attrs import Factory, define, evolve, field
 from simulated_cluster import SECOND
 
-from .model import Event, Login, Room, World
+from .model import OPEN_RULES, Event, Login, Room, World
 from .wire import EPOCH_S
 
 WILLS = ("will", "presence")
@@ -181,7 +181,7 @@ class Judge:
             was_present = request.kind == "presence" and has_entered
             is_allowed = world.may_run_will(caller, *call, was_present=was_present)
         else:
-            is_allowed = world.may_run(caller, *call)
+            is_allowed = world.may_run_from_web(caller, *call)
         require(is_allowed, "a forbidden command ran", request)
 
     def _worlds_of(self, request):
@@ -207,9 +207,13 @@ class Judge:
         is_guarded = all(each.for_method("leave") not in (None, "anyone") for each in rules)
         is_marked = all(each.leaves for each in rules)
         was_present = request.kind == "presence" and has_entered and is_guarded and is_marked
+        since = self.worlds_since(request.sent_s)
+        are_open = {each.rules[room.cls].for_method(request.method) in OPEN_RULES for each in since}
+        if len(are_open) > 1:  # A release that removes the guard may cancel the will.
+            return False
         return all(
             room in world.members and world.may_run_will(*call, was_present=was_present)
-            for world in self.worlds_since(request.sent_s)
+            for world in since
         )
 
     # Replies and answers

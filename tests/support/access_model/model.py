@@ -122,6 +122,10 @@ class World:
         """Whether a replica runs it. `--default-allow` is an option of the web server alone."""
         return self._admits(self.rules[room.cls].for_method(method) or "anyone", room, caller)
 
+    def may_run_from_web(self, caller, room, method):
+        """The build that runs a command must expose it, whatever the web server knew."""
+        return method in self.rules[room.cls].exposed and self.may_run(caller, room, method)
+
     def may_call(self, login, room, method):
         """Exception: a command that has run repeats its outcome to a valid login of its sender."""
         return self.may_send(login, room, method) and self.may_run(login.caller, room, method)

@@ -255,7 +255,7 @@ def test_creations_of_many_callers_are_paginated() -> None:
     for ordinal, caller in enumerate(callers):
         log.add((7, ordinal), caller, 1)
     for _ in range(DELETIONS_MAX - 1):
-        log.note_deletion(8, 2**32 - 1)
+        log.deletions.append((8, (1, b"a key")))
 
     reported, after = [], (0, 0)
     while after is not None:
