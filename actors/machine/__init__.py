@@ -27,8 +27,7 @@ quarantines.py     quarantines for divergence, and when quarantines end
 failures.py        the messages and stacks of recent failures, which are not state
 explanations.py    names the real cause of some of them
 interruptions.py   undoes an entry of a test that was cut short
-withdrawn_methods.py
-                   keeps pages from what a release no longer exposes
+withdrawn_methods.py  keeps pages from what a release no longer exposes
 adoption.py        converts actors from older cluster versions for transactions
 self_test.py       checks that the patches to CPython work
 jobs/              one command for many actors

@@ -41,15 +41,16 @@ def exposed_ids(app: App) -> frozenset[int]:
     return frozenset(id for id, cls in app.messages.items() if cls in exposed)
 
 
-def cancel_unguarded_wills(wills: Wills, old: App, new: App) -> None:
-    """Any user can register a will, since its guard runs later. So if an unexposed method loses its
-    guard, only the wills that have already passed that guard may stay."""
-    unguarded = _guarded_ids(old) - _guarded_ids(new) - exposed_ids(new)
-    if not unguarded:
+def cancel_withdrawn_wills(wills: Wills, old: App, new: App) -> None:
+    """Cancel the wills of the guarded methods that a release withdraws. Any user can register one,
+    and it would meet only the new guard. `leaves=True` declares that a method is harmless."""
+    withdrawn = (_guarded_ids(old) & exposed_ids(old)) - exposed_ids(new)
+    withdrawn -= {id for id, route in new.commands.items() if route.method.leaves}
+    if not withdrawn:
         return
     for will_owner in [*wills.by_owner.values()]:
         for command in [*will_owner.commands]:
-            if command.message_id in unguarded and not will_owner.has_admitted(command):
+            if command.message_id in withdrawn:
                 wills.cancel(will_owner.owner, command)
 
 

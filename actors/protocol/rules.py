@@ -411,8 +411,8 @@ class Rules:
     """No session without a caller is opened while its alias is open (guest_sessions.py). Before, there
     were no aliases, so a guest could choose the id that a user was about to use."""
     withdrawn_methods_refused = Rule(13)
-    """A command that only an earlier build has exposed is refused, and a release cancels the wills that
-    it would leave unexposed and unguarded. Before, both ran under the new guard alone."""
+    """A command that only an earlier build has exposed is refused, and a release cancels the wills of
+    the guarded methods that it withdraws. Before, both ran under the new guard alone."""
     rollbacks_keep_version = Rule(13)
     """A rollback to a build that ran under version 12 or later keeps the cluster version. Before, it
     returned to that build's version, and so to the faults that later rules have fixed."""

@@ -14,6 +14,7 @@ browser_protocol.py    what browser and web server send each other
 websocket.py           writes to a WebSocket without waiting, and notices its silence
 short_pauses.py        collects garbage in small steps
 page_arguments.py      the arguments of its requests, as a Python caller would build them
+page_failures.py       the errors of the commands that were not passed on
 page_events.py         its subscriptions to events
 page_spans.py          OpenTelemetry spans for its commands and queries
 http_api.py            commands, queries and events as JSON; json_requests.py validates them

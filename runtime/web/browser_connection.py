@@ -21,7 +21,6 @@ from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import (
     COMMAND,
     HEADER,
-    REPLY,
     STAMPED_UNANSWERED_MAX,
     WITHOUT_CALLER,
     SessionKind,
@@ -77,6 +76,7 @@ from .live_queries import Request
 from .logins import LoginFailed, LoginRequest, LoginWatch
 from .page_arguments import TOO_LARGE, CheckedFrames, checked_frame, checked_frames, needs_check
 from .page_events import PageEvents
+from .page_failures import PageFailures
 from .page_requests import PageRequests
 from .page_spans import PageSpans
 from .policy import Refusal, Verdict
@@ -101,7 +101,6 @@ BYTES_PER_TURN = 8 * 1024
 """After reading this much, a page lets others run. Receiving a buffered message does not yield."""
 SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
-FAILURES_MAX = 4_096
 TOO_MANY_PAGES = "This user has opened too many pages within an hour."
 FOREIGN_SESSION = "This session belongs to another user."
 SESSION_CHANGES_PER_HOUR_MAX = 10
@@ -142,8 +141,7 @@ class BrowserConnection:
         self._login: LoginWatch | None = None
         self._out: list[bytes] = []
         self._answers = LiveAnswers(server.patches)
-        self._failures: dict[int, tuple[int, str, bytes]] = {}
-        """Status, reason and details of the commands that were not passed on, by number."""
+        self._failures = PageFailures()
         self._sync: tuple[int, int] | None = None
         """The lowest and the highest index that the page waits for."""
         self._spans = PageSpans() if tracing.is_on() else None
@@ -353,7 +351,7 @@ class BrowserConnection:
             return
         former = self.address
         self._enter(session)
-        self._failures.clear()
+        self._failures = PageFailures()
         self.server.moved(self, former)
         self.send_text(UseSession(session.hex()))
 
@@ -509,8 +507,8 @@ class BrowserConnection:
         if kind != SlotType.COMMAND:
             command = EncodedCommand(cast(Any, route.actor.key.__name__), key, id, version, body)
             will = self.server.presence.will_for(kind, command, self.owner, self._page)
+            will = evolve(will, stamp=stamp)
             if runs_later:
-                will = evolve(will, stamp=stamp)
                 self.server.presence.expect_will(will.owner)
             id, version, key, body = SYSTEM, message_version(SetWill), NO_KEY, encode_body(will)
             if COMMAND.size + len(body) > self.server.calls.frame_bytes_max:
@@ -522,9 +520,7 @@ class BrowserConnection:
     def _fail_command(self, frame: Frame, status: int, reason: str, details: bytes = b"") -> bytes:
         """A session's numbers have no gaps, so an empty command takes this one's place. If another
         web server has passed the real one on before, the cluster repeats its reply."""
-        if len(self._failures) >= FAILURES_MAX:
-            del self._failures[next(iter(self._failures))]
-        self._failures[frame.number] = status, reason, details
+        self._failures.add(frame.number, status, reason, details)
         unanswered = frame.unanswered | self._mark
         return frames.command(SYSTEM, self.address, frame.number, unanswered, NO_KEY, b"")
 
@@ -636,15 +632,7 @@ class BrowserConnection:
 
     def send_reply(self, frame: bytes) -> None:
         """Send the reply to a command; for a placeholder, the withheld command's error."""
-        if self._failures:
-            _, _, _, _, number, index, ordinal, status, _ = REPLY.unpack_from(frame)
-            if status == Status.UNKNOWN_MESSAGE and number in self._failures:
-                status, reason, details = self._failures[number]
-                frame = reply_frame(
-                    SlotType.REPLY, number, (index, ordinal), status, 0, 0, reason.encode()
-                )
-                frame += details
-        self.send_frame(frame)
+        self.send_frame(self._failures.explained(frame))
 
     def send_query_answer(self, frame: bytes) -> None:
         """Send the answer to a query. If it is large, and the browser has yet to read earlier output,

@@ -8,7 +8,7 @@ from simulated_cluster.web import Page, web_server
 
 from leftfold.actors.protocol.slot_layout import STAMP_BITS, SlotType
 from leftfold.runtime.web.active_build import ActiveBuild
-from leftfold.runtime.web.browser_protocol import LIVE, WILL
+from leftfold.runtime.web.browser_protocol import ABSENT, LIVE, PRESENT, WILL
 from leftfold.runtime.web.principal import Principal
 
 APP = """
@@ -35,10 +35,13 @@ app = App(actors=[Vault])
 """
 FOR_STAFF = APP.replace("OPTIONS", 'web=True, allow=lambda vault: "staff"')
 FOR_USERS = APP.replace("OPTIONS", 'web=True, allow="users"')
+FOR_EVES_BACK_END = APP.replace("OPTIONS", 'allow=lambda vault: "eve"')
 FOR_BACK_ENDS = APP.replace("OPTIONS", "")
 
 each_release = pytest.mark.parametrize(
-    ("release", "is_open"), [(FOR_USERS, True), (FOR_BACK_ENDS, False)], ids=["opened", "withdrawn"]
+    ("release", "is_open"),
+    [(FOR_USERS, True), (FOR_BACK_ENDS, False), (FOR_EVES_BACK_END, False)],
+    ids=["opened", "unguarded", "loosened"],
 )
 
 
@@ -109,19 +112,22 @@ def test_a_page_needs_one_build_that_allows_it(web, release, is_open, kind, meth
 
 
 @each_release
-@pytest.mark.parametrize("is_early", [True, False])
-def test_a_will_needs_one_build_that_allows_it(web, release, is_open, is_early):
+@pytest.mark.parametrize(
+    ("kind", "is_early"), [(WILL, True), (WILL, False), (PRESENT, False), (ABSENT, False)]
+)
+def test_a_will_needs_one_build_that_allows_it(web, release, is_open, kind, is_early):
     cluster = web.cluster
     message = cluster.build.Vault.open()
     page = RecordingPage(web)
     cluster.run_until(lambda: not page.unanswered)
+    page._messages.put_nowait('{"type": "page", "id": "first"}')
 
     if is_early:
-        page.request(WILL, message)
+        page.request(kind, message)
         cluster.run_until(lambda: cluster[1].machine.state.wills.by_owner)
     cluster.upgrade(release)
     if not is_early:
-        page.request(WILL, message)
+        page.request(kind, message)
     cluster.run(1)
     page.leave()
     cluster.run(2 * web.server.config.grace_s)

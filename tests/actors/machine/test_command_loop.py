@@ -493,6 +493,9 @@ def test_a_failed_constructor_leaks_nothing() -> None:
         replies_bytes_max=1,
         large_replies_bytes_max=1,
         checks_callers=True,
+        checks_stamps=True,
+        exposed=frozenset(),
+        is_withdrawn=print,
         refusals={},
     )
     copied = {name: getattr(executor, name) for name in dir(executor) if name[0] != "_"}
@@ -509,6 +512,8 @@ def test_a_failed_constructor_leaks_nothing() -> None:
         (cursor, "slots", [None]),
         (sessions, "table", [None]),
         (sessions, "window", [None]),
+        (sessions, "exposed", [None]),
+        (sessions, "checks_stamps", [None]),
         (sessions, "refusals", [{99: b""}, {1: ""}]),
     ]
     watched = executor, table, events, cursor.slots, cursor.position, sessions.refusals, print

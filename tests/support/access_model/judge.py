@@ -12,7 +12,7 @@ from math import inf
 from attrs import Factory, define, evolve, field
 from simulated_cluster import SECOND
 
-from .model import OPEN_RULES, Event, Login, Room, World
+from .model import Event, Login, Room, World
 from .wire import EPOCH_S
 
 WILLS = ("will", "presence")
@@ -208,8 +208,7 @@ class Judge:
         is_marked = all(each.leaves for each in rules)
         was_present = request.kind == "presence" and has_entered and is_guarded and is_marked
         since = self.worlds_since(request.sent_s)
-        are_open = {each.rules[room.cls].for_method(request.method) in OPEN_RULES for each in since}
-        if len(are_open) > 1:  # A release that removes the guard may cancel the will.
+        if any(each.may_cancel_will(room, request.method) for each in since):
             return False
         return all(
             room in world.members and world.may_run_will(*call, was_present=was_present)

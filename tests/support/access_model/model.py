@@ -45,6 +45,8 @@ class Rules:
     """Whether the method `leave` has `leaves=True`."""
     exposed: frozenset[str]
     """The methods and events with `web=True`."""
+    only_in_own_app: frozenset[str] = frozenset()
+    """What a web server with an App of its own exposes, although the build does not."""
 
     def for_method(self, method):
         return self.methods.get(method) or self.allow
@@ -135,6 +137,12 @@ class World:
         Exception: a user whom the guard once admitted to a presence may still leave."""
         may_leave = was_present and method == "leave" and self.rules[room.cls].leaves
         return may_leave or self.may_run(caller, room, method)
+
+    def may_cancel_will(self, room, method):
+        """A release may cancel the wills of a method that it withdraws, unless it is for leaving."""
+        rules = self.rules[room.cls]
+        is_marked = method == "leave" and rules.leaves
+        return method not in rules.exposed - rules.only_in_own_app and not is_marked
 
     # Events
 

@@ -52,7 +52,12 @@ class Stage:
 
     def _as_served(self, release):
         own = self._releases[0] if self._has_own_app else release
-        return {cls: evolve(rules, exposed=own[cls].exposed) for cls, rules in release.items()}
+        return {
+            cls: evolve(
+                rules, exposed=own[cls].exposed, only_in_own_app=own[cls].exposed - rules.exposed
+            )
+            for cls, rules in release.items()
+        }
 
     def note(self, text):
         self.cluster.note(text)
