@@ -154,9 +154,9 @@ class App:
         if not self._contents.actors:
             raise DefinitionError(f"App {name!r} has no actors")
         self._resp = {name: message_class(sent) for name, sent in (resp or {}).items()}
-        listed = map(message_class, web)
+        self._listed_for_web = tuple(map(message_class, web))
         marked = (cls for cls in self._contents.messages if vars(cls).get("__web__"))
-        self.web = tuple(dict.fromkeys((*listed, *marked)))
+        self.web = tuple(dict.fromkeys((*self._listed_for_web, *marked)))
         self.imports = tuple(map(message_class, imports))
         self._written: App | None = None
         with all_at_once():
@@ -235,6 +235,10 @@ class App:
             self._add_actor(cls, declared)
         self._share_effects_of_functions()
         self._boxed_ids = {id for id, cls in self.messages.items() if is_boxed(cls)}
+        self.web_ids = self._ids_of(self.web)
+        """The messages that pages may use."""
+        self.listed_web_ids = self._ids_of(self._listed_for_web)
+        """Those of them that `App(web=[...])` lists."""
         effects = [route for route in self.results.values() if route.method.kind == "on_result"]
         # The results that each effect may have: classes by its class, and ids by its id.
         self._result_classes = {route.message: reply_types(route.message) for route in effects}
@@ -246,6 +250,10 @@ class App:
         """By name, in the order in which they run."""
         # By upper-case name.
         self.resp_commands: dict[str, RespCommand] = resp_commands_of(self._resp, self.route_for)
+
+    def _ids_of(self, classes: Iterable[type]) -> frozenset[int]:
+        wanted = set(classes)
+        return frozenset(id for id, cls in self.messages.items() if cls in wanted)
 
     def __deepcopy__(self, memo: object) -> "App":
         """Like the classes that it lists, an App is not copied. Old logs hold the error of a handler

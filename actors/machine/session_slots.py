@@ -15,7 +15,7 @@ from ..protocol.slot_layout import LAST_REQUEST, SlotType, Status, reply_slot
 from .answers import SKIPPED_TEXT
 from .cursor import Cursor
 from .program import Program
-from .withdrawn_methods import WITHDRAWN, exposed_ids, is_withdrawn
+from .withdrawn_methods import WITHDRAWN, is_withdrawn
 
 NO_SESSION = bytes(16)
 REFUSALS = {
@@ -43,7 +43,7 @@ class SessionSlots:
         self.large_replies_bytes_max = LARGE_REPLIES_BYTES_MAX if is_bounded else sys.maxsize
         self.checks_callers = program.rules.session_callers_checked
         self.checks_stamps = program.rules.withdrawn_methods_refused
-        self.exposed = exposed_ids(program.app)
+        self.exposed = program.app.web_ids
         self.is_withdrawn = partial(is_withdrawn, program.app, state)
         self.refusals = REFUSALS
         self._state = state

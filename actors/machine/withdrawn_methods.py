@@ -2,50 +2,50 @@
 
 A web server decides what is exposed, and a replica runs the guards. If a release removes both `web=True`
 and `allow=`, a request could pass the old build's first check and the new build's second, although
-each build refuses it. So a request carries the *stamp* of the build that exposed it.
+each build refuses it. So a request carries a *stamp*, which says what the web server has relied on:
 
-Guarantee: a request with the active build's stamp is never refused here. Two Apps of one module are
-the same build, and may still expose different methods.
+- the stamp of a build: that this build exposes the method;
+- WHILE_GUARDED: that the method admits only particular users (runtime/web/own_list.py);
+- 0: nothing.
+
+Guarantee: a request that the active build has admitted is not checked again. Two Apps of one module are
+the same build and may still expose different methods, so such a check could change a replay.
 """
 
-from functools import lru_cache
 from zlib import crc32
 
 from ..access import admitted_by
 from ..app import App
 from ..machine_state.state import State
 from ..machine_state.wills import Wills
-from ..protocol.slot_layout import STAMP_BITS, STAMPED
+from ..protocol.build_record import BuildRecord
+from ..protocol.slot_layout import STAMP_BITS, STAMPED, STAMPED_UNANSWERED_MAX
 
 WITHDRAWN = b"a release has withdrawn this method from the web"
 
-build_checksum = lru_cache(1)(crc32)
-"""Every poll asks for that of the active build, whose record may have megabytes."""
+_STAMPS = range(STAMPED, STAMP_BITS + 1, STAMPED_UNANSWERED_MAX + 1)
+WHILE_GUARDED = _STAMPS[0]
+BUILD_STAMPS = _STAMPS[1:]
 
 
 def stamp_of(state: State) -> int:
-    """The active build's stamp. A frame has little room, so one release in 16,384 keeps the stamp."""
-    return STAMPED | (build_checksum(state.build) & STAMP_BITS)
+    """The active build's stamp."""
+    return _stamp_for(_name_in(state.build))
 
 
 def is_withdrawn(app: App, state: State, message_id: int, stamp: int) -> bool:
-    """Whether another build has exposed this message, and the active one does not. 0 is no stamp."""
-    if not message_id or stamp in (0, stamp_of(state)):
+    """Whether a request with this stamp must be refused."""
+    if not message_id or not stamp or message_id in app.web_ids:
         return False
-    return app.messages.get(message_id) not in app.web
-
-
-def exposed_ids(app: App) -> frozenset[int]:
-    """The messages that pages may use."""
-    exposed = set(app.web)
-    return frozenset(id for id, cls in app.messages.items() if cls in exposed)
+    if stamp == WHILE_GUARDED:
+        return not _names_callers(app, message_id)
+    return not _identifies_active_build(state, stamp)
 
 
 def cancel_withdrawn_wills(wills: Wills, old: App, new: App) -> None:
     """Cancel the wills of the guarded methods that a release withdraws. Any user can register one,
     and it would meet only the new guard. `leaves=True` declares that a method is harmless."""
-    withdrawn = (_guarded_ids(old) & exposed_ids(old)) - exposed_ids(new)
-    withdrawn -= {id for id, route in new.commands.items() if route.method.leaves}
+    withdrawn = {id for id in old.commands if _ends_wills(old, new, id)}
     if not withdrawn:
         return
     for will_owner in [*wills.by_owner.values()]:
@@ -54,5 +54,30 @@ def cancel_withdrawn_wills(wills: Wills, old: App, new: App) -> None:
                 wills.cancel(will_owner.owner, command)
 
 
-def _guarded_ids(app: App) -> set[int]:
-    return {id for id, route in app.commands.items() if admitted_by(route.allow).names_callers}
+def _ends_wills(old: App, new: App, id: int) -> bool:
+    is_harmless = id in new.commands and new.commands[id].method.leaves
+    if is_harmless or id in new.web_ids or not _names_callers(old, id):
+        return False
+    # If neither build exposes the method, its wills came with the stamp WHILE_GUARDED.
+    return id in old.web_ids or not _names_callers(new, id)
+
+
+def _names_callers(app: App, id: int) -> bool:
+    route = app.commands.get(id) or app.queries.get(id)
+    return route is not None and admitted_by(route.allow).names_callers
+
+
+def _identifies_active_build(state: State, stamp: int) -> bool:
+    """A frame has room for few stamps, so the build that was replaced may have the same one."""
+    active = _name_in(state.build)
+    replaced = {_name_in(state.previous_build), state.withdrawn_build} - {active, ""}
+    return stamp == _stamp_for(active) and stamp not in map(_stamp_for, replaced)
+
+
+def _name_in(build: bytes) -> str:
+    record = BuildRecord.read(build)
+    return "" if record is None else record.name
+
+
+def _stamp_for(name: str) -> int:
+    return BUILD_STAMPS[crc32(name.encode()) % len(BUILD_STAMPS)]

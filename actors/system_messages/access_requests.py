@@ -26,6 +26,8 @@ class AccessRules:
     """The ids of the messages that pages may use."""
     need_key: list[int]
     """The ids of the events that a page may follow only with an actor's key."""
+    leaving: list[int]
+    """The ids of the commands with `leaves=True`."""
     deny_by_default: bool
     stamp: int = 0
     """For the requests that these rules admit (machine/withdrawn_methods.py); 0 before version 13."""

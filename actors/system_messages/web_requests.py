@@ -52,7 +52,7 @@ class RunOnce(Command[Outcome]):
     guest: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = added(since=7, default=b"")
     """A digest that names a guest, whose quota is charged in place of the caller's."""
     stamp: int = added(since=13, default=0, repr=False)
-    """The stamp of the build that exposed the command (machine/withdrawn_methods.py), or 0."""
+    """What the web server has relied on to admit the command (machine/withdrawn_methods.py)."""
 
 
 @system_message()
@@ -86,7 +86,7 @@ class SetWill(Command[Done]):
     """Whether the will is for leaving a presence. If its command is marked `leaves=True`, and the
     guard admits the caller now, it will not be asked again."""
     stamp: int = added(since=13, default=0, repr=False)
-    """The stamp of the build that exposed the command (machine/withdrawn_methods.py), or 0."""
+    """What the web server has relied on to admit the command (machine/withdrawn_methods.py)."""
 
 
 @system_message(34, since=6, role="gateway")

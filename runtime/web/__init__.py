@@ -27,6 +27,7 @@ static_files.py        the application's own pages
 logins.py              checks who is calling, and until when
 principal.py           who a connection or a request acts for
 policy.py              what a principal may call and receive under one build
+own_list.py            its rules for a web server whose App lists other messages
 reader_checks.py       asks the cluster who is in an audience now
 quotas.py              what each caller has used
 actor_quota.py         charges callers for new actors

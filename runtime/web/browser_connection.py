@@ -464,7 +464,7 @@ class BrowserConnection:
             self._watch(checked)
         else:
             _, id, number, _, version, key, body = checked
-            stamp = self.server.policy.stamp
+            stamp = self.server.policy.stamps[id]
             return frames.query(id, self.address, number, key, body, version, self.caller, stamp)
         return b""
 
@@ -487,7 +487,7 @@ class BrowserConnection:
         if isinstance(route := self._route(frame), Refusal):
             return self._fail_command(frame, *route)
         runs_later = kind in (WILL, PRESENT)
-        is_marked = route.method.leaves
+        is_marked = id in self.server.policy.leaving
         if runs_later and self.server.reserve.refuses_will(self._principal, is_marked=is_marked):
             return self._fail_command(frame, Status.FORBIDDEN, UNMARKED_WILL)
         if kind != CANCEL_WILL:
@@ -503,7 +503,7 @@ class BrowserConnection:
         if is_overdrawn or (route, key) in denied:
             reason = "this user has created too many actors: try again later"
             return self._fail_command(frame, TOO_MANY_REQUESTS, reason)
-        stamp = self.server.policy.stamp
+        stamp = self.server.policy.stamps[id]
         if kind != SlotType.COMMAND:
             command = EncodedCommand(cast(Any, route.actor.key.__name__), key, id, version, body)
             will = self.server.presence.will_for(kind, command, self.owner, self._page)

@@ -104,7 +104,7 @@ class Client:
     """Whose turns it takes under overload."""
     has_turn: bool = False
     stamp: int = 0
-    """The stamp of the policy that has admitted the request."""
+    """From the policy that has admitted the request."""
 
 
 @define
@@ -257,8 +257,8 @@ class HttpApi:
         policy = self._server.policy
         if refusal := policy.check_call(client.principal, route.message_id, is_command=is_command):
             raise refused(refusal)
-        client.stamp = policy.stamp
-        is_leaving = route.method.leaves
+        client.stamp = policy.stamps[route.message_id]
+        is_leaving = route.message_id in policy.leaving
         if is_command and not self._server.admit_command(client.principal, is_leaving=is_leaving):
             raise too_many(NO_ROOM_FOR_GUESTS, 10)
 

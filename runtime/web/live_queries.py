@@ -221,8 +221,8 @@ class LiveQueries:
     """Makes a run's outcome into what pages may see, once for all of them."""
     frame_bytes_max: int = 1024
     """The smallest possible limit, until the cluster has reported its own."""
-    stamp: int = field(default=0, init=False)
-    """The stamp of the policy that has admitted the queries."""
+    stamp_of: Callable[[int], int] = lambda message_id: 0
+    """Returns the stamp for a query (`Policy.stamps`)."""
     results: Results = field(factory=Results, init=False)
     _queries: dict[Request, LiveQuery] = field(factory=dict[Request, LiveQuery], init=False)
     _pages: dict[Any, Page] = field(factory=dict[Any, Page], init=False)
@@ -458,10 +458,11 @@ class LiveQueries:
         self._last_number += 1
         number = self._last_number
         self._in_flight[number] = run
+        stamp = self.stamp_of(run.request.message_id)
         if not run.is_tracked:
             id, version, key, body, caller = run.request
             return frames.query(
-                id, self.session, number, key, body, version, caller.encode(), self.stamp
+                id, self.session, number, key, body, version, caller.encode(), stamp
             )
         _, *others = (query.request.caller for query in run.watches)
         track = TrackQuery(
@@ -469,7 +470,7 @@ class LiveQueries:
             with_details=True,
             with_ranges=True,
             other_callers=(*others,),
-            stamp=self.stamp,
+            stamp=stamp,
         )
         version = message_version(TrackQuery)
         return frames.query(SYSTEM, self.session, number, NO_KEY, encode_body(track), version, b"")

@@ -24,6 +24,7 @@ from ...actors.protocol.slot_layout import Status
 from ...actors.system_messages.access_requests import AccessRules
 from ..protocol.client_frames import EventFrame
 from .exposure import Exposure
+from .own_list import stamps_for_own_list, with_own_list
 from .principal import Principal
 
 READ_ONLY = "this token has the role read, so it may send no commands"
@@ -61,8 +62,11 @@ class Policy:
     default: Admits
     """What applies in place of an undeclared rule."""
     deny_by_default: bool
-    stamp: int = field(eq=False)
-    """Requests carry it, so that a replica can refuse what a release has withdrawn meanwhile."""
+    leaving: frozenset[int] = field(eq=False)
+    """The commands with `leaves=True`, which guests may send despite the users' reserve."""
+    stamps: dict[int, int] = field(eq=False)
+    """By message id. A request carries its stamp, so that a replica can refuse what a release has
+    withdrawn meanwhile."""
 
     @classmethod
     def of(
@@ -74,12 +78,18 @@ class Policy:
         has_own_list: bool = False,
     ) -> "Policy":
         """`active` has the cluster's rules, if they are known. They also narrow what is exposed,
-        unless the web server has an App with a list of its own."""
+        except for what the web server lists in an App of its own."""
         own = access_rules(exposure.app)
         active = active or own
+        default = Admits(default_allow)
+        stamps = dict.fromkeys(own.calls, active.stamp)
+        if has_own_list:
+            active = with_own_list(exposure, own, active, default)
+            if active.stamp:  # An older cluster would misread one.
+                stamps |= stamps_for_own_list(exposure, own)
         calls = own.calls | active.calls
         readers = own.events | active.events
-        exposed = set(own.exposed if has_own_list else active.exposed)
+        exposed = set(active.exposed)
         needs_key = {
             (actor_type, id): id in active.need_key or readers[actor_type] is Admits.CURRENT
             for actor_type, id in exposure.events.values()
@@ -91,9 +101,10 @@ class Policy:
             queries={id: calls[id] for id in exposure.queries if id in exposed},
             readers={actor_type: readers[actor_type] for actor_type, _ in needs_key},
             needs_key=needs_key,
-            default=Admits(default_allow),
+            default=default,
             deny_by_default=own.deny_by_default or active.deny_by_default,
-            stamp=0 if has_own_list else active.stamp,
+            leaving=frozenset(active.leaving),
+            stamps=stamps,
         )
 
     # Verdicts
@@ -119,6 +130,11 @@ class Policy:
             for names, route in self.exposure.routes.items()
             if self.may_call(Principal(""), route.message_id) is Verdict.REFUSED
         ]
+
+    def withheld(self) -> list[str]:
+        """The names of the messages that the web server's App exposes, but the cluster's rules do not."""
+        served = {*self.commands, *self.queries, *(id for _, id in self.needs_key)}
+        return sorted(map(self.exposure.name_of, self.exposure.app.web_ids - served))
 
     def _verdict(self, principal: Principal, rule: Admits) -> Verdict:
         if rule is Admits.UNDECLARED:

@@ -91,6 +91,7 @@ class WebServer:
             self.limits.live_queries_max,
             charge=BrowserConnection.charge_answer,
             convert=lambda outcome: self.exposure.declared(outcome),
+            stamp_of=lambda message_id: self.policy.stamps.get(message_id, 0),
         )
         self.silence = SilenceWatch(self.limits)
         self.patches = RecentPatches()
@@ -506,19 +507,28 @@ class WebServer:
                 exposure = Exposure(app)
         except OperatorError as error:
             self.warn(f"The web server cannot follow the app's upgrade, so restart it. {error}")
-        if (other_app := self._builds.other_app) and is_release:
-            self.warn(
-                f"The cluster has activated another build of {other_app}. Its guards apply here, "
-                f"but what {self.config.app} exposes changes only when the web server restarts."
-            )
+        other_app = self._builds.other_app
         _, rules = await self.calls.system_query(ReadAccessRules())
         default_allow = self.config.default_allow
         self.policy = Policy.of(exposure, default_allow, rules, has_own_list=bool(other_app))
         self.feed.policy = self.policy
-        self.live.stamp = self.policy.stamp
         self.live.restart()
         if self.policy != former or exposure.schema != former.exposure.schema:
             self._start_over("The app was upgraded.")
+        if other_app:
+            self._warn_about_own_app(other_app, is_release)
+
+    def _warn_about_own_app(self, other_app: str, is_release: bool) -> None:
+        if is_release:
+            self.warn(
+                f"The cluster has activated another build of {other_app}. Its guards apply here, "
+                f"but {self.config.app} is imported again only when the web server restarts."
+            )
+        if withheld := self.policy.withheld():
+            self.warn(
+                f"Pages cannot use {', '.join(withheld)}: the active build lacks the web=True or "
+                f"the guard that {self.config.app} has. Restart the web server with that build's code."
+            )
 
     def _start_over(self, reason: str) -> None:
         """Fetch the events again, and have all clients reconnect: they keep their positions."""

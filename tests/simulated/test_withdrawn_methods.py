@@ -1,13 +1,14 @@
 """A release that removes both `web=True` and `allow=` opens nothing, however late a web server hears of it."""
 
+from contextlib import contextmanager
 from unittest import mock
 
 import pytest
-from simulated_cluster import Cluster
+from simulated_cluster import Cluster, build_of
 from simulated_cluster.web import Page, web_server
 
+from leftfold.actors.machine import withdrawn_methods
 from leftfold.actors.protocol.slot_layout import STAMP_BITS, SlotType
-from leftfold.runtime.web.active_build import ActiveBuild
 from leftfold.runtime.web.browser_protocol import ABSENT, LIVE, PRESENT, WILL
 from leftfold.runtime.web.principal import Principal
 
@@ -32,10 +33,12 @@ class Vault(Actor[int]):
 
 
 app = App(actors=[Vault])
+listing = App(actors=[Vault], web=[Vault.open, Vault.peek])
 """
 FOR_STAFF = APP.replace("OPTIONS", 'web=True, allow=lambda vault: "staff"')
 FOR_USERS = APP.replace("OPTIONS", 'web=True, allow="users"')
 FOR_EVES_BACK_END = APP.replace("OPTIONS", 'allow=lambda vault: "eve"')
+FOR_STAFFS_BACK_END = APP.replace("OPTIONS", 'allow=lambda vault: "staff"')
 FOR_BACK_ENDS = APP.replace("OPTIONS", "")
 
 each_release = pytest.mark.parametrize(
@@ -56,15 +59,33 @@ class RecordingPage(Page):
         self._messages.put_nowait(self._frame(kind, 1, unanswered, message))
 
 
-@pytest.fixture
-def web(monkeypatch):
-    """It serves the replicas' own App, and keeps the first build's policy. Its user is not staff."""
-    monkeypatch.setattr(ActiveBuild, "_read", mock.AsyncMock(return_value=None))
-    with Cluster(FOR_STAFF, size=3) as cluster, web_server(cluster, cluster.build.app) as web:
+@contextmanager
+def served(attribute, *, is_late, source=FOR_STAFF):
+    """A web server with an App of its own. Its user is not staff. A late one keeps its first policy."""
+    with (
+        Cluster(source, size=3) as cluster,
+        web_server(cluster, getattr(cluster.build, attribute)) as web,
+    ):
         web.server.logins.check = mock.AsyncMock(return_value=Principal("eve"))
-        web.server._load_build = mock.AsyncMock()
-        assert cluster.complete(web.http("ask", "Vault.knock")).status == 200
+        if is_late:
+            web.server._load_build = mock.AsyncMock()
+        assert status_of(web, "ask", "knock") == 200
         yield web
+
+
+@pytest.fixture
+def web():
+    with served("app", is_late=True) as web:
+        yield web
+
+
+def status_of(web, verb, method, key=""):
+    return web.cluster.complete(web.http(verb, f"Vault.{method}", key=key)).status
+
+
+def statuses(web):
+    requests = ("query", "peek"), ("ask", "open"), ("ask", "open", "k")
+    return {status_of(web, *request) for request in requests}
 
 
 def openings(cluster):
@@ -144,3 +165,94 @@ def test_a_command_that_has_run_keeps_its_reply(web):
 
     assert (again.status, again.body) == (200, first.body)
     assert openings(web.cluster) == 1
+
+
+def test_a_release_may_get_the_stamp_of_its_predecessor(monkeypatch):
+    monkeypatch.setattr(withdrawn_methods, "BUILD_STAMPS", [STAMP_BITS])
+    with served("app", is_late=True) as web:
+        web.cluster.upgrade(FOR_BACK_ENDS)
+
+        assert statuses(web) == {404}
+        assert status_of(web, "ask", "knock") == 200
+
+
+def test_a_rollback_may_keep_the_stamp(monkeypatch):
+    monkeypatch.setattr(withdrawn_methods, "BUILD_STAMPS", [STAMP_BITS])
+    with Cluster(FOR_BACK_ENDS, size=3) as cluster:
+        build = cluster.upgrade(FOR_USERS)
+        with web_server(cluster, build.app) as web:
+            web.server.logins.check = mock.AsyncMock(return_value=Principal("eve"))
+            web.server._load_build = mock.AsyncMock()
+            assert status_of(web, "ask", "open") == 200
+
+            cluster.control(cluster.current_leader(), "upgrade", operation="back")
+            cluster.run_until(lambda: cluster[1].machine.state.withdrawn_build)
+
+            assert statuses(web) == {404}
+
+
+# Web servers that cannot import a release, because their App is not that of the replicas
+
+
+@each_release
+def test_web_true_counts_only_while_the_active_build_has_it(release, is_open):
+    with served("app", is_late=False) as web:
+        web.server.warn = mock.Mock()
+        web.cluster.upgrade(release)
+
+        assert statuses(web) == {200 if is_open else 404}
+        is_warned = "cannot use Vault.open, Vault.peek" in str(web.server.warn.mock_calls)
+        assert is_warned != is_open
+
+
+@pytest.mark.parametrize("attribute", ["app", "listing"])
+def test_newer_files_expose_nothing_before_their_guard_is_active(attribute):
+    app = getattr(build_of(FOR_STAFF), attribute)
+    with Cluster(FOR_BACK_ENDS, size=1) as cluster, web_server(cluster, app) as web:
+        web.server.logins.check = mock.AsyncMock(return_value=Principal("eve"))
+
+        assert status_of(web, "ask", "knock") == 200
+        assert statuses(web) == {404}
+
+
+each_release_for_a_list = pytest.mark.parametrize(
+    ("release", "is_open"),
+    [(FOR_USERS, True), (FOR_EVES_BACK_END, True), (FOR_BACK_ENDS, False)],
+    ids=["opened", "named", "unguarded"],
+)
+
+
+@each_release_for_a_list
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_listed_method_closes_when_it_loses_its_guard(release, is_open, is_late):
+    with served("listing", is_late=is_late, source=FOR_STAFFS_BACK_END) as web:
+        assert statuses(web) == {403}
+
+        web.cluster.upgrade(release)
+
+        assert statuses(web) == {200 if is_open else 404}
+
+
+@each_release_for_a_list
+def test_a_listed_will_is_cancelled_when_it_loses_its_guard(release, is_open):
+    with served("listing", is_late=True, source=FOR_STAFFS_BACK_END) as web:
+        cluster, page = web.cluster, RecordingPage(web)
+        cluster.run_until(lambda: not page.unanswered)
+        page.request(WILL, cluster.build.Vault.open())
+        cluster.run_until(lambda: cluster[1].machine.state.wills.by_owner)
+
+        cluster.upgrade(release)
+        page.leave()
+        cluster.run_until(lambda: not cluster[1].machine.state.wills.by_owner)
+
+        assert openings(cluster) == is_open
+
+
+def test_a_listed_method_keeps_needing_a_login():
+    with served("listing", is_late=False, source=FOR_USERS) as web:
+        web.cluster.upgrade(FOR_BACK_ENDS)
+        assert statuses(web) == {200}
+
+        web.server.logins.check.return_value = Principal("")
+
+        assert statuses(web) == {403}

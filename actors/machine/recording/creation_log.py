@@ -75,5 +75,7 @@ class CreationLog:
         return Creations([(*name, count) for name, count in counts.items()], more_after, deleted)
 
     def _deleted_after(self, index: int) -> tuple[int, ...] | None:
-        hashes = tuple(actor_hash(*actor) for at, actor in self.deletions if at > index)
-        return hashes if len(hashes) < DELETIONS_MAX else None
+        deleted = [actor for at, actor in self.deletions if at > index]
+        if len(deleted) >= DELETIONS_MAX:
+            return None
+        return tuple(actor_hash(*actor) for actor in deleted)

@@ -5,7 +5,6 @@ from ...access.private_events import readers_of
 from ...app import App
 from ...message import needs_key
 from ...system_messages.access_requests import AccessRules
-from ..withdrawn_methods import exposed_ids
 
 
 def access_rules(app: App, stamp: int = 0) -> AccessRules:
@@ -14,8 +13,9 @@ def access_rules(app: App, stamp: int = 0) -> AccessRules:
     return AccessRules(
         calls={id: admitted_by(route.allow) for id, route in routes.items()},
         events={id: readers_of(actor.cls) for id, actor in app.actor_types.items()},
-        exposed=sorted(exposed_ids(app)),
+        exposed=sorted(app.web_ids),
         need_key=[id for id, cls in app.messages.items() if needs_key(cls)],
+        leaving=[id for id, route in app.commands.items() if route.method.leaves],
         deny_by_default=app.deny_by_default,
         stamp=stamp,
     )

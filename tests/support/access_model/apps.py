@@ -14,6 +14,7 @@ from .model import Rules
 
 CLASSES = ("Club", "Team")
 METHODS = ("say", "leave", "read", "mine")
+MESSAGES = (*METHODS, "Said")
 RULES = (None, "anyone", "users", "owner", "members", "members", "staff")
 BUILDS = 3
 LISTS = {"members": "self.members", "staff": "Desk.at(0).staff"}
@@ -121,7 +122,16 @@ AUDIENCE = """
 
 TAIL = """
 
-app = alias = App(actors=[Ledger, Clock, Desk, Club, Team], strict_releases=True)
+ACTORS = (Ledger, Clock, Desk, Club, Team)
+app = alias = App(actors=ACTORS, strict_releases=True)
+listing = App(
+    actors=ACTORS,
+    strict_releases=True,
+    web=[
+        *(Club.say, Club.leave, Club.read, Club.mine, ClubSaid),
+        *(Team.say, Team.leave, Team.read, Team.mine, TeamSaid),
+    ],
+)
 """
 
 
@@ -144,16 +154,25 @@ def _draw_rules(rng):
         ),
         needs_key=rng.choice((None, False, True)),
         leaves=rng.random() < 0.6,
-        exposed=frozenset(name for name in (*METHODS, "Said") if rng.random() < 0.9),
+        exposed=frozenset(name for name in MESSAGES if rng.random() < 0.9),
     )
 
 
 def _changed(rng, rules):
     """Most releases change a single thing, since a larger change could hide that one is missed."""
+    if rng.random() < 0.15:
+        return _for_back_ends(rng, rules)
     other = _draw_rules(rng)
     parts = "allow", "allow", "allow", "methods", "audience", "needs_key", "leaves", "exposed"
     changes = {part: getattr(other, part) for part in rng.sample(parts, rng.choice((1, 1, 3)))}
     return _consistent(evolve(rules, **changes))
+
+
+def _for_back_ends(rng, rules):
+    """Withdraw most messages from the web, and drop the guards that they no longer need."""
+    kept = rules.exposed & {rng.choice(MESSAGES)}
+    allow = rng.choice((None, None, "users"))
+    return evolve(rules, allow=allow, methods=dict.fromkeys(METHODS), audience=None, exposed=kept)
 
 
 def _consistent(rules):
@@ -168,7 +187,7 @@ def build(releases, number):
 
 
 def _class_source(cls, rules):
-    options = {name: f"web={name in rules.exposed}" for name in (*METHODS, "Said")}
+    options = {name: f"web={name in rules.exposed}" for name in MESSAGES}
     for method, rule in rules.methods.items():
         options[method] += f", {_allow(rule)}"
     options["leave"] += f", leaves={rules.leaves}"

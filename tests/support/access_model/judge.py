@@ -177,6 +177,9 @@ class Judge:
         require(request.outcome != REFUSED, "a refused command ran", request)
         require(self.may_be_logged(request), "the web server passed on a command", request)
         if request.kind in WILLS:
+            since = world, *self.worlds_since(request.sent_s)
+            is_justified = any(each.justifies_will(caller, *call) for each in since)
+            require(is_justified, "a will ran that no build has allowed", request)
             has_entered = any(each.may_run(caller, *call) for each in self._worlds_of(request))
             was_present = request.kind == "presence" and has_entered
             is_allowed = world.may_run_will(caller, *call, was_present=was_present)

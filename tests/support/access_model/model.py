@@ -7,7 +7,7 @@ audience, can only narrow it. Each exception to that is marked as one.
 from math import inf
 from typing import NamedTuple
 
-from attrs import define, frozen
+from attrs import define, evolve, frozen
 
 GUEST = ""
 OPEN_RULES = (None, "anyone", "users")
@@ -47,6 +47,8 @@ class Rules:
     """The methods and events with `web=True`."""
     only_in_own_app: frozenset[str] = frozenset()
     """What a web server with an App of its own exposes, although the build does not."""
+    closed_to_guests: frozenset[str] = frozenset()
+    """Those of them for which that App needs a login."""
 
     def for_method(self, method):
         return self.methods.get(method) or self.allow
@@ -54,6 +56,24 @@ class Rules:
     @property
     def for_events(self):
         return self.allow if self.audience in (None, "current") else self.audience
+
+    def for_message(self, name):
+        return self.for_events if name == "Said" else self.for_method(name)
+
+    def served_with(self, own, listed, default_allow):
+        """These rules at a web server with an App of its own. `web=True` counts only in both. What
+        that App lists is exposed too, but to no kind of caller that its own rules refuse."""
+        for_some = {name for name in listed if own.for_message(name) not in OPEN_RULES}
+        for_all = {name for name in listed if self.for_message(name) in OPEN_RULES}
+        for_users = {name for name in listed if (own.for_message(name) or default_allow) == "users"}
+        added = listed - self.exposed - (for_some & for_all)
+        return evolve(
+            self,
+            needs_key=self.needs_key or ("Said" in added and own.needs_key),
+            exposed=(self.exposed & (own.exposed | listed)) | added,
+            only_in_own_app=added,
+            closed_to_guests=added & for_users & for_all,
+        )
 
 
 @define(eq=False)
@@ -107,6 +127,8 @@ class World:
         rules = self.rules[room.cls]
         if method not in rules.exposed or not (login.may_write or method in ("read", "mine")):
             return False
+        if login.caller == GUEST and method in rules.closed_to_guests:
+            return False
         return login.caller != GUEST or self._admits(rules.for_method(method), room, GUEST)
 
     def has_room(self, caller, room, method, kind):
@@ -138,6 +160,11 @@ class World:
         may_leave = was_present and method == "leave" and self.rules[room.cls].leaves
         return may_leave or self.may_run(caller, room, method)
 
+    def justifies_will(self, caller, room, method):
+        """A will runs only if this has been true at some time since it was sent."""
+        is_marked = method == "leave" and self.rules[room.cls].leaves
+        return is_marked or self.may_run_from_web(caller, room, method)
+
     def may_cancel_will(self, room, method):
         """A release may cancel the wills of a method that it withdraws, unless it is for leaving."""
         rules = self.rules[room.cls]
@@ -160,6 +187,8 @@ class World:
         """Where a rule lists the callers, anyone may subscribe, and wait to be listed."""
         rules = self.rules[room.cls]
         if "Said" not in rules.exposed:
+            return False
+        if caller == GUEST and "Said" in rules.closed_to_guests:
             return False
         if room.key is None and (rules.needs_key or rules.audience == "current"):
             return False

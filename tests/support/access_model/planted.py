@@ -6,12 +6,14 @@ from unittest import mock
 from attrs import evolve
 
 from leftfold.actors.access import Admits
+from leftfold.actors.machine import machine
+from leftfold.actors.machine.requests import access_verdicts
 from leftfold.actors.machine.requests.access_verdicts import AccessRequests
 from leftfold.actors.machine.requests.tracked_queries import TrackedQueries
 from leftfold.actors.machine.requests.web_requests import WebRequests
 from leftfold.actors.machine_state.wills import Wills
 from leftfold.actors.system_messages.access_requests import SessionOwner
-from leftfold.runtime.web import event_stream, logins, server_sent_events
+from leftfold.runtime.web import event_stream, logins, own_list, server_sent_events
 from leftfold.runtime.web.browser_connection import BrowserConnection
 from leftfold.runtime.web.browser_protocol import ABSENT, PRESENT
 from leftfold.runtime.web.cluster_calls import ClusterCalls
@@ -108,6 +110,21 @@ def guests_take_all_timers():
 @planted
 def guests_leave_with_any_command():
     return mock.patch.object(UserReserve, "refuses_will", return_value=False)
+
+
+@planted
+def withdrawn_method_stays_open_for_a_moment():
+    return mock.patch.object(access_verdicts, "stamp_of", return_value=0)
+
+
+@planted
+def withdrawn_will_runs():
+    return mock.patch.object(machine, "cancel_withdrawn_wills")
+
+
+@planted
+def own_list_outlives_a_guard():
+    return mock.patch.object(own_list, "_has_lost_guard", return_value=False)
 
 
 # Bugs that let too much through

@@ -43,19 +43,20 @@ class Stage:
         self.unreleased = list(range(1, apps.BUILDS))
         self.backup = None
         self._releases = releases
-        self._has_own_app = rng.random() < 0.15
-        """Whether the web server runs another `module:attribute`, with its own list of messages."""
-        in_force = [self._as_served(rules) for rules in releases]
-        world = World(in_force[0], {}, frozenset(), rng.choice(("anyone", "users")))
+        (self._served,) = rng.choices(("alias", "listing", "app"), (1, 2, 7))
+        """The attribute that has the web server's App. The replicas run `app`."""
+        default_allow = rng.choice(("anyone", "users"))
+        in_force = [self._as_served(rules, default_allow) for rules in releases]
+        world = World(in_force[0], {}, frozenset(), default_allow)
         self.judge = Judge(cluster, in_force, world)
         self._back_end = cluster.open_client()
 
-    def _as_served(self, release):
-        own = self._releases[0] if self._has_own_app else release
+    def _as_served(self, release, default_allow):
+        if self._served == "app":
+            return release
+        listed = frozenset(apps.MESSAGES if self._served == "listing" else ())
         return {
-            cls: evolve(
-                rules, exposed=own[cls].exposed, only_in_own_app=own[cls].exposed - rules.exposed
-            )
+            cls: rules.served_with(self._releases[0][cls], listed, default_allow)
             for cls, rules in release.items()
         }
 
@@ -107,10 +108,10 @@ class Stage:
 
     def start_web_server(self, number):
         """Start it with the files of this build, which need not be the active one."""
-        build = apps.build(self._releases, 0 if self._has_own_app else number)
+        build = apps.build(self._releases, number if self._served == "app" else 0)
         logins = self.logins
         config = WebConfig(
-            app=build.name.replace(":app", ":alias") if self._has_own_app else build.name,
+            app=build.name.replace(":app", f":{self._served}"),
             app_build=Loader(
                 build, self.cluster[1].config.limits.entry_bytes_max, {}
             ).offered.names,
@@ -123,7 +124,7 @@ class Stage:
             grace_s=GRACE_S,
             limits=LIMITS,
         )
-        self.site.start(config, build.app)
+        self.site.start(config, getattr(build, self._served))
 
     def wait_for_web_server(self):
         """Run until it reaches the cluster, and has had the time to learn of a release."""
