@@ -9,6 +9,7 @@ meanwhile; events are not queued for it (event_stream.py), and the cluster's win
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, cast
@@ -150,12 +151,13 @@ class BrowserConnection:
         self._closing: tuple[WSCloseCode, str] | None = None
         self._reading: asyncio.Timeout | None = None
 
-    async def serve(self) -> None:
+    async def serve(self, on_admitted: Callable[[], None] = lambda: None) -> None:
         """Read until the connection ends, or is refused."""
         with contextlib.suppress(TimeoutError), contextlib.ExitStack() as cleanup:
             async with asyncio.timeout(None) as self._reading:
                 try:
                     if self._closing is None and await self._greet(cleanup):
+                        on_admitted()
                         await self._read()
                 except Violation as violation:
                     self.refuse(str(violation))

@@ -57,7 +57,6 @@ from .openapi import openapi
 from .page_arguments import rejected
 from .principal import Principal, digest
 from .quotas import BYTES_PER_REQUEST
-from .server_sent_events import ServerSentEvents
 from .time_limit import TimeLimit
 from .user_reserve import NO_ROOM_FOR_GUESTS
 
@@ -499,13 +498,13 @@ class HttpApi:
 
     # Events
 
-    async def events(self, request: Request, names: list[str]) -> Response | None:
-        """Server-sent events, from now on or after the last one that the client has."""
+    async def stream_client(self, request: Request) -> Client:
+        """The client that asks for server-sent events, once those can be served."""
         client = await self._client(request)
         while not self._server.caught_up.is_set():
             await self._wait_for_cluster()
             client = await self._client(request)  # The login may have ended meanwhile.
-        return await ServerSentEvents(self._server).serve(request, names, client)
+        return client
 
 
 async def _traced(

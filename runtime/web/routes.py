@@ -12,14 +12,16 @@ Pages of the origins that the operator names get CORS headers, with credentials.
 import asyncio
 import traceback
 from collections import OrderedDict
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from . import script
 from .browser_connection import BrowserConnection
 from .browser_protocol import PATH
-from .http_api import OVERLOADED, HttpApi, login_request
+from .http_api import OVERLOADED, Client, HttpApi, login_request
 from .http_messages import TEXT, Problem, Request, Response, header_lines
 from .origins import (
     is_embedded_by_other_site,
@@ -29,6 +31,7 @@ from .origins import (
     proxy_advice,
 )
 from .refusal_log import RefusalLog
+from .server_sent_events import ServerSentEvents
 from .static_files import Page, StaticFiles, not_found
 from .websocket import WebSocket
 
@@ -65,9 +68,9 @@ class Routes:
         bytes_max = config.limits.file_bytes_max
         self._scripts = StaticFiles(script.FOLDER, bytes_max)
         self._files = None if config.static is None else StaticFiles(config.static, bytes_max)
-        self._streams_count = 0
-        self._newcomers = OrderedDict[BrowserConnection, None]()
-        """The latest WebSockets, oldest first. All that may still log in are among them."""
+        self._newcomers = OrderedDict[object, Callable[[], None]]()
+        """The WebSockets and streams that are not admitted yet, oldest first. Each has a function
+        that refuses it."""
         self._cors_headers = {origin: _cors_headers(origin) for origin in self._origins}
         self._security_headers = header_lines(SECURITY_HEADERS) if config.security_headers else b""
         self._refusals = RefusalLog("a request", server.warn)
@@ -205,26 +208,40 @@ class Routes:
         return self._api.call(request, verb, names)
 
     async def _stream_events(self, request: Request, names: list[str]) -> Response | None:
-        if not self._make_room():
+        client = await self._log_in_stream(request)
+        if client is None:
             raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", FULL, {"Retry-After": "5"})
-        self._streams_count += 1
-        try:
-            return await self._api.events(request, names)
-        finally:
-            self._streams_count -= 1
+        return await ServerSentEvents(self._server).serve(request, names, client)
+
+    async def _log_in_stream(self, request: Request) -> Client | None:
+        """The client; None if it finds no place, or has to give way. Raises Problem."""
+        if not self._make_room():
+            return None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) as login:
+                self._newcomers[login] = partial(login.reschedule, 0)
+                try:
+                    client = await self._api.stream_client(request)
+                    # The timeout takes effect only in the next loop iteration.
+                    return client if login in self._newcomers else None
+                finally:
+                    self._forget_newcomer(login)
+        return None
 
     def _make_room(self) -> bool:
-        """Find a place for another WebSocket or stream, and return whether there is one. WebSockets
-        that have not logged in give way, or silent ones could occupy the reserve for users."""
+        """Find a place for another WebSocket or stream, and return whether there is one. Newcomers
+        give way, or silent and slow ones could occupy the reserve for users."""
         server = self._server
-        free_places = server.limits.connections_max - len(server.browsers) - self._streams_count
+        free_places = server.limits.connections_max - len(server.browsers) - len(server.streams)
         if free_places <= 0:
             return False
         while len(self._newcomers) >= free_places:
-            oldest, _ = self._newcomers.popitem(last=False)
-            if not oldest.visitor:
-                oldest.refuse(FULL, again=True)
+            _, refuse_oldest = self._newcomers.popitem(last=False)
+            refuse_oldest()
         return True
+
+    def _forget_newcomer(self, newcomer: object) -> None:
+        self._newcomers.pop(newcomer, None)
 
     async def _connect(self, request: Request) -> Response | None:
         if "Upgrade" not in request.headers:
@@ -241,13 +258,13 @@ class Routes:
             reason = f"Pages of {origin} may not connect{advice}.{proxy_advice(origin, host)}"
             connection.refuse(reason.encode(errors="replace").decode())
         elif self._make_room():
-            self._newcomers[connection] = None
+            self._newcomers[connection] = partial(connection.refuse, FULL, again=True)
         else:
             connection.refuse(FULL, again=True)
         try:
-            await connection.serve()
+            await connection.serve(on_admitted=partial(self._forget_newcomer, connection))
         finally:
-            self._newcomers.pop(connection, None)
+            self._forget_newcomer(connection)
         return None
 
     def _health(self) -> Response:

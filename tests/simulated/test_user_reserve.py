@@ -72,10 +72,14 @@ app = App(actors=[Cart])
 """
 LIMIT = 20
 GUEST = ""
+SLOW_GUEST, SLOW_LOGIN_S = "slow", 2
 with_and_without = pytest.mark.parametrize("percent", [0, 25])
 
 
 async def who(token):
+    if token == SLOW_GUEST:
+        await asyncio.sleep(SLOW_LOGIN_S)
+        return Guest()
     return token or Guest()
 
 
@@ -233,6 +237,46 @@ def test_connections_without_a_login_give_way_to_users(headers):
         users += [Page(shop, "bob") for _ in range(LIMIT)]
 
         assert [page.refusal is None for page in users] == [True] * LIMIT + [False]
+
+
+class Stream:
+    def __init__(self, shop, caller):
+        self.status = None
+        self.socket = shop.idle_connection("127.0.0.1")
+        self.socket.send("/events/Cart/Held", {"Authorization": f"Bearer {caller}"}, "", self._take)
+        shop.cluster.run(0.02)
+
+    def _take(self, status, _):
+        self.status = status
+
+    @property
+    def refusal(self):
+        return None if self.status == 200 else self.status
+
+
+@pytest.mark.parametrize("connect_guest", [Page, Stream])
+@pytest.mark.parametrize("connect_user", [Page, Stream])
+def test_a_slow_login_gives_way_only_when_all_places_are_taken(connect_guest, connect_user):
+    with open_shop(25, connections_max=LIMIT) as shop:
+        guest = connect_guest(shop, SLOW_GUEST)
+        connect_guest(shop, SLOW_GUEST).socket.close()
+        shop.cluster.run(0.02)
+        users = [connect_user(shop, "ann") for _ in range(LIMIT - 1)]
+        assert guest.refusal is None
+
+        users.append(connect_user(shop, "bob"))
+        assert guest.refusal is not None
+        assert not any(user.refusal for user in users)
+        assert connect_user(shop, "bob").refusal is not None
+
+
+def test_streams_that_wait_for_their_login_leave_the_reserve_to_users():
+    with open_shop(25, connections_max=LIMIT) as shop:
+        guests = [Stream(shop, SLOW_GUEST) for _ in range(LIMIT)]
+        assert Page(shop, "ann").refusal is None
+        shop.cluster.run(SLOW_LOGIN_S)
+
+        assert [guest.status for guest in guests] == [503] + [200] * 14 + [429] * 5
 
 
 @with_and_without
