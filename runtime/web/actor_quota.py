@@ -67,11 +67,7 @@ class ActorQuota:
         lookups = (
             FindActor(route.actor.id, key, route.message_id, caller) for route, key in commands
         )
-        try:
-            async with asyncio.timeout(FIND_ACTORS_S):
-                answers = await asyncio.gather(*map(self.calls.system_query, lookups))
-        except TimeoutError:  # There is no leader, and the commands will be sent again.
-            return denied
+        answers = await asyncio.gather(*map(self.calls.system_query, lookups))
         now_s = asyncio.get_running_loop().time()
         for (route, key), (_, answer) in zip(commands, answers, strict=True):
             actor = route.actor.id, key
@@ -84,6 +80,14 @@ class ActorQuota:
             if len(self._known) > KNOWN_ACTORS_MAX:
                 self._known.popitem(last=False)
         return denied
+
+    async def charge_page(self, quota: Quota, caller: str, commands: list[Sent]) -> set[Sent]:
+        """Like `charge`, but it gives up soon, since the page is not read meanwhile."""
+        try:
+            async with asyncio.timeout(FIND_ACTORS_S):
+                return await self.charge(quota, caller, commands)
+        except TimeoutError:  # There is no leader, and the page will send the commands again.
+            return set()
 
     @staticmethod
     def is_overdrawn(quota: Quota, route: Route) -> bool:

@@ -421,7 +421,8 @@ class BrowserConnection:
                 and frame.message_id in commands
             }
             if (unknown := server.actor_quota.unknown(sent)) and server.link.connected:
-                denied = await server.actor_quota.charge(self._quota, self.caller.decode(), unknown)
+                caller = self.caller.decode()
+                denied = await server.actor_quota.charge_page(self._quota, caller, unknown)
         if server.reserve.applies_to(self._principal):
             await self._make_way_for_users(requests)
         is_doubtful = self._principal.may_have_older_address(self.session)

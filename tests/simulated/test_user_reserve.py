@@ -290,6 +290,23 @@ def test_guests_fill_the_live_queries(percent):
         assert status == (Status.NO_SUCH_ACTOR if percent else 429)
 
 
+def test_http_commands_that_wait_for_a_leader_keep_to_the_quota_of_actors():
+    def take(status, part):
+        if part is None:
+            statuses.append(status)
+
+    statuses, headers = [], {"Authorization": "Bearer ann"}
+    with open_shop(0, caller_actors_per_hour_max=2) as shop:
+        shop.cluster[1].kill()
+        for key in range(5):
+            shop.idle_connection("127.0.0.1").send(f"/ask/Cart/{key}/hold", headers, "{}", take)
+        shop.cluster.run(3)
+        shop.cluster[1].start()
+        shop.cluster.run_until(lambda: len(statuses) == 5)
+
+    assert sorted(statuses) == [200, 200, 429, 429, 429]
+
+
 def test_idempotency_keys_events_and_evictable_sessions_need_no_reserve(monkeypatch):
     monkeypatch.setattr(receipts, "UNITS_MAX", LIMIT)
     with open_shop(0, {"sessions_max": LIMIT, "events_kept_max": LIMIT}) as shop:
