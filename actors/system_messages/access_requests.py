@@ -31,6 +31,8 @@ class AccessRules:
     deny_by_default: bool
     stamp: int = 0
     """For the requests that these rules admit (machine/withdrawn_methods.py); 0 before version 13."""
+    build: int = 0
+    """The checksum of that build."""
 
 
 @system_message(170, since=6)
@@ -43,7 +45,8 @@ class AdmittedReaders:
     callers: list[list[str]]
     """For each actor of the request."""
     is_outdated: bool = False
-    """Whether one of their classes no longer has a function to ask. `callers` is then empty."""
+    """Whether another build is active, or one of their classes no longer has a function to ask.
+    `callers` is then empty."""
 
 
 @system_message(171, since=6, role="gateway")
@@ -52,6 +55,8 @@ class CheckReaders(Command[AdmittedReaders]):
 
     actors: list[tuple[Uint16, bytes, list[str]]]
     """An actor type, a key and the callers."""
+    build: int | None = None
+    """The checksum of the build whose rules have let them subscribe. No other build answers."""
 
 
 @system_message()

@@ -8,6 +8,7 @@
  * Sending: each answer goes to the connection that last used its session. An event goes once to
  * every connection that has a live subscription for it. At intervals, PROGRESS tells subscribers how
  * far the events have got, so that a quiet subscription can resume from a recent position.
+ * BUILD tells web servers where the events of another build begin.
  *
  * Guarantees: whatever a client sends, the gateway neither crashes nor exceeds its limits (I10). If
  * a client breaks a rule or does not read, the gateway sends it what is queued and an error with
@@ -226,6 +227,7 @@ struct connection {
     uint8_t reads_progress;              /* it gets PROGRESS while it has subscriptions */
     uint8_t reads_queued;                /* it gets QUEUED */
     uint8_t reads_frame_limit;           /* it gets FRAME_LIMIT */
+    uint8_t reads_build;                 /* it gets BUILD */
     uint8_t has_large_output;            /* a large frame was queued since `output` was last empty */
     uint8_t has_challenged;              /* its first HELLO held a challenge */
     uint32_t known_frame_limit;          /* the highest that it was told */

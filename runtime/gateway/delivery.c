@@ -142,6 +142,16 @@ static void hang_up_subscribers(struct gateway *gateway)
     }
 }
 
+/* A client without subscriptions is told too, since its SUBSCRIBE may be on the way. */
+static void publish_activation(struct gateway *gateway, const uint8_t *slot)
+{
+    for (uint32_t number = 0; number < gateway->used; number++) {
+        struct connection *connection = &gateway->connections[number];
+        if (connection->state == CONNECTION_OPEN && connection->reads_build)
+            connection_send(gateway, connection, slot, WIRE_ACTIVATION_BYTES);
+    }
+}
+
 static void publish_roster(struct gateway *gateway, const uint8_t *slot)
 {
     if (memcmp(gateway->roster, slot, wire_length(slot)) == 0)
@@ -191,6 +201,32 @@ void gateway_expire_roster(struct gateway *gateway)
     publish_roster(gateway, leaderless);
 }
 
+/* Deliver a slot that is for every client that has asked for its type. Returns -1 if it is malformed. */
+static int deliver_notice(struct gateway *gateway, const uint8_t *slot)
+{
+    switch (wire_type(slot)) {
+    case WIRE_ROSTER:
+        if (wire_length(slot) > sizeof gateway->roster)
+            return -1;
+        gateway->roster_ns = gateway->now_ns;
+        publish_roster(gateway, slot);
+        note_leader(gateway, wire_u64(gateway->roster + WIRE_ROSTER_LEADER_AT));
+        break;
+    case WIRE_FRAME_LIMIT:
+        if (wire_length(slot) != WIRE_FRAME_LIMIT_BYTES)
+            return -1;
+        gateway->omits_marks = wire_u16(slot + WIRE_TAG_AT);
+        gateway_announce_frame_limit(gateway, wire_u32(slot + WIRE_HEADER_BYTES));
+        break;
+    case WIRE_BUILD:
+        if (wire_length(slot) != WIRE_ACTIVATION_BYTES)
+            return -1;
+        publish_activation(gateway, slot);
+        break;
+    }
+    return 0;
+}
+
 int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t bytes,
                         uint64_t now_ns)
 {
@@ -229,17 +265,10 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
                 return -1;
             break;
         case WIRE_ROSTER:
-            if (wire_length(slot) > sizeof gateway->roster)
-                return -1;
-            gateway->roster_ns = now_ns;
-            publish_roster(gateway, slot);
-            note_leader(gateway, wire_u64(gateway->roster + WIRE_ROSTER_LEADER_AT));
-            break;
         case WIRE_FRAME_LIMIT:
-            if (wire_length(slot) != WIRE_FRAME_LIMIT_BYTES)
+        case WIRE_BUILD:
+            if (deliver_notice(gateway, slot) != 0)
                 return -1;
-            gateway->omits_marks = wire_u16(slot + WIRE_TAG_AT);
-            gateway_announce_frame_limit(gateway, wire_u32(slot + WIRE_HEADER_BYTES));
             break;
         case WIRE_DRAIN:
             gateway->report.drained = 1;

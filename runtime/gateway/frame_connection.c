@@ -79,6 +79,7 @@ static void pong(struct gateway *gateway, struct connection *connection, const u
     connection->reads_progress |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PROGRESS) != 0;
     connection->reads_queued |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_QUEUED) != 0;
     connection->reads_frame_limit |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_FRAME_LIMIT) != 0;
+    connection->reads_build |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_BUILD) != 0;
     connection_send_frame_limit(gateway, connection);
     if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_SECRET)
         send_secret(gateway, connection);

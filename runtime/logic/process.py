@@ -14,7 +14,8 @@ Until the replica serves, the outputs are checked against the digests in the log
 While they differ, logic emits nothing, answers no query and takes no snapshot.
 
 The log says which build of the application applies the entries (build_loader.py). Consensus and the
-operator are told when that changes (build_changes.py).
+operator are told when that changes (build_changes.py). So are web servers, ahead of the new build's
+events, and even by a SILENT entry.
 
 TAKE_SNAPSHOT forks a child that writes the state as it is after that entry, while logic continues
 (snapshots.py). RESTORE replaces the state by the snapshot that the journal sends on
@@ -42,6 +43,7 @@ from ..protocol import slots
 from ..protocol.answer_parts import PART_BYTES
 from ..protocol.build_names import Build
 from ..protocol.build_slots import ActiveBuild, pack_active_build, pack_offered_build
+from ..protocol.client_frames import Activation
 from ..protocol.digests import (
     NO_STATE_DIGEST,
     PART,
@@ -357,6 +359,8 @@ class Logic:
         if former is not None:
             self._keep_former_state(former.state)
             self.builds.after(machine, former, entry, body, self._announce, is_replayed=is_replayed)
+            if former.record and machine.state.build != former.record and not is_replayed:
+                self._write(self.egress, Activation(entry.index).pack())
         self._pass_on(entry, body, tag, egress)
         self._collect(len(slot) + JOB_STEP_BYTES * sum(steps for _, steps in batch))
         self.counters.counters["entries"].add()
@@ -540,8 +544,9 @@ class Logic:
             ) from error
         assert machine.state.index == index, f"{machine.state.index} was restored for {index}"
         self.snapshots.loaded(self.clock_ns() - began_ns)
-        if self.has_peers:  # Subscribers here did not get the events in between.
-            self._write(self.egress, slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0))
+        if self.has_peers:  # Subscribers here did not get the events and activations in between.
+            restored = slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0)
+            self._write(self.egress, restored + Activation(index).pack())
         else:
             machine.note_sole_writer(build.encode())
         self.reports.failures.collect(self.machine)

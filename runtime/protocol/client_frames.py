@@ -52,6 +52,8 @@ READS_QUEUED = 0x400
 """The client wants Queued while its requests wait for admission."""
 READS_FRAME_LIMIT = 0x200
 """The client wants FrameLimit when the limit in its Welcome has risen."""
+READS_BUILD = 0x100
+"""The client wants an Activation whenever another build becomes active."""
 ANY_CLUSTER = bytes(16)
 LAST_REQUEST_MAX = 1 << 62
 """No session gets this far, and a client's signed 64-bit numbers can still count on from it."""
@@ -77,6 +79,7 @@ SECRET = Struct("<IHH8s32s")
 PROGRESS = Struct("<IHHQII")
 QUEUED = Struct("<IHH16sIIII")
 FRAME_LIMIT = Struct("<IHHI4x")
+ACTIVATION = Struct("<IHHQ")
 RECALL = Struct("<IHH16sQQ")
 
 Position: TypeAlias = tuple[int, int, int]
@@ -242,6 +245,21 @@ class Progress:
     Older replicas send none."""
 
     position: Position
+
+
+@define
+class Activation:
+    """Another build may be active from this index on. The frame precedes all events and answers of
+    that build. Only web servers ask for it, so `decode` refuses it. Older replicas send none."""
+
+    index: int
+
+    @classmethod
+    def unpack(cls, frame: bytes) -> "Activation":
+        return cls(ACTIVATION.unpack_from(frame)[3])
+
+    def pack(self) -> bytes:
+        return ACTIVATION.pack(ACTIVATION.size, SlotType.BUILD, 0, self.index)
 
 
 @define
@@ -489,6 +507,11 @@ def greeting(
     if reads_queued:
         features |= READS_QUEUED
     return hello(cluster_id, token) + PING.pack(PING.size, SlotType.PING, features, 0)
+
+
+def follow_activations() -> bytes:
+    """Ask for every Activation from now on. Older gateways take it for an ordinary PING."""
+    return PING.pack(PING.size, SlotType.PING, READS_BUILD, 0)
 
 
 def open_session(

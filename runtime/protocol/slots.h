@@ -56,7 +56,7 @@ enum wire_type {
     WIRE_TAKE_SNAPSHOT = 46,
     WIRE_SNAPSHOT_STATE = 47,
     WIRE_DISCARD = 48,
-    WIRE_BUILD = 49,
+    WIRE_BUILD = 49,           /* to web servers as well, with only the index of an activation */
     WIRE_CONTROL = 50,         /* an operator's request: laid out as COMMAND, numbered as queries */
     WIRE_DISK_SPACE = 51,
     WIRE_SNAPSHOT_BEGUN = 52,
@@ -137,6 +137,7 @@ enum {
     WIRE_HEADER_BYTES = 8,
     WIRE_COMMAND_BYTES = 40,   /* also QUERY and CONTROL; the full size of OPEN and CLOSE */
     WIRE_FRAME_LIMIT_BYTES = 16,
+    WIRE_ACTIVATION_BYTES = 16,
     WIRE_REPLY_BYTES = 48,     /* also ANSWER */
     WIRE_EVENT_BYTES = 40,
     WIRE_SUBSCRIBE_BYTES = 56,
@@ -188,6 +189,7 @@ enum {
     WIRE_READS_PROGRESS = 0x800, /* likewise: it wants PROGRESS for its subscriptions */
     WIRE_READS_QUEUED = 0x400,   /* likewise: it wants QUEUED while its requests wait for admission */
     WIRE_READS_FRAME_LIMIT = 0x200, /* likewise: it wants FRAME_LIMIT when the limit in WELCOME has risen */
+    WIRE_READS_BUILD = 0x100,    /* likewise: it wants BUILD when another build becomes active */
     WIRE_RECALL_LAST_AT = 32,
     WIRE_ROSTER_LEADER_AT = 16,
     WIRE_ROSTER_BYTES_MAX = 2048,

@@ -2,7 +2,8 @@
 
 The feed starts paused. It pauses again at an event that its build cannot read, since a page must not
 pass that event before the web server has had the chance to load the build that wrote it. It also
-pauses on each new connection, since a release during the outage may have tightened the policy.
+pauses at each activation of a build, and on each new connection, which may have missed one. Otherwise
+an event could pass the old build's exposure and the new build's audience, although each build refuses it.
 """
 
 import asyncio

@@ -131,6 +131,8 @@ class WebServer:
         self._build: int | None = None
         """The checksum of the build that was active at `_checked_index`."""
         self._checked_index = 0
+        self._activation_index = 0
+        """That of the last activation that the current connection to the cluster has reported."""
         self._newest_index = 0
         """The newest log index that the current connection to the cluster has reported. By it, a page
         tells its own replies from those that a duplicate of its tab has left in the session."""
@@ -308,7 +310,8 @@ class WebServer:
             welcome.frame_bytes_max = max(welcome.frame_bytes_max, self.calls.frame_bytes_max)
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
         self.live.frame_bytes_max = batch_bytes(welcome.frame_bytes_max)
-        self._newest_index = 0
+        self._newest_index = self._activation_index = 0
+        self.link.send(frames.follow_activations(), is_answered=False)  # It must precede the poll.
         self.has_policy.clear()
         self.writable.set()
         self.live.restart()
@@ -322,6 +325,11 @@ class WebServer:
         if limit.frame_bytes_max > self.calls.frame_bytes_max:
             self.calls.frame_bytes_max = limit.frame_bytes_max
             self._welcome_all()  # That is how pages learn of it.
+
+    def _pause_events(self, activation: frames.Activation) -> None:
+        self._activation_index = activation.index
+        self.feed.pause()
+        self.poll_soon()
 
     def _caught_up(self) -> None:
         if not self.caught_up.is_set():
@@ -391,6 +399,8 @@ class WebServer:
                 self.overload.take(frames.decode(frame))
             elif kind == SlotType.FRAME_LIMIT:
                 self._raise_frame_limit(frames.decode(frame))
+            elif kind == SlotType.BUILD:
+                self._pause_events(frames.Activation.unpack(frame))
             elif kind in FOR_THE_FEED or session == self.feed.session:
                 self.feed.take(frames.decode(frame))
             elif session == self.live.session:
@@ -454,17 +464,17 @@ class WebServer:
             request = ReadChanges(after, load, with_usage=self.reserve.percent > 0)
             joining = self.live.take_joining()
             index, changes = await self.calls.system_query(request)
+            welcome = self.welcome
             self._newest_index = max(self._newest_index, index)
             self.live.changed(index, changes)
             if changes is not None:
                 self.presence.cluster_has_wills(changes.has_wills)
                 self._follow_usage(changes.usage)
-                if changes.build != self._build:
-                    is_release = self._build is not None
-                    self._build = changes.build
-                    await self._load_build(is_release)
-                    for connection in [*self.browsers.values()]:
-                        self.send_build(connection)
+                await self._follow_build(changes.build)
+            # An activation or a new connection since the answer calls for another poll.
+            is_current = index >= self._activation_index and welcome is self.welcome
+            if self.feed.is_paused and is_current:
+                self.feed.resume()
             self._checked(index)
             self.live.share_results(joining)
             self.guest_window.reported(loop.time())
@@ -493,12 +503,20 @@ class WebServer:
         self.has_policy.set()
         self._polled.set()
         self._polled = asyncio.Event()
-        if self.feed.is_paused:
-            self.feed.resume()
         if self._has_withheld and self.caught_up.is_set():
             self._has_withheld = False
             self._welcome_all()  # Pages resend their unanswered requests.
             self.live.offer_again()
+
+    async def _follow_build(self, build: int) -> None:
+        # If an activation has interrupted the last load, its rules are those of another build.
+        if build == self._build == self.reader_checks.build:
+            return
+        is_release = self._build is not None
+        self._build = build
+        await self._load_build(is_release)
+        for connection in [*self.browsers.values()]:
+            self.send_build(connection)
 
     async def _load_build(self, is_release: bool) -> None:
         former, exposure = self.policy, self.exposure
@@ -512,6 +530,7 @@ class WebServer:
         default_allow = self.config.default_allow
         self.policy = Policy.of(exposure, default_allow, rules, has_own_list=bool(other_app))
         self.feed.policy = self.policy
+        self.reader_checks.build = self._build if rules is None else rules.build
         self.live.restart()
         if self.policy != former or exposure.schema != former.exposure.schema:
             self._start_over("The app was upgraded.")

@@ -1,6 +1,7 @@
 """Asks the cluster whether the readers of events are in their actors' audiences now.
 
 Guarantees: each answer comes from a query that was sent after its question, and is used only once.
+It comes from the build whose policy is in force, since another may name more readers and expose less.
 One query is in flight at a time, for many readers, and each reader has at most one question waiting.
 """
 
@@ -26,7 +27,7 @@ Readers = dict[Actor, set[str]]
 
 
 class PolicyOutdated(Exception):
-    """A release has changed a class's rule. Its readers wait, until the new policy reconnects them."""
+    """Another build is active. The readers wait for its policy, which reconnects them if it differs."""
 
 
 class Question(NamedTuple):
@@ -45,6 +46,8 @@ class ReaderChecks:
 
     calls: ClusterCalls
     warn: Callable[[str], None]
+    build: int | None = field(default=None, init=False)
+    """The checksum of the build that the policy has its rules from."""
     _waiting: OrderedDict[object, Question] = field(
         factory=OrderedDict[object, Question], init=False
     )
@@ -93,8 +96,8 @@ class ReaderChecks:
 
     async def _check(self, part: Readers, admitted: Readers) -> None:
         """Add to `admitted`. Raises PolicyOutdated."""
-        request = CheckReaders([(*actor, [*callers]) for actor, callers in part.items()])
-        _, answer = await self.calls.system_query(request)
+        actors = [(*actor, [*callers]) for actor, callers in part.items()]
+        _, answer = await self.calls.system_query(CheckReaders(actors, self.build))
         if answer is None and len(part) > 1:
             # One slow guard must not cost the other actors their events.
             for actor, callers in part.items():

@@ -25,7 +25,7 @@ from ..answers import Answer
 from ..execution import Executor
 from ..recording.read_log import noting_reads
 from ..withdrawn_methods import stamp_of
-from .web_rules import access_rules
+from .web_rules import access_rules, build_checksum
 
 _decode = msgspec.msgpack.Decoder(FindActor).decode
 
@@ -42,10 +42,12 @@ class AccessRequests:
         """The rules of the active build."""
         rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
         stamp = stamp_of(self.state) if rules.withdrawn_methods_refused else 0
-        return access_rules(self.app, stamp)
+        return access_rules(self.app, stamp, build_checksum(self.state.build))
 
     def check_readers(self, request: requests.CheckReaders) -> requests.AdmittedReaders:
         """The callers who are in the audience of each actor."""
+        if request.build not in (None, build_checksum(self.state.build)):
+            return requests.AdmittedReaders([], is_outdated=True)
         for id in {id for id, _, _ in request.actors} & self.app.actor_types.keys():
             if self.app.actor_types[id].audience in (None, only_the_owner):
                 return requests.AdmittedReaders([], is_outdated=True)

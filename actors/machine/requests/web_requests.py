@@ -1,8 +1,5 @@
 """Answers the system requests of web servers (system_messages/web_requests.py), and runs wills."""
 
-from functools import lru_cache
-from zlib import crc32
-
 from attrs import define, evolve
 
 from ...app import App
@@ -23,6 +20,7 @@ from ..execution import Executor
 from ..recording.creation_log import CreationLog
 from ..transaction_context import TransactionContext
 from ..withdrawn_methods import WITHDRAWN, is_withdrawn
+from .web_rules import build_checksum
 
 OWNERS_PER_ENTRY_MAX = 128
 """One TIME entry runs the wills of at most this many owners."""
@@ -34,8 +32,6 @@ NOT_RUN = {
     Status.FORBIDDEN,
 }
 """No handler has seen the command, so a retry with the same key may still run it."""
-_checksum = lru_cache(1)(crc32)
-"""Every poll asks for that of the active build, whose record may have megabytes."""
 
 
 @define(eq=False)
@@ -162,7 +158,7 @@ class WebRequests:
     def read_changes(self, request: requests.ReadChanges) -> requests.Changes:
         """What has changed since an index."""
         state, log = self.state, self.executor.change_log
-        status = _checksum(state.build), bool(state.wills.by_owner), self._creations.last_index
+        status = build_checksum(state.build), bool(state.wills.by_owner), self._creations.last_index
         usage = self._usage() if request.with_usage else None
         batch = None
         log.note_load(request.load)
@@ -193,7 +189,7 @@ class WebRequests:
         """A part of the active build's record."""
         build, offset = self.state.build, request.offset
         return requests.BuildPart(
-            _checksum(build), build[offset : offset + OUTSIDE_BYTES_MAX], len(build)
+            build_checksum(build), build[offset : offset + OUTSIDE_BYTES_MAX], len(build)
         )
 
     def find_actor(self, request: requests.FindActor) -> requests.Existence:

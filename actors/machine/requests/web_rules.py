@@ -1,13 +1,19 @@
 """Summarizes an app's rules of access for web servers (runtime/web/policy.py)."""
 
+from functools import lru_cache
+from zlib import crc32
+
 from ...access import admitted_by
 from ...access.private_events import readers_of
 from ...app import App
 from ...message import needs_key
 from ...system_messages.access_requests import AccessRules
 
+build_checksum = lru_cache(1)(crc32)
+"""Every poll asks for that of the active build, whose record may have megabytes."""
 
-def access_rules(app: App, stamp: int = 0) -> AccessRules:
+
+def access_rules(app: App, stamp: int = 0, build: int = 0) -> AccessRules:
     """Whom each command, query and class of events admits."""
     routes = app.commands | app.queries
     return AccessRules(
@@ -18,4 +24,5 @@ def access_rules(app: App, stamp: int = 0) -> AccessRules:
         leaving=[id for id, route in app.commands.items() if route.method.leaves],
         deny_by_default=app.deny_by_default,
         stamp=stamp,
+        build=build,
     )
