@@ -8,8 +8,8 @@ each build refuses it. So a request carries a *stamp*, which says what the web s
 - WHILE_GUARDED: that the method admits only particular users (runtime/web/own_list.py);
 - 0: nothing.
 
-Guarantee: a request that the active build has admitted is not checked again. Two Apps of one module are
-the same build and may still expose different methods, so such a check could change a replay.
+A request whose stamp identifies the active build is not checked again. Two Apps of one module are the
+same build and may still expose different methods, so such a check could change a replay.
 """
 
 from zlib import crc32
@@ -44,22 +44,21 @@ def is_withdrawn(app: App, state: State, message_id: int, stamp: int) -> bool:
 
 def cancel_withdrawn_wills(wills: Wills, old: App, new: App) -> None:
     """Cancel the wills of the guarded methods that a release withdraws. Any user can register one,
-    and it would meet only the new guard. `leaves=True` declares that a method is harmless."""
-    withdrawn = {id for id in old.commands if _ends_wills(old, new, id)}
-    if not withdrawn:
-        return
-    for will_owner in [*wills.by_owner.values()]:
-        for command in [*will_owner.commands]:
-            if command.message_id in withdrawn:
-                wills.cancel(will_owner.owner, command)
+    and it would meet only the new guard."""
+    guarded = {id for id in old.commands if _names_callers(old, id)}
+    withdrawn = {id for id in guarded - new.web_ids if not _keeps_wills(old, new, id)}
+    if withdrawn:
+        wills.cancel_unadmitted(withdrawn)
 
 
-def _ends_wills(old: App, new: App, id: int) -> bool:
-    is_harmless = id in new.commands and new.commands[id].method.leaves
-    if is_harmless or id in new.web_ids or not _names_callers(old, id):
+def _keeps_wills(old: App, new: App, id: int) -> bool:
+    """For a guarded command that the new build does not expose."""
+    if id not in new.commands or not _names_callers(new, id):
         return False
-    # If neither build exposes the method, its wills came with the stamp WHILE_GUARDED.
-    return id in old.web_ids or not _names_callers(new, id)
+    if new.commands[id].method.leaves:  # Its author has declared it harmless.
+        return True
+    # Such wills can only come from a web server's own list, which no release changes.
+    return id not in old.web_ids and not old.commands[id].method.leaves
 
 
 def _names_callers(app: App, id: int) -> bool:
@@ -68,7 +67,7 @@ def _names_callers(app: App, id: int) -> bool:
 
 
 def _identifies_active_build(state: State, stamp: int) -> bool:
-    """A frame has room for few stamps, so the build that was replaced may have the same one."""
+    """A frame has room for few stamps, so a replaced or rolled-back build may have the same one."""
     active = _name_in(state.build)
     replaced = {_name_in(state.previous_build), state.withdrawn_build} - {active, ""}
     return stamp == _stamp_for(active) and stamp not in map(_stamp_for, replaced)

@@ -129,6 +129,19 @@ class Wills:
         elif owner in self.by_owner:
             self._remove(owner)
 
+    def cancel_unadmitted(self, message_ids: set[int]) -> None:
+        """Remove all wills with these messages, except those that have passed their guards."""
+        for will_owner in [*self.by_owner.values()]:
+            kept = [
+                command
+                for command in will_owner.commands
+                if command.message_id not in message_ids or will_owner.has_admitted(command)
+            ]
+            if not kept:
+                self._remove(will_owner.owner)
+            elif len(kept) < len(will_owner.commands):
+                self._set_commands(will_owner, kept)
+
     def postpone(self, owner: bytes, deadline_ns: int) -> None:
         """Move an owner's deadline, but never to an earlier time."""
         will_owner = self.by_owner.get(owner)

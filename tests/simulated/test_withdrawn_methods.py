@@ -156,6 +156,29 @@ def test_a_will_needs_one_build_that_allows_it(web, release, is_open, kind, is_e
     assert openings(cluster) == is_open
 
 
+@pytest.mark.parametrize(
+    ("releases", "is_open"),
+    [
+        (['leaves=True, allow=lambda vault: "eve"'], True),
+        (["leaves=True"], False),
+        (['leaves=True, allow=lambda vault: "staff"', ""], False),
+        (['leaves=True, allow=lambda vault: "staff"', 'allow=lambda vault: "eve"'], False),
+    ],
+)
+def test_a_withdrawn_will_lasts_while_it_is_marked_and_guarded(web, releases, is_open):
+    cluster, page = web.cluster, RecordingPage(web)
+    cluster.run_until(lambda: not page.unanswered)
+    page.request(WILL, cluster.build.Vault.open())
+    cluster.run_until(lambda: cluster[1].machine.state.wills.by_owner)
+
+    for options in releases:
+        cluster.upgrade(APP.replace("OPTIONS", options, 1).replace("OPTIONS", ""))
+    page.leave()
+    cluster.run_until(lambda: not cluster[1].machine.state.wills.by_owner)
+
+    assert openings(cluster) == is_open
+
+
 def test_a_command_that_has_run_keeps_its_reply(web):
     web.cluster.upgrade(FOR_USERS)
     first = web.cluster.complete(web.http("ask", "Vault.open", key="k"))

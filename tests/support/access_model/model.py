@@ -162,14 +162,16 @@ class World:
 
     def justifies_will(self, caller, room, method):
         """A will runs only if this has been true at some time since it was sent."""
-        is_marked = method == "leave" and self.rules[room.cls].leaves
-        return is_marked or self.may_run_from_web(caller, room, method)
+        is_kept = not self.may_cancel_will(room, method) and self.may_run(caller, room, method)
+        return is_kept or self.may_run_from_web(caller, room, method)
 
     def may_cancel_will(self, room, method):
-        """A release may cancel the wills of a method that it withdraws, unless it is for leaving."""
+        """A release may cancel the wills of a method that it withdraws, unless it is for leaving and
+        still has a guard."""
         rules = self.rules[room.cls]
         is_marked = method == "leave" and rules.leaves
-        return method not in rules.exposed - rules.only_in_own_app and not is_marked
+        is_kept = is_marked and rules.for_method(method) not in OPEN_RULES
+        return method not in rules.exposed - rules.only_in_own_app and not is_kept
 
     # Events
 

@@ -377,6 +377,9 @@ def _use_what_is_held(stage):
 @step(CHANGES, 5)
 def release(stage):
     if stage.unreleased:
+        for _ in range(6):
+            register_will(stage)
+        stage.cluster.run(stage.logins.check_s + TRANSIT_S)
         for _ in range(4):
             http_command(stage)
         stage.cluster.run(stage.logins.check_s + stage.rng.uniform(0, TRANSIT_S))
