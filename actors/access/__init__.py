@@ -27,6 +27,8 @@ from attrs import frozen
 from ..class_scope import signature_of
 from ..determinism.handler_code import check_method
 from ..errors import ContextMisuse, DefinitionError
+from ..fields.refusals import refuse
+from ..protocol.rules import Definitions
 
 Allow = Literal["owner", "users", "anyone"] | Callable[[Any], object] | Callable[[], object]
 OWNER, USERS, ANYONE = "owner", "users", "anyone"
@@ -141,10 +143,24 @@ def guard_of(
 
 def set_class_guard(cls: Any, allow: object, key: type | None) -> None:
     """Record a class's option, which its subclasses inherit. `key` is None for a generic base."""
-    if allow is None and (inherited := class_guard(cls)) is not None:
+    if allow is not None:
+        cls.__declared_allow__ = allow
+    elif (inherited := class_guard(cls)) is not None:
+        _check_no_guard_is_hidden(cls, inherited)
         allow = inherited.allow
     if allow is not None:
         cls.__guard__ = guard_of(allow, cls.__qualname__, key or str)
+
+
+def _check_no_guard_is_hidden(cls: type, inherited: Guard) -> None:
+    """Each class has a copy of the guard that it inherits, which can hide a later base's own guard.
+    Choosing that one instead would change how old logs replay, so the author has to choose."""
+    nearest = next(base for base in cls.__mro__ if "__declared_allow__" in vars(base))
+    if Definitions.are_checked and vars(nearest)["__declared_allow__"] != inherited.allow:
+        refuse(
+            f"{cls.__qualname__}: an earlier base hides the `allow=` of {nearest.__name__}: "
+            f"list {nearest.__name__} first, or give {cls.__name__} its own `allow=`"
+        )
 
 
 def class_guard(cls: type) -> Guard | None:

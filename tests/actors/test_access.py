@@ -24,6 +24,7 @@ from leftfold import (
     query,
 )
 from leftfold.actors.post import EncodedCommand
+from leftfold.actors.protocol.rules import code_of_a_log
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.actors.system_messages import web_requests as requests
 from leftfold.testing import AppWarning, SimulationFailed, simulate
@@ -317,6 +318,33 @@ def test_an_override_cannot_drop_a_guard_unnoticed():
         def wipe(self) -> None: ...
 
     Folded(App(actors=[Chalk])).at(Chalk, "a", caller="bob").wipe()
+
+
+def test_a_base_cannot_hide_the_guard_of_another_unnoticed():
+    class Base(Actor[str], allow="users"): ...
+
+    class Erasable(Base):
+        @command
+        def erase(self) -> None: ...
+
+    class Private(Base, allow="owner"): ...
+
+    with pytest.raises(DefinitionError, match="hides the `allow=` of Private"):
+
+        class Hidden(Erasable, Private): ...
+
+    class Reordered(Private, Erasable): ...
+
+    class Declared(Erasable, Private, allow="owner"): ...
+
+    with code_of_a_log(12):
+
+        class Logged(Erasable, Private): ...
+
+    fold = Folded(App(actors=[Reordered, Declared, Logged]))
+    refusal(fold.at(Reordered, "ann", caller="eve").erase)
+    refusal(fold.at(Declared, "ann", caller="eve").erase)
+    fold.at(Logged, "ann", caller="eve").erase()
 
 
 def test_a_caller_that_is_not_a_string_is_refused():
