@@ -6,6 +6,7 @@ value held. It has neither the text of an internal exception nor the audience of
 
 import re
 from contextlib import suppress
+from itertools import product
 from typing import Any
 
 import msgspec
@@ -45,6 +46,18 @@ class DeclaredOutcome(Outcome):
     __slots__ = ()
 
 
+def _current_names(schema: dict[str, Any]) -> dict[tuple[str, str], tuple[str, str]]:
+    """The names of each actor and message, by all the names that they have had."""
+    current: dict[tuple[str, str], tuple[str, str]] = {}
+    for message in schema["messages"].values():
+        message_names = [message["name"], *message.get("was", ())]
+        for actor in filter(None, [message.get("actor"), *message.get("emitted", ())]):
+            actor_names = [actor, *schema["actors"][actor].get("was", ())]
+            for names in product(actor_names, message_names):
+                current[names] = actor, message["name"]
+    return current
+
+
 @define(eq=False)
 class Exposure:
     """Raises OperatorError if the app exposes nothing."""
@@ -60,10 +73,12 @@ class Exposure:
     )
     """Actor type and message id, by their names."""
     actors: frozenset[str] = field(init=False)
+    """Their current and former names."""
+    _current_names: dict[tuple[str, str], tuple[str, str]] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         schema = web_schema(self.app, with_former_names=True)
-        self.schema, self.actors = msgspec.json.encode(schema), frozenset(schema["actors"])
+        self.schema = msgspec.json.encode(schema)
         for number, message in schema["messages"].items():
             id, name = int(number), message["name"]
             if message.get("kind") == "command":
@@ -72,6 +87,15 @@ class Exposure:
                 self.routes[message["actor"], name] = self.queries[id] = self.app.queries[id]
             for actor in message.get("emitted", ()):
                 self.events[actor, name] = schema["actors"][actor]["id"], id
+        self._current_names = _current_names(schema)
+        self.actors = frozenset(actor for actor, _ in self._current_names)
+
+    def current_names(self, actor: str, message: str) -> tuple[str, str]:
+        """The key in `routes` or `events`, for a client that may use names from before a rename."""
+        names = actor, message
+        if names in self.routes or names in self.events:
+            return names
+        return self._current_names.get(names, names)
 
     def public_events(self) -> list[str]:
         """The events without a rule of access, unless a handler addresses them."""

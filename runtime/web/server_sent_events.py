@@ -90,7 +90,7 @@ class ServerSentEvents:
         self, request: Request, names: list[str], principal: Principal
     ) -> tuple[Cursor, Position, bool]:
         server = self._server
-        actor, event = unquote(names[0]), unquote(names[-1])
+        actor, event = server.exposure.current_names(unquote(names[0]), unquote(names[-1]))
         if len(names) not in (2, 3) or (actor, event) not in server.exposure.events:
             detail = f"{actor} has no event {event}: see /openapi.json."
             raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)

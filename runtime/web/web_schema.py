@@ -18,6 +18,7 @@ A command that `leaves` is marked as the one for leaving. The members of `flags`
 
 For the script, a renamed field is listed under each of its names, as if it had a default, so that the
 script of an earlier release accepts any of them. A fourth item has all these names, oldest last.
+A renamed actor, method or event has its former names in `was`.
 """
 
 from collections.abc import Iterator
@@ -28,7 +29,7 @@ from msgspec import inspect
 
 from ...actors.app import App
 from ...actors.fields.constraints import all_members
-from ...actors.message import ID_MAX
+from ...actors.message import ID_MAX, message_names
 from ...actors.rejections import boxes_of
 from ...actors.schema.field_compatibility import names_of
 from ...actors.schema.schema import split_type
@@ -78,6 +79,8 @@ def web_schema(app: App, *, with_former_names: bool = False) -> dict[str, Any]:
         ]
         if emitted:
             message["emitted"] = emitted
+    if with_former_names:
+        _add_former_names(app, actors, messages)
     for message in [*messages.values()]:
         for reply in message.get("replies", ()):
             if reply and str(reply) not in messages:
@@ -95,6 +98,18 @@ def web_schema(app: App, *, with_former_names: bool = False) -> dict[str, Any]:
         **({"flags": flags} if flags else {}),
         **({"rejections": rejections} if rejections else {}),
     }
+
+
+def _add_former_names(app: App, actors: dict[str, Any], messages: dict[str, Any]) -> None:
+    for actor in actors.values():
+        cls = app.actor_types[actor["id"]].cls
+        declared = vars(cls).get("__actor__")
+        if declared is not None and len(declared.names) > 1:
+            actor["was"] = [*declared.names[1:]]
+    for id, message in messages.items():
+        names = {name.rpartition(".")[2] for name in message_names(app.messages[int(id)])}
+        if former := names - {message["name"]}:
+            message["was"] = sorted(former)
 
 
 def _flags(enums: dict[str, Any], messages: list[type]) -> list[str]:

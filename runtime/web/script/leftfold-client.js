@@ -17,7 +17,7 @@ import {
 import { Live } from "./leftfold-live.js";
 import { Pending } from "./leftfold-pending.js";
 import { Leaving } from "./leftfold-presence.js";
-import { Releases } from "./leftfold-releases.js";
+import { actorsOf, Releases, routesOf } from "./leftfold-releases.js";
 import { Requests } from "./leftfold-requests.js";
 import { Outbox } from "./leftfold-session.js";
 import { Subscriptions } from "./leftfold-subscriptions.js";
@@ -48,7 +48,8 @@ function featuresOf(welcome) {
 
 export class Client {
   schema = null;
-  routes = null;                // the commands and queries of the schema, by kind, actor and name
+  actors = null;                // the actors of the schema, by name
+  routes = null;                // the commands, queries and events of the schema, by kind, actor and name
   features = [];                // of the web server
   state = "reconnecting";
   reason = "";
@@ -346,8 +347,8 @@ export class Client {
     this.oldest = null;
     this.bytes_max = message.frame_bytes_max - REQUEST_HEAD_BYTES - CALLER_BYTES_MAX;
     this.schema = message.schema;
-    this.routes = new Map(Object.entries(this.schema.messages)
-      .map(([id, description]) => [`${description.kind} ${description.actor} ${description.name}`, [id, description]]));
+    this.routes = routesOf(this.schema);
+    this.actors = actorsOf(this.schema);
     this.ready = true;
     this.tries = 0;
     const starting = this.fresh ? this.subscriptions.all() : [];

@@ -1,6 +1,34 @@
-/** Tells a page whether the app's active build differs from the one that it first connected to. */
+/** Tells a page whether the app's active build differs from the one that it first connected to,
+ *  and lets it go on using the names that a release has changed. */
 
 import { guarded } from "./leftfold-values.js";
+
+/** The actors of a schema, by their current and former names. */
+export function actorsOf(schema) {
+  const current = Object.entries(schema.actors);
+  const former = current.flatMap(([, actor]) => (actor.was ?? []).map(name => [name, actor]));
+  return new Map([...former, ...current]);
+}
+
+/** The id and description of each command, query and event, by "kind actor name", with current and former names. */
+export function routesOf(schema) {
+  const routes = new Map();
+  for (const entry of Object.entries(schema.messages)) {
+    const [, message] = entry;
+    const add = (kind, actor) => {
+      routes.set(`${kind} ${actor} ${message.name}`, entry);
+      for (const actorName of [actor, ...schema.actors[actor].was ?? []]) {
+        for (const name of [message.name, ...message.was ?? []]) {
+          const route = `${kind} ${actorName} ${name}`;
+          if (!routes.has(route)) routes.set(route, entry);
+        }
+      }
+    };
+    if (message.kind) add(message.kind, message.actor);
+    for (const actor of message.emitted ?? []) add("event", actor);
+  }
+  return routes;
+}
 
 export class Releases {
   watchers = new Set();

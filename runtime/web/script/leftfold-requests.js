@@ -50,7 +50,7 @@ export class Requests {
     const call = {
       id: Number(id),
       version,
-      key: encodeKey(this.client.schema.actors[actor].key, key, actor),
+      key: encodeKey(this.client.actors.get(actor).key, key, actor),
       body: out.done(),
     };
     // The web server would close the connection, and with it end all other calls of the page.

@@ -40,7 +40,7 @@ export class Subscriptions {
       reset() {},
       begin: () => {
         if (!this.client.features.includes("access")) return;
-        const { id, key: kind } = this.client.schema.actors[actor];
+        const { id, key: kind } = this.client.actors.get(actor);
         const message = command ? Number(this.client.routes.get(`command ${actor} ${command}`)[0]) : 0;
         this.client.text({
           type: "access",
@@ -87,14 +87,13 @@ export class Subscriptions {
         after = null;
         if (from && this.client.cluster.startsWith(from[1])) subscription.after = from.slice(2).map(Number);
         else if (from) this.tellGap(subscription, "its position is from another cluster");
-        const entry = Object.entries(this.client.schema.messages)
-          .find(([, message]) => message.name === name && message.emitted?.includes(actor));
+        const entry = this.client.routes.get(`event ${actor} ${name}`);
         if (!entry) {
           throw new TypeError(
             `${actor} has no event ${name} for browsers: give it web=True, or list it in App(web=[...])`,
           );
         }
-        const { id, key: kind } = this.client.schema.actors[actor];
+        const { id, key: kind } = this.client.actors.get(actor);
         subscription.kind = kind;
         this.client.text({ type: "subscribe", number: subscription.number, actor: id, message: Number(entry[0]),
           key: key === ALL_KEYS ? null : hex(encodeKey(kind, key, actor)),
