@@ -137,6 +137,11 @@ class HttpApi:
     def _time_limit(self) -> TimeLimit:
         return TimeLimit(ANSWER_S_MAX)
 
+    def abandon_requests(self) -> None:
+        """Time out all requests that wait, whether or not they have been sent. In another cluster,
+        their keys may refer to different actors."""
+        self._time_limit.expire_all()
+
     async def check_user(self, request: Request) -> None:
         """Refuse guests, and clients that are not admitted."""
         if (await self._client(request)).principal.guest is not None:

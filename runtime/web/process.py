@@ -304,6 +304,7 @@ class WebServer:
         if self.welcome is not None and self.welcome.cluster_id != welcome.cluster_id:
             self._checked_index = self.live.results.index = 0
             self.actor_quota.reset()
+            self._routes.cluster_replaced()
             self._build = None  # Even the same build may have other ids there.
             self._start_over("The web server is now connected to another cluster.")
         elif self.welcome is not None:  # While a replica replays its log, it announces too little.

@@ -110,6 +110,10 @@ class Routes:
             detail = "The web server failed; its log has the details."
             return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, "InternalError", detail).response()
 
+    def cluster_replaced(self) -> None:
+        """Keep the HTTP requests that were meant for the former cluster from reaching this one."""
+        self._api.abandon_requests()
+
     def _path_of(self, request: Request) -> str:
         has_prefix = self._prefix and request.path.startswith(f"{self._prefix}/")
         return request.path.removeprefix(self._prefix) if has_prefix else request.path

@@ -41,6 +41,12 @@ class TimeLimit:
         if is_late and task.uncancel() == 0 and kind is asyncio.CancelledError:
             raise TimeoutError from error
 
+    def expire_all(self) -> None:
+        """End the blocks that are in progress, as if their time were up."""
+        for task in self._deadlines_s:
+            task.cancel()
+        self._deadlines_s.clear()
+
     def _cancel_late(self) -> None:
         self._timer = None
         now_s = self._loop.time()
