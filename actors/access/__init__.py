@@ -156,11 +156,17 @@ def _check_no_guard_is_hidden(cls: type, inherited: Guard) -> None:
     """Each class has a copy of the guard that it inherits, which can hide a later base's own guard.
     Choosing that one instead would change how old logs replay, so the author has to choose."""
     nearest = next(base for base in cls.__mro__ if "__declared_allow__" in vars(base))
-    if Definitions.are_checked and vars(nearest)["__declared_allow__"] != inherited.allow:
+    hidden = vars(nearest)["__declared_allow__"]
+    if Definitions.are_checked and not _includes(hidden, inherited.allow):
         refuse(
             f"{cls.__qualname__}: an earlier base hides the `allow=` of {nearest.__name__}: "
             f"list {nearest.__name__} first, or give {cls.__name__} its own `allow=`"
         )
+
+
+def _includes(allow: object, other: object) -> bool:
+    """Whether a rule is known to admit everyone whom the other admits."""
+    return allow in (other, ANYONE) or (allow == USERS and other != ANYONE)
 
 
 def class_guard(cls: type) -> Guard | None:

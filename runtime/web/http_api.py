@@ -327,7 +327,7 @@ class HttpApi:
 
     def _route(self, verb: str, names: list[str]) -> Route:
         exposure = self._server.exposure
-        actor, message = unquote(names[0]), unquote(names[-1])
+        actor, message = exposure.current_names(unquote(names[0]), unquote(names[-1]))
         route = exposure.routes.get((actor, message))
         listed = exposure.commands if verb == "ask" else exposure.queries
         if (

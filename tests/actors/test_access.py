@@ -337,11 +337,16 @@ def test_a_base_cannot_hide_the_guard_of_another_unnoticed():
 
     class Declared(Erasable, Private, allow="owner"): ...
 
+    class Public(Base, allow="anyone"): ...
+
+    class Stricter(Erasable, Public): ...
+
     with code_of_a_log(12):
 
         class Logged(Erasable, Private): ...
 
-    fold = Folded(App(actors=[Reordered, Declared, Logged]))
+    fold = Folded(App(actors=[Reordered, Declared, Stricter, Logged]))
+    refusal(fold.at(Stricter, "ann").erase)
     refusal(fold.at(Reordered, "ann", caller="eve").erase)
     refusal(fold.at(Declared, "ann", caller="eve").erase)
     fold.at(Logged, "ann", caller="eve").erase()

@@ -49,3 +49,13 @@ def test_an_event_stream_may_use_former_names(server):
     stream = Request(f"{server.url}/events/Notes/ann/Noted", headers=headers)
     with urlopen(stream, timeout=DEADLINE_S) as response:
         assert response.headers.get_content_type() == "text/event-stream"
+
+
+def test_an_http_request_may_use_former_names(server):
+    headers = {"Authorization": "Bearer bob", "Content-Type": "application/json"}
+    command = Request(f"{server.url}/ask/Notes/bob/jot", b'{"text": "one"}', headers)
+    urlopen(command, timeout=DEADLINE_S).close()
+
+    query = Request(f"{server.url}/query/Notes/bob/latest", headers=headers)
+    with urlopen(query, timeout=DEADLINE_S) as response:
+        assert response.read() == b'"one"'

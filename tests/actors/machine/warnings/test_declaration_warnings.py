@@ -93,3 +93,21 @@ def test_keys_that_stay_apart_are_accepted(key):
     with warnings.catch_warnings(record=True, action="always") as warned:
         Folded(holding(Counter[key], Counter()))
     assert not warned
+
+
+def test_an_override_that_drops_creates_gets_a_warning():
+    class Club(Actor[str]):
+        @command(creates=True)
+        def found(self) -> None: ...
+
+    class Inheriting(Club):
+        def found(self) -> None: ...
+
+    class Forgetful(Club):
+        @command(web=True)
+        def found(self) -> None: ...
+
+    with pytest.warns(AppWarning, match=r"W306 .*Forgetful\.found lacks") as caught:
+        Folded(App(actors=[Inheriting, Forgetful]))
+
+    assert len(caught) == 1
