@@ -27,6 +27,7 @@ from .message import make_message
 from .protocol.failure import describe_error, encoded_text, reason_of, supply_reason
 from .protocol.rejection import DETAILS_FOLLOW, Details, details_in, reason_in
 from .protocol.rules import code_of_a_log
+from .schema.reply_filter import filter_for
 
 PLAIN = int | float | str | bool | None
 """The type of an attribute without an annotation."""
@@ -40,13 +41,15 @@ class FieldCodec(NamedTuple):
     decode_box: Callable[[bytes], Any]
     in_c: _native.MessageCodec | None
 
-    def encode(self, value: object) -> msgspec.Raw:
+    def encode(self, value: object, is_filtered: bool) -> msgspec.Raw:
         """Raises if the value is not of the field's type."""
         boxed = self.box(value)
         body = self.in_c and self.in_c.encode(boxed)  # C writes no wrong value.
         if body is None:
             body = _native.with_sorted_sets(encode, boxed)
             self.decode_box(body)
+            if is_filtered and (reply_filter := filter_for(self.box)):
+                body = reply_filter.filtered(boxed, body)
         return msgspec.Raw(body.removeprefix(_BOX_HEAD))
 
     def decode(self, raw: msgspec.Raw) -> object:
@@ -123,8 +126,10 @@ def _codecs_of(error: Rejected) -> dict[str, FieldCodec | str]:
     return codecs
 
 
-def encode_rejection(error: Rejected, reason_bytes_max: int, bytes_max: int) -> bytes:
-    """The body of the reply."""
+def encode_rejection(
+    error: Rejected, reason_bytes_max: int, bytes_max: int, *, is_filtered: bool = True
+) -> bytes:
+    """The body of the reply. `is_filtered`: the records in its fields lose what they do not declare."""
     supply_reason(error)
     reason, cls = encoded_text(reason_of(error), reason_bytes_max), type(error)
     if cls is Rejected:
@@ -136,7 +141,7 @@ def encode_rejection(error: Rejected, reason_bytes_max: int, bytes_max: int) -> 
         try:
             if isinstance(codec, str):
                 raise TypeError(codec)
-            raw = codec.encode(getattr(error, name))
+            raw = codec.encode(getattr(error, name), is_filtered)
             size = len(raw) + len(encode_64_bits(name))
             if size > room:
                 raise ValueError(f"a reply has at most {bytes_max:,} bytes")

@@ -201,6 +201,11 @@ def _write(value: Any, out: bytearray) -> None:
         out += encode_64_bits(value)
 
 
+def map_head(length: int) -> bytes:
+    """The header of a map with this many entries."""
+    return _head(length, 0x80, 0xDE)
+
+
 def _head(length: int, short: int, long: int) -> bytes:
     """The header of a map or an array."""
     if length < 16:

@@ -10,7 +10,23 @@ from typing import Any
 
 import msgspec
 
-_split = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+ARRAY_STARTS = frozenset((*range(0x90, 0xA0), 0xDC, 0xDD))
+MAP_STARTS = frozenset((*range(0x80, 0x90), 0xDE, 0xDF))
+LONG_HEAD_BYTES = {0xDC: 3, 0xDD: 5, 0xDE: 3, 0xDF: 5}
+
+split_array = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+
+
+def head_of(body: bytes) -> bytes:
+    """The header of an encoded map or array."""
+    return body[: LONG_HEAD_BYTES.get(body[0], 1)]
+
+
+def split_map(body: bytes) -> list[msgspec.Raw]:
+    """The keys and values of an encoded map, in turn."""
+    start = LONG_HEAD_BYTES.get(body[0], 1)
+    count = int.from_bytes(body[1:start]) if start > 1 else body[0] & 0x0F
+    return split_array(pack(">BI", 0xDD, 2 * count) + body[start:])
 
 
 class _Key(dict[Any, Any]):
@@ -24,16 +40,12 @@ def decode_with_object_keys(
     body: bytes, decode: Callable[[bytes], Any], is_key: bool = False
 ) -> Any:
     """`decode` reads the values that are not maps or arrays."""
-    first = body[0]
-    if 0x90 <= first <= 0x9F or first in (0xDC, 0xDD):
-        return tuple(decode_with_object_keys(bytes(part), decode, is_key) for part in _split(body))
-    if not (0x80 <= first <= 0x8F or first in (0xDE, 0xDF)):
+    if body[0] in ARRAY_STARTS:
+        items = split_array(body)
+        return tuple(decode_with_object_keys(bytes(item), decode, is_key) for item in items)
+    if body[0] not in MAP_STARTS:
         return decode(body)
-    start = {0xDE: 3, 0xDF: 5}.get(first, 1)
-    count = int.from_bytes(body[1:start]) if start > 1 else first & 0x0F
-    parts = map(
-        bytes, _split(pack(">BI", 0xDD, 2 * count) + body[start:])
-    )  # Keys and values in turn.
+    parts = map(bytes, split_map(body))
     return (_Key if is_key else dict[Any, Any])(
         (decode_with_object_keys(key, decode, True), decode_with_object_keys(item, decode, is_key))
         for key, item in zip(parts, parts, strict=True)

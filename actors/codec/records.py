@@ -30,10 +30,13 @@ def slots_of(cls: type) -> list[str]:
 def is_open(cls: type) -> bool:
     """Whether msgspec may write more than this class's fields. Of an attrs instance, it writes every
     public attribute, such as one that a hook has set, or a cached property."""
-    if not attrs.has(cls):
-        return False
+    return attrs.has(cls) and (cls.__dictoffset__ != 0 or has_other_slots(cls))
+
+
+def has_other_slots(cls: type) -> bool:
+    """Whether a record class has a public slot that is not a field."""
     others = {*slots_of(cls)} - {*field_names(cls)}
-    return cls.__dictoffset__ != 0 or any(not name.startswith("_") for name in others)
+    return any(not name.startswith("_") for name in others)
 
 
 def may_hold_open_records(message: type) -> bool:

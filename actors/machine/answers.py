@@ -66,7 +66,9 @@ class Answers:
         if type(error) is Rejected or not self._rules.typed_rejections:
             return REJECTED, 0, encoded_text(reason_of(error), self._limits.reason_bytes_max)
         bytes_max = min(self._limits.reply_bytes_max, OUTSIDE_BYTES_MAX)
-        return REJECTED, 0, encode_rejection(error, self._limits.reason_bytes_max, bytes_max)
+        is_filtered = self._rules.replies_filtered
+        body = encode_rejection(error, self.reason_bytes_max, bytes_max, is_filtered=is_filtered)
+        return REJECTED, 0, body
 
     def refuse_body(self, error: BaseException) -> Answer:
         """The answer to a command or query whose body does not decode."""

@@ -42,6 +42,7 @@ from ..protocol.failure import (
 from ..protocol.file_paths import file_name
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import Status
+from ..schema.reply_filter import filter_for
 from ..schema.routes import Route, decode_key
 from ..system_messages.system_requests import SYSTEM
 from ..table import Table
@@ -511,15 +512,20 @@ def _reply_encoder(app: App, context: Context) -> Callable[[object], bytes]:
     """It raises for a reply that its client could not decode. A boxed reply needs no check: it had
     one when its method returned (plain/methods.py)."""
     routes = (*app.commands.values(), *app.queries.values())
-    replies = (reply for route in routes for reply in route.replies.items())
-    ids = {cls: id for cls, id in replies if id and not is_boxed(cls)}
-    if not ids or not context._checks_outgoing:
+    replies = {cls: id for route in routes for cls, id in route.replies.items() if id}
+    ids = {cls: id for cls, id in replies.items() if not is_boxed(cls)}
+    filtered = replies if context._rules.replies_filtered else ()
+    filters = {cls: reply_filter for cls in filtered if (reply_filter := filter_for(cls))}
+    if not (ids or filters) or not context._checks_outgoing:
         return context._encode_body
 
     def encode(reply: object) -> bytes:
-        if id := ids.get(type(reply)):
-            return context._encode_readable(reply, id, WrongReply)
-        return context._encode_body(reply)
+        cls = type(reply)
+        if cls in ids:
+            body = context._encode_readable(reply, ids[cls], WrongReply)
+        else:
+            body = context._encode_body(reply)
+        return filters[cls].filtered(reply, body) if cls in filters else body
 
     return encode
 

@@ -404,6 +404,9 @@ class Rules:
     union_subclasses_accepted = Rule(13)
     """In a handler's reply or message, an instance of a subclass in a union of classes arrives as the
     nearest declared class, as it does elsewhere. Before, it failed the handler."""
+    replies_filtered = Rule(13)
+    """Replies, answers and the fields of rejections hold only what their types declare
+    (schema/reply_filter.py). Before, only a web server dropped the rest, by its own build's types."""
     session_callers_checked = Rule(13)
     """A command that is marked WITHOUT_CALLER does not find a session that has a caller. Before, any
     token that could send commands could go on using such a session."""

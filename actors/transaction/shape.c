@@ -193,6 +193,13 @@ static PyObject *shape_fits(PyObject *object, PyObject *instance)
     return PyErr_Occurred() ? NULL : PyBool_FromLong(fits);
 }
 
+static PyObject *shape_has_exact_records(PyObject *object, PyObject *instance)
+{
+    struct shape *self = (struct shape *)object;
+    int is_exact = self->kind == OBJECT && Py_TYPE(instance) == self->type && has_exact_records(self, instance, 0);
+    return PyErr_Occurred() ? NULL : PyBool_FromLong(is_exact);
+}
+
 PyObject *shape_adopt(PyObject *object, PyObject *instance)
 {
     struct shape *self = (struct shape *)object;
@@ -276,6 +283,7 @@ static PyMethodDef methods[] = {
     {"constrain", shape_constrain, METH_O, "(function of a value and of whether a whole actor is checked): it may raise."},
     {"check", shape_check, METH_VARARGS, "(value[, list for the path]): its height; raises if no snapshot can hold it."},
     {"fits", shape_fits, METH_O, "Whether this object can surely be decoded; False if only decoding it can tell."},
+    {"has_exact_records", shape_has_exact_records, METH_O, "Whether all records in this object surely have their declared classes."},
     {"adopt", shape_adopt, METH_O, "Adopt the fields of an actor."},
     {"adopt_all", shape_adopt_all, METH_O, "(actors by key): check and adopt each; the keys of the wrong ones."},
     {"track", shape_track, METH_VARARGS, "(actors by key, whether): track their containers as they are, or stop."},

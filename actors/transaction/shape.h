@@ -25,6 +25,8 @@ enum {
     IS_MUTABLE = 1,     /* it or something inside can change */
     HAS_CONTAINERS = 2, /* it or something inside has to be tracked */
     IS_RECURSIVE = 4,   /* it contains a recursive class, so its depth is unbounded */
+    HAS_RECORDS = 8,    /* it or something inside is an object or a TypedDict */
+    HAS_OPEN_DICT = 16, /* it is an object, and an encoder writes whatever is in its __dict__ */
 };
 
 struct shape {
@@ -150,6 +152,8 @@ int fits_exactly(const struct shape *declared, PyObject *value);
 /* Whether everything in this object or container has exactly its declared type, so that it can surely be decoded. It runs
  * no code of the app, and returns 0 wherever only that or a conversion could tell. */
 int fits_throughout(const struct shape *shape, PyObject *value, size_t depth);
+/* Whether each record or TypedDict in this object or container surely has its declared class, and only its fields. */
+int has_exact_records(const struct shape *shape, PyObject *value, size_t depth);
 /* What concerns a container as a whole, such as its length. */
 int check_container(const struct check *check, const struct shape *shape, PyObject *container);
 /* The fields of an object, and its validators. */

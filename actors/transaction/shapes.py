@@ -41,7 +41,7 @@ Kind = IntEnum(
 )
 Reads = IntEnum("Reads", "NEVER ALWAYS WITH_HOOK_RUNS", start=0)
 """When the reads of a field are logged; see tracked_fields.c."""
-IS_MUTABLE, HAS_CONTAINERS, IS_RECURSIVE = 1, 2, 4
+IS_MUTABLE, HAS_CONTAINERS, IS_RECURSIVE, HAS_RECORDS, HAS_OPEN_DICT = 1, 2, 4, 8, 16
 CONTAINERS: dict[type, Kind] = {
     list: Kind.LIST,
     dict: Kind.DICT,
@@ -235,7 +235,9 @@ class Shapes:
         parts: list[Part] = [(key, "", None), (other, "", None)]
         parts += [(self._declared(field.type), field.name, None) for field in info.fields]
         lengths = len(required), None
-        return self._define(shape, Kind.DICT, dict, parts, function=check_keys, lengths=lengths)
+        self._define(shape, Kind.DICT, dict, parts, function=check_keys, lengths=lengths)
+        self._flags[shape] |= HAS_RECORDS
+        return shape
 
     def _define(
         self,
@@ -253,10 +255,14 @@ class Shapes:
         self._flags[shape] = IS_MUTABLE | HAS_CONTAINERS if cls in CONTAINERS else 0
         if kind is Kind.OBJECT and cls is not None and not is_frozen(cls):
             self._flags[shape] = IS_MUTABLE
+        if kind is Kind.OBJECT:
+            self._flags[shape] |= HAS_RECORDS
+        if kind is Kind.OBJECT and cls is not None and cls.__dictoffset__ and attrs.has(cls):
+            self._flags[shape] |= HAS_OPEN_DICT
         return shape
 
     def _spread_flags(self) -> None:
-        """A shape has the flags of everything inside it."""
+        """A shape has the flags of everything inside it, except HAS_OPEN_DICT."""
         below = {shape: self._below(shape) for shape in self._inside}
         own = {
             shape: flags | (IS_RECURSIVE if shape in below[shape] else 0)
@@ -264,7 +270,7 @@ class Shapes:
         }
         for shape, others in below.items():
             for other in (shape, *others):
-                self._flags[shape] |= own[other]
+                self._flags[shape] |= own[other] & ~HAS_OPEN_DICT
             shape.set_flags(self._flags[shape])
 
     def _below(self, shape: Shape) -> set[Shape]:

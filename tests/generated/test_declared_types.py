@@ -184,6 +184,11 @@ def check_outward(world, case):
     expected = world.value(case.outward.around(record, "value"))
     for client in world.client, world.fold:
         assert client.at(world.value(actor), KEY).show() == expected
+    in_process = world.fold.at(world.value(actor), KEY)
+    in_process.give()
+    with pytest.raises(Rejected):
+        in_process.refuse()
+    assert not any(MARKER.encode() in entry.egress for entry in world.fold.log[-2:])
     return declared
 
 

@@ -239,7 +239,10 @@ class Steps(Witness):
         """The first failure of a position is its cause."""
         limits = self.machine.limits
         if isinstance(reason, Rejected):
-            body = encode_rejection(reason, limits.reason_bytes_max, limits.reply_bytes_max)
+            is_filtered = self.machine.active_rules.replies_filtered
+            body = encode_rejection(
+                reason, limits.reason_bytes_max, limits.reply_bytes_max, is_filtered=is_filtered
+            )
         else:
             body = encoded_text(reason, limits.reason_bytes_max)
         text = reason_in(body)

@@ -1,0 +1,141 @@
+"""Removes the fields that a reply's type does not declare, before the reply is stored or sent.
+
+A handler may return a subclass, an actor or a dict for a narrower record. A web server drops the
+surplus too, but its types may be those of another build than the one whose guard admitted the caller.
+
+Unlike declared_values.py, this works on the bytes. So no default or hook runs, whatever remains is
+unchanged, and a reply of any depth needs no stack. Replies are replicated, so a change needs a rule.
+"""
+
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import cycle
+from typing import Any, get_origin
+
+from attrs import Factory, define
+from msgspec import Raw, inspect
+from msgspec.msgpack import encode
+
+from ..codec.field_types import has_only_scalars
+from ..codec.former_names import former_names_of
+from ..codec.integers import map_head
+from ..codec.json_input import alternatives, type_info
+from ..codec.message_codec import CLASSES_MAX
+from ..codec.object_keys import ARRAY_STARTS, MAP_STARTS, head_of, split_array, split_map
+from ..codec.records import has_other_slots, is_open
+from ..codec.unions import TAG
+from ..transaction.shapes import message_shape
+
+ENCODED_TAG = encode(TAG)
+
+Fields = dict[bytes, "_Place | None"]
+"""The places of a record's fields, under each of their encoded names."""
+Part = tuple[bytes | Raw, "_Place | None"]
+"""An encoded value and its place, which is None if no record can be in it."""
+
+
+@define(eq=False)
+class _Place:
+    """Where a value of one type may hold records. A union fills in several of these attributes."""
+
+    records: dict[bytes, Fields] = Factory(dict[bytes, Fields])
+    """By encoded tag."""
+    items: "tuple[_Place | None, ...]" = ()
+    """One for each position of a tuple, or one for all items."""
+    key_and_value: "tuple[_Place | None, ...]" = ()
+
+
+class ReplyFilter:
+    """The filter for the messages of one class."""
+
+    def __init__(self, message: type) -> None:
+        self._records: dict[Any, Fields] = {}
+        self._root = self._place_for(type_info(message))
+        open_classes = [*filter(is_open, (get_origin(cls) or cls for cls in self._records))]
+        self.is_needed = bool(open_classes) or any(self._records[message].values())
+        # A shape sees the other attributes in a `__dict__`, but not those in slots.
+        has_shortcut = self.is_needed and not any(map(has_other_slots, open_classes))
+        self._shape = message_shape(message) if has_shortcut else None
+
+    def filtered(self, message: object, body: bytes) -> bytes:
+        """The body of a valid message, without undeclared fields."""
+        if self._shape is not None and self._shape.has_exact_records(message):
+            return body
+        out = bytearray()
+        waiting: list[Iterator[Part]] = [iter([(body, self._root)])]
+        while waiting:
+            for value, place in waiting[-1]:
+                if place is None:
+                    out += value
+                    continue
+                head, parts = _opened(bytes(value), place)
+                out += head
+                waiting.append(parts)
+                break
+            else:
+                waiting.pop()
+        return bytes(out)
+
+    def _place_for(self, info: inspect.Type) -> _Place | None:
+        place = _Place()
+        for member in alternatives(info):
+            if isinstance(member, inspect.DataclassType):
+                place.records[encode(member.cls.__name__)] = self._fields_of(member)
+            elif isinstance(member, inspect.CollectionType):
+                place.items = self._places_for(member.item_type)
+            elif isinstance(member, inspect.TupleType):
+                place.items = self._places_for(*member.item_types)
+            elif isinstance(member, inspect.DictType):
+                place.key_and_value = self._places_for(member.key_type, member.value_type)
+        return place if place.records or place.items or place.key_and_value else None
+
+    def _places_for(self, *types: inspect.Type) -> tuple[_Place | None, ...]:
+        places = [self._place_for(info) for info in types]
+        return tuple(places) if any(places) else ()
+
+    def _fields_of(self, info: inspect.DataclassType) -> Fields:
+        if info.cls not in self._records:
+            fields: Fields = {ENCODED_TAG: None}
+            self._records[info.cls] = fields  # It is noted first, since a class may contain itself.
+            former = former_names_of(get_origin(info.cls) or info.cls)
+            for field in info.fields:
+                names = field.encode_name, *former.get(field.name, ())
+                fields |= dict.fromkeys(map(encode, names), self._place_for(field.type))
+        return self._records[info.cls]
+
+
+@lru_cache(CLASSES_MAX)
+def filter_for(message: type) -> ReplyFilter | None:
+    """None if a message of this class has no place for an undeclared field."""
+    if has_only_scalars(message) and not is_open(message):
+        return None
+    reply_filter = ReplyFilter(message)
+    return reply_filter if reply_filter.is_needed else None
+
+
+def _opened(value: bytes, place: _Place) -> tuple[bytes, Iterator[Part]]:
+    """The bytes that a filtered value starts with, and the parts that follow them."""
+    if place.records and value[0] in MAP_STARTS:
+        parts = _declared_parts(value, place.records)
+        return map_head(len(parts) // 2), iter(parts)
+    if place.key_and_value and value[0] in MAP_STARTS:
+        return head_of(value), zip(split_map(value), cycle(place.key_and_value))
+    if place.items and value[0] in ARRAY_STARTS:
+        return head_of(value), zip(split_array(value), cycle(place.items))
+    return value, iter(())
+
+
+def _declared_parts(record: bytes, classes: dict[bytes, Fields]) -> list[Part]:
+    """The names and values of the declared fields, in turn."""
+    written = split_map(record)
+    values = dict(zip(map(bytes, written[::2]), written[1::2], strict=True))
+    if len(classes) == 1:
+        (fields,) = classes.values()
+    elif (fields := classes.get(bytes(values.get(ENCODED_TAG, b"")))) is None:
+        # Without a tag, it may be any of the classes.
+        fields = {name: place for each in classes.values() for name, place in each.items()}
+    parts: list[Part] = []
+    for name, value in values.items():
+        if name in fields:
+            parts += (name, None), (value, fields[name])
+    return parts
