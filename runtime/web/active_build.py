@@ -13,6 +13,7 @@ from ...actors.errors import DefinitionError
 from ...actors.message_sizes import batch_bytes
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import NEWEST
+from ...actors.system_messages.access_requests import AccessRules
 from ...actors.system_messages.system_requests import ReadIds
 from ...actors.system_messages.web_requests import ReadBuild
 from ..builds.app_build import build_of
@@ -36,6 +37,10 @@ class ActiveBuild:
     directory: Path | None = None
     other_app: str = field(default="", init=False)
     """The `module:attribute` of the replicas, if it is not that of the web server."""
+    _knows_app: bool = field(default=False, init=False)
+    """Whether the log has the active build's sources, and with them its `module:attribute`."""
+    _has_listed_more: bool | None = field(default=None, init=False)
+    """Whether the web server's App lists a message that the first build it met did not expose."""
     _loader: BuildLoader = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -58,9 +63,16 @@ class ActiveBuild:
         except DefinitionError as error:
             raise OperatorError(f"{error}.") from None
 
+    def has_own_list(self, app: App, rules: AccessRules | None) -> bool:
+        """Whether the App that `load` has returned is another than that of the replicas."""
+        if self._has_listed_more is None and rules is not None:
+            self._has_listed_more = not app.listed_web_ids.issubset(rules.exposed)
+        return bool(self.other_app if self._knows_app else self._has_listed_more)
+
     async def _import(self) -> App:
         record = await self._read()
         self.other_app = ""
+        self._knows_app = record is not None and bool(record.sources)
         if record is None or not record.sources:
             return self.own
         if (name := SourceArchive.unpack(record.sources).app) != self.name:

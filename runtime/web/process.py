@@ -526,20 +526,19 @@ class WebServer:
                 exposure = Exposure(app)
         except OperatorError as error:
             self.warn(f"The web server cannot follow the app's upgrade, so restart it. {error}")
-        other_app = self._builds.other_app
         _, rules = await self.calls.system_query(ReadAccessRules())
         default_allow = self.config.default_allow
-        self.policy = Policy.of(exposure, default_allow, rules, has_own_list=bool(other_app))
+        has_own_list = self._builds.has_own_list(exposure.app, rules)
+        self.policy = Policy.of(exposure, default_allow, rules, has_own_list=has_own_list)
         self.feed.policy = self.policy
         self.reader_checks.build = self._build if rules is None else rules.build
         self.live.restart()
         if self.policy != former or exposure.schema != former.exposure.schema:
             self._start_over("The app was upgraded.")
-        if other_app:
-            self._warn_about_own_app(other_app, is_release)
+        self._warn_about_own_app(is_release)
 
-    def _warn_about_own_app(self, other_app: str, is_release: bool) -> None:
-        if is_release:
+    def _warn_about_own_app(self, is_release: bool) -> None:
+        if (other_app := self._builds.other_app) and is_release:
             self.warn(
                 f"The cluster has activated another build of {other_app}. Its guards apply here, "
                 f"but {self.config.app} is imported again only when the web server restarts."
@@ -547,7 +546,7 @@ class WebServer:
         if withheld := self.policy.withheld():
             self.warn(
                 f"Pages cannot use {', '.join(withheld)}: the active build lacks the web=True or "
-                f"the guard that {self.config.app} has. Restart the web server with that build's code."
+                f"the guard that {self.config.app} has. Give the web server and the cluster the same code."
             )
 
     def _start_over(self, reason: str) -> None:

@@ -9,6 +9,7 @@ from simulated_cluster.web import Page, web_server
 
 from leftfold.actors.machine import withdrawn_methods
 from leftfold.actors.protocol.slot_layout import STAMP_BITS, SlotType
+from leftfold.runtime.web.active_build import ActiveBuild
 from leftfold.runtime.web.browser_protocol import ABSENT, LIVE, PRESENT, WILL
 from leftfold.runtime.web.principal import Principal
 
@@ -279,3 +280,14 @@ def test_a_listed_method_keeps_needing_a_login():
         web.server.logins.check.return_value = Principal("")
 
         assert statuses(web) == {403}
+
+
+@pytest.mark.parametrize(
+    ("source", "status"), [(FOR_STAFFS_BACK_END, 200), (FOR_STAFF, 404)], ids=["longer", "same"]
+)
+def test_without_logged_sources_only_a_longer_list_is_kept(monkeypatch, source, status):
+    monkeypatch.setattr(ActiveBuild, "_read", mock.AsyncMock(return_value=None))
+    with served("listing", is_late=False, source=source) as web:
+        web.cluster.upgrade(FOR_EVES_BACK_END)
+
+        assert statuses(web) == {status}

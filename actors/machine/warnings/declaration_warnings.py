@@ -69,7 +69,7 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
     for route in filter(_has_lost_creates, app.commands.values()):
         problem = f"{route.method.name} lacks the creates=True of the method that it overrides"
         remedy = "Repeat the option, or callers can run it on an existing actor"
-        warn("W306", problem, remedy, at=route.method.function)
+        warn("W308", problem, remedy, at=route.method.function)
     for actor in app.actor_types.values() if rules.constraints_checked else ():
         if violation := next(_violations(actor, state), None):
             warn("W303", violation, VIOLATION_REMEDY, at=actor.cls)

@@ -107,7 +107,7 @@ def test_an_override_that_drops_creates_gets_a_warning():
         @command(web=True)
         def found(self) -> None: ...
 
-    with pytest.warns(AppWarning, match=r"W306 .*Forgetful\.found lacks") as caught:
+    with pytest.warns(AppWarning, match=r"W308 .*Forgetful\.found lacks") as caught:
         Folded(App(actors=[Inheriting, Forgetful]))
 
     assert len(caught) == 1
