@@ -23,7 +23,7 @@ from attrs import define, setters
 from msgspec import UNSET, UnsetType
 
 from . import _native
-from .access.private_events import AUDIENCE_BYTES_MAX, CURRENT_AUDIENCE, FROM_CLASS, encode_audience
+from .access.private_events import AUDIENCE_BYTES_MAX, FROM_CLASS, NOBODY, encode_audience
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits, encode_only_fields
@@ -107,6 +107,13 @@ class EmitTo:
 
 
 @define(on_setattr=setters.NO_OP)
+class EmitToCurrent:
+    """An event that stores no callers. Unlike an `EmitTo`, C leaves it to committer.py."""
+
+    event: Emit
+
+
+@define(on_setattr=setters.NO_OP)
 class SetTimer:
     """A timer to set."""
 
@@ -180,7 +187,18 @@ class JobSteps:
 
 
 JobChange = StoredJob | CancelJob
-Output = Lifetime | Send | Emit | EmitTo | SetTimer | Timer | CancelTimer | Post | JobChange
+Output = (
+    Lifetime
+    | Send
+    | Emit
+    | EmitTo
+    | EmitToCurrent
+    | SetTimer
+    | Timer
+    | CancelTimer
+    | Post
+    | JobChange
+)
 """C sets a timer by adding the `Timer` itself (machine/timer_calls.c)."""
 Mode = Literal["handler", "query"]
 OnTimerSet = Callable[[int, object], None]
@@ -456,7 +474,9 @@ class Context:
         assert actor is not None
         is_marked = to is None and self._rules.class_audiences_marked
         if is_marked and actor.has_current_audience:
-            self._put(EmitTo(output, CURRENT_AUDIENCE))
+            # After `delete`, the event would count as the first of the next actor with this key.
+            exists = self._key in self._state.actors[actor.id]
+            self._put(EmitToCurrent(output) if exists else EmitTo(output, NOBODY))
             return
         if to is None and actor.audience is not None:
             to = actor.audience(self._state.actors[actor.id], self._key, self)

@@ -12,7 +12,7 @@ The audience is stored with the event, and no other caller ever receives it. The
 (event_subscribers.c) and the retained events (retained_events.c) enforce that. An audience that came
 from the class does not grant lasting access: whoever fetches the event later must also be in the
 actor's audience at that time. A class with `audience="current"` stores no callers, and relies on that
-second check alone.
+second check alone. Its events reach nobody once their actor is deleted, even if the key is used again.
 
 An encoded audience is the callers in UTF-8, sorted, with SEPARATOR before, between and after them.
 That byte never occurs in UTF-8, so membership is a substring search. A mark may precede the first

@@ -10,7 +10,17 @@ import attrs
 from msgspec import UNSET
 
 from .. import _native
-from ..context import CancelJob, CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
+from ..access.private_events import CURRENT_AUDIENCE
+from ..context import (
+    CancelJob,
+    CancelTimer,
+    Context,
+    EmitTo,
+    EmitToCurrent,
+    Lifetime,
+    Output,
+    SetTimer,
+)
 from ..limits import HOLDS_MAX
 from ..machine_state.jobs import StoredJob
 from ..machine_state.pending_effects import EFFECT, PendingEffect
@@ -67,6 +77,9 @@ class Committer:
             elif type(output) is EmitTo:
                 number += 1
                 self._emit(*output.event, number, output.audience)
+            elif type(output) is EmitToCurrent:
+                number += 1
+                self._emit_to_current(output, number)
             elif type(output) is Lifetime:
                 self._commit_lifetime(output)
             elif type(output) is SetTimer:
@@ -82,7 +95,7 @@ class Committer:
 
     def _commit_lifetime(self, change: Lifetime) -> None:
         state = self._state
-        if change.begins or state.creations.table or state.timers.by_id:
+        if change.begins or state.creations.table or state.first_events.table or state.timers.by_id:
             lifetimes.apply(state, change, self._context.position)
         if change.begins:
             return
@@ -107,6 +120,11 @@ class Committer:
             state.streams.protect(state.events)
         stamp = (state.time_ns, *self._context.position, number)
         self._emit(POST, b"", POST, encode_body(attrs.evolve(post, stamp=stamp)), number)
+
+    def _emit_to_current(self, output: EmitToCurrent, number: int) -> None:
+        actor_type, key, id, body = output.event
+        self._emit(actor_type, key, id, body, number, CURRENT_AUDIENCE)
+        self._state.first_events.note((actor_type, key), (*self._context.position, number))
 
     def _emit(
         self, actor_type: int, key: bytes, id: int, body: bytes, number: int, audience: bytes = b""

@@ -1,6 +1,7 @@
 """The consequences of creating or deleting an actor, applied when its command commits.
 
-A deleted actor's timers and pending effects end, and its jobs lose their final method.
+A deleted actor's timers and pending effects end, and its jobs lose their final method. Its events
+that store no callers lose their audience (machine_state/first_events.py).
 
 A post that returns to a deleted actor is parked: it must not be lost, and must not reach a new actor
 with the same key. So the state records when each actor that can post was created, and a post that is
@@ -29,6 +30,8 @@ def apply(state: State, change: Lifetime, position: tuple[int, int]) -> None:
         return
     if state.creations.table:
         state.creations.remove(name)
+    if state.first_events.table:
+        state.first_events.remove(name)
     for timer in state.timers.of_actor(*name):
         if timer.message_id != EFFECT or not is_returned_post(decode_effect(timer.body)):
             state.timers.take(timer.id)

@@ -18,5 +18,6 @@ wills.py             commands that run when a user has left
 returned_posts.py        which posts have come back, so that a restore repeats none
 retained_events.py, .c   the last events, for subscribers that come late
 unguarded_events.py  who gets those from before their class had `allow=`
+first_events.py      which of those that store no callers belong to the actors that exist now
 fifo.h               a FIFO queue of slots in one buffer
 """

@@ -23,20 +23,26 @@ class Creations:
     def add(self, items: Iterable[tuple[Name, Position]]) -> None:
         """Record these creations."""
         for name, (index, ordinal) in items:
-            self.table[_packed(name)] = index << ORDINAL_BITS | ordinal
+            self.table[pack_name(name)] = index << ORDINAL_BITS | ordinal
 
     def remove(self, name: Name) -> None:
         """Forget an actor, if it is recorded."""
-        self.table.pop(_packed(name), None)
+        self.table.pop(pack_name(name), None)
 
     def position_of(self, name: Name) -> Position:
         """(0, 0) if it is not recorded."""
-        return divmod(self.table.get(_packed(name), 0), 1 << ORDINAL_BITS)
+        return divmod(self.table.get(pack_name(name), 0), 1 << ORDINAL_BITS)
 
     def __iter__(self) -> Iterator[tuple[Name, Position]]:
         for name, position in self.table.items():
-            yield (int.from_bytes(name[:2]), name[2:]), divmod(position, 1 << ORDINAL_BITS)
+            yield unpack_name(name), divmod(position, 1 << ORDINAL_BITS)
 
 
-def _packed(name: Name) -> bytes:
+def pack_name(name: Name) -> bytes:
+    """A name as the key of a Table."""
     return name[0].to_bytes(2) + name[1]
+
+
+def unpack_name(packed: bytes) -> Name:
+    """The inverse of `pack_name`."""
+    return int.from_bytes(packed[:2]), packed[2:]

@@ -10,6 +10,7 @@ from ..protocol.build_parts import join_build
 from ..protocol.build_record import HistoryId, split_history_id
 from ..table import Table
 from .creations import Creations
+from .first_events import FirstEvents
 from .forgetting import Forgetting
 from .jobs import Jobs
 from .receipts import Receipts
@@ -132,6 +133,7 @@ class State:
     # Likewise, the types of their keys.
     former_keys: tuple[FormerKeyType, ...] = field(default=(), repr=False, kw_only=True)
     creations: Creations = field(factory=Creations, repr=False)
+    first_events: FirstEvents = field(factory=FirstEvents, repr=False, kw_only=True)
     # Up to cluster version 6: the minor version of the Python that writes the entries, if the log
     # names it. It is not in a snapshot's content (Machine.note_sole_writer).
     writer_python: int | None = field(default=None, repr=False, eq=False, kw_only=True)

@@ -397,7 +397,8 @@ class Rules:
     Before, UUIDs came from `context.rng`, which follows from the cluster id."""
     class_audiences_marked = Rule(13)
     """An event says whether its class has named its audience, and with `audience="current"` it stores no
-    callers (access/private_events.py). Before, every audience looked like one from `to=`."""
+    callers (access/private_events.py). The state records each actor's first event of that kind.
+    Before, every audience looked like one from `to=`."""
     key_sessions_owned = Rule(13)
     """A session stands in for an idempotency key only if it has the same caller. Before, a guest who
     guessed a user's key could supply the reply."""

@@ -20,6 +20,7 @@ from zlib import crc32
 from attrs import define, evolve, field, frozen
 
 from ..app import App
+from ..machine_state.first_events import FirstEvents
 from ..machine_state.forgetting import Forgetting
 from ..machine_state.jobs import Jobs
 from ..machine_state.receipts import Receipts
@@ -100,6 +101,7 @@ def _digest(app: App, state: State, seed: int) -> bytes:
         fingerprints={},  # A difference in them is one in an actor.
         former_events=(),  # They follow from the events.
         former_keys=(),
+        first_events=FirstEvents(),
         history=None,  # It outlives a rollback to a cluster version whose releases do not keep it.
     )
     for record in Writer(app, bare, seed, False).records():

@@ -18,6 +18,7 @@
     EVICTABLE    a msgpack array of the rows of `Sessions.eviction_order`; from version 12 on
     PARKED       a msgpack array of `Parked`; from cluster version 6 on
     CREATIONS    a msgpack array of ((actor type, key), (index, ordinal)); from version 6 on
+    FIRST_EVENTS a msgpack array of ((actor type, key), (index, ordinal, number)); from version 13 on
     DROPPED      a msgpack array of `Dropped`, oldest first; from cluster version 7 on
     SCHEDULES    a msgpack array of `Schedule`; from cluster version 6 on
     JOBS         a msgpack array of (is running, `StoredJob` without its keys); from version 8 on
@@ -114,6 +115,7 @@ class Kind(IntEnum):
     WILLS = 21
     CREATIONS = 17
     DROPPED = 18
+    FIRST_EVENTS = 19
     FORGETTING = 24
 
 
@@ -122,6 +124,7 @@ ORDER: tuple[int, ...] = (
     Kind.EVICTABLE,
     Kind.PARKED,
     Kind.CREATIONS,
+    Kind.FIRST_EVENTS,
     Kind.DROPPED,
     Kind.SCHEDULES,
     Kind.JOBS,
@@ -210,6 +213,9 @@ decode_evictable = msgspec.msgpack.Decoder(list[tuple[bytes, int]]).decode
 decode_timers = msgspec.msgpack.Decoder(list[Timer]).decode
 decode_parked = msgspec.msgpack.Decoder(list[Parked]).decode
 decode_creations = msgspec.msgpack.Decoder(list[tuple[tuple[int, bytes], tuple[int, int]]]).decode
+decode_first_events = msgspec.msgpack.Decoder(
+    list[tuple[tuple[int, bytes], tuple[int, int, int]]]
+).decode
 decode_dropped = msgspec.msgpack.Decoder(list[Dropped]).decode
 decode_schedules = msgspec.msgpack.Decoder(list[Schedule]).decode
 decode_streams = msgspec.msgpack.Decoder(Streams).decode

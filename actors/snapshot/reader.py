@@ -131,6 +131,7 @@ class Reader:
             Kind.EVICTABLE: self._evictable,
             Kind.PARKED: self._parked,
             Kind.CREATIONS: self._creations,
+            Kind.FIRST_EVENTS: self._first_events,
             Kind.DROPPED: self._dropped,
             Kind.SCHEDULES: self._schedules,
             Kind.JOBS: self._jobs,
@@ -344,6 +345,10 @@ class Reader:
 
     def _creations(self, payload: memoryview) -> None:
         self.state.creations.add(records.decode_creations(payload))
+
+    def _first_events(self, payload: memoryview) -> None:
+        for name, position in records.decode_first_events(payload):
+            self.state.first_events.note(name, position)
 
     def _dropped(self, payload: memoryview) -> None:
         for item in records.decode_dropped(payload):

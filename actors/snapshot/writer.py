@@ -180,6 +180,7 @@ class Writer:
         yield from self._items(Kind.EVICTABLE, evictable, records.decode_evictable)
         yield from self._items(Kind.PARKED, state.timers.parked.values(), records.decode_parked)
         yield from self._items(Kind.CREATIONS, state.creations, records.decode_creations)
+        yield from self._items(Kind.FIRST_EVENTS, state.first_events, records.decode_first_events)
         yield from self._items(Kind.DROPPED, state.timers.all_dropped(), records.decode_dropped)
         schedules = state.timers.schedules.values()
         yield from self._items(Kind.SCHEDULES, schedules, records.decode_schedules)

@@ -47,6 +47,8 @@ class AdmittedReaders:
     is_outdated: bool = False
     """Whether another build is active, or one of their classes no longer has a function to ask.
     `callers` is then empty."""
+    first_events: tuple[tuple[int, int, int] | None, ...] = ()
+    """For each actor, the position of its first event that stores no callers, if it has one."""
 
 
 @system_message(171, since=6, role="gateway")

@@ -6,12 +6,13 @@ position and pace, and nothing is queued for it. A private event goes only to th
 
 If the actor's class has named them, a replica also checks the reader now (reader_checks.py), unless the
 event has arrived live while the reader was subscribed. It always checks if the event stores no callers.
+Such an event must also come from the actor that has its key now, and not from a deleted one.
 
 An event is identified by its position in the log, and here by its serial number, which has no gaps.
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Any
 
@@ -20,7 +21,7 @@ from attrs import define, field
 from ...actors.access.private_events import CURRENT_AUDIENCE, SEPARATOR, is_from_class, may_receive
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
-from .reader_checks import Question, ReaderChecks
+from .reader_checks import Admitting, Question, ReaderChecks
 
 Topic = tuple[int, bytes | None]
 """A message id, and the key of one actor, or None for all."""
@@ -40,12 +41,22 @@ def _callers_of(audience: bytes) -> frozenset[bytes]:
     return frozenset(audience.split(SEPARATOR)[1:-1])
 
 
+def _is_of_current_actor(position: Position, first_event: Position | None) -> bool:
+    return first_event is not None and position >= first_event
+
+
+def _passes_check(position: Position, key: bytes, audience: bytes, admitting: Admitting) -> bool:
+    if audience == CURRENT_AUDIENCE:
+        return _is_of_current_actor(position, admitting.get(key))
+    return key in admitting
+
+
 @define(eq=False)
 class Scan:
     """Consecutive events of one topic, for all readers at one position."""
 
-    events: list[tuple[int, bytes, bytes, bytes]]
-    """The serial number, the key, the frame and the audience of each."""
+    events: list[tuple[int, Position, bytes, bytes, bytes]]
+    """The serial number, the position, the key, the frame and the audience of each."""
     end: int
     """The serial number at which to continue."""
     has_current_audience: bool = field(init=False)
@@ -54,8 +65,12 @@ class Scan:
     """By audience."""
 
     def __attrs_post_init__(self) -> None:
-        self._all = b"".join([frame for _, _, frame, _ in self.events]), len(self.events), self.end
-        audiences = {audience for _, _, _, audience in self.events if audience}
+        self._all = (
+            b"".join([frame for _, _, _, frame, _ in self.events]),
+            len(self.events),
+            self.end,
+        )
+        audiences = {audience for _, _, _, _, audience in self.events if audience}
         self._callers = {audience: _callers_of(audience) for audience in audiences}
         self.has_current_audience = CURRENT_AUDIENCE in audiences
 
@@ -63,7 +78,7 @@ class Scan:
         """By serial number, the keys of the events that a caller gets only after a check."""
         return {
             serial: key
-            for serial, key, _, audience in self.events
+            for serial, _, key, _, audience in self.events
             if audience == CURRENT_AUDIENCE
             or (serial < history_end and is_from_class(audience) and self._names(audience, caller))
         }
@@ -72,18 +87,21 @@ class Scan:
         """Return the frames whose stored audience has the caller, their count, and `end`."""
         for callers in self._callers.values():
             if caller not in callers:
-                return self.read_checked(caller, {}, ())
+                return self.read_checked(caller, {}, {})
         return self._all
 
     def read_checked(
-        self, caller: bytes, checked: dict[int, bytes], admitting: Container[bytes]
+        self, caller: bytes, checked: dict[int, bytes], admitting: Admitting
     ) -> tuple[bytes, int, int]:
-        """Like `read`, but a checked event passes only if its key is among the admitting ones."""
-        visible = [
-            frame
-            for serial, key, frame, audience in self.events
-            if (key in admitting if serial in checked else self._names(audience, caller))
-        ]
+        """Like `read`, but a checked event passes only if its actor is among the admitting ones."""
+        visible: list[bytes] = []
+        for serial, position, key, frame, audience in self.events:
+            if serial in checked:
+                is_visible = _passes_check(position, key, audience, admitting)
+            else:
+                is_visible = self._names(audience, caller)
+            if is_visible:
+                visible.append(frame)
         return b"".join(visible), len(visible), self.end
 
     def _names(self, audience: bytes, caller: bytes) -> bool:
@@ -207,14 +225,15 @@ class EventStream:
         return self.first + bisect_right(self._events, position, key=lambda event: event[0])
 
     def serial_of_last(
-        self, count: int, topic: Topic, caller: bytes = b"", *, is_member: bool = False
+        self, count: int, topic: Topic, caller: bytes = b"", first_event: Position | None = None
     ) -> int:
         """The serial number from which to read the last `count` events of a topic. Those that store
-        no callers count only for a member, since their positions would show that the actor exists."""
+        no callers count from `first_event` on. Only a member has one, since their positions would show
+        that the actor exists."""
         at = len(self._events)
         while at and count:
             at -= 1
-            count -= self._matches(at, topic, caller, is_member)
+            count -= self._matches(at, topic, caller, first_event)
         return self.first + at
 
     def position_before(self, serial: int) -> Position:
@@ -234,15 +253,15 @@ class EventStream:
         return scan
 
     def _scan(self, topic: Topic, serial: int, bytes_max: int) -> Scan:
-        matching: list[tuple[int, bytes, bytes, bytes]] = []
+        matching: list[tuple[int, Position, bytes, bytes, bytes]] = []
         audiences: set[bytes] = set()
         size = 0
         at = max(0, serial - self.first)
         limit = min(len(self._events), at + SCANNED_MAX)
         while at < limit and size < bytes_max:
-            _, message_id, key, frame, audience = self._events[at]
+            position, message_id, key, frame, audience = self._events[at]
             if message_id == topic[0] and topic[1] in (None, key):
-                matching.append((self.first + at, key, frame, audience))
+                matching.append((self.first + at, position, key, frame, audience))
                 size += len(frame)
                 if audience not in audiences:  # Each has to be decoded, so it counts too.
                     audiences.add(audience)
@@ -250,11 +269,13 @@ class EventStream:
             at += 1
         return Scan(matching, self.first + at)
 
-    def _matches(self, at: int, topic: Topic, caller: bytes, is_member: bool) -> bool:
-        _, message_id, key, _, audience = self._events[at]
+    def _matches(self, at: int, topic: Topic, caller: bytes, first_event: Position | None) -> bool:
+        position, message_id, key, _, audience = self._events[at]
         if message_id != topic[0] or topic[1] not in (None, key):
             return False
-        return is_member if audience == CURRENT_AUDIENCE else may_receive(audience, caller)
+        if audience == CURRENT_AUDIENCE:
+            return _is_of_current_actor(position, first_event)
+        return may_receive(audience, caller)
 
 
 @define(eq=False)
@@ -335,14 +356,14 @@ class Cursor:
             return scan.read(self.caller)
         to_check = scan.to_check(self.caller, max(self._history_end, stream.history_end))
         if not to_check or self.checks is None:
-            return scan.read_checked(self.caller, to_check, ())
+            return scan.read_checked(self.caller, to_check, {})
         answer = partial(self._end_check, scan, to_check)
         question = Question(self.caller.decode(), stream.actor_type, {*to_check.values()}, answer)
         self._is_checking = True
         self.checks.ask(self, question)
         return b"", 0, serial
 
-    def _end_check(self, scan: Scan, checked: dict[int, bytes], admitting: set[bytes]) -> None:
+    def _end_check(self, scan: Scan, checked: dict[int, bytes], admitting: Admitting) -> None:
         self._is_checking = False
         self._checked = scan.read_checked(self.caller, checked, admitting)
         if self._wake is not None:

@@ -13,9 +13,10 @@ from typing import Any
 from aiohttp import WSMsgType
 from attrs import define, field
 
+from ..protocol.client_frames import Position
 from .browser_protocol import EVENTS, EVENTS_HEAD, Subscribe, Subscribed
 from .event_stream import Cursor, EventStream
-from .reader_checks import Question, ReaderChecks
+from .reader_checks import Admitting, Question, ReaderChecks
 from .websocket import WebSocket, encoded
 
 RUN_BYTES_MAX = 64 * 1024
@@ -54,10 +55,10 @@ class PageEvents:
         """Start a subscription that is permitted. Returns how many retained events it has to scan."""
         topic, after = (message.message, key), message.after
         if after is None:
-            is_member = False
+            first_event = None
             if message.last > 0 and stream.has_current_audience and caller and key is not None:
-                is_member = await self._is_member(caller.decode(), stream.actor_type, key)
-            serial = stream.serial_of_last(max(0, message.last), topic, caller, is_member=is_member)
+                first_event = await self._first_event(caller.decode(), stream.actor_type, key)
+            serial = stream.serial_of_last(max(0, message.last), topic, caller, first_event)
             cursor = Cursor(stream, topic, serial, caller=caller, checks=self.checks)
         else:
             cursor = Cursor.after(stream, topic, after, caller, self.checks)
@@ -70,11 +71,12 @@ class PageEvents:
         self.flush_soon()
         return stream.end - cursor.serial
 
-    async def _is_member(self, caller: str, actor_type: int, key: bytes) -> bool:
-        answers = asyncio.Queue[set[bytes]](1)
+    async def _first_event(self, caller: str, actor_type: int, key: bytes) -> Position | None:
+        answers = asyncio.Queue[Admitting](1)
         self.checks.ask(self, Question(caller, actor_type, {key}, answers.put_nowait))
         try:
-            return key in await answers.get()
+            admitting = await answers.get()
+            return admitting.get(key)
         finally:
             self.checks.withdraw(self)
 

@@ -14,6 +14,7 @@ from attrs import define, field
 
 from ...actors.message_sizes import batch_bytes
 from ...actors.system_messages.access_requests import CheckReaders
+from ..protocol.client_frames import Position
 from .cluster_calls import RETRY_S, ClusterCalls
 
 ACTORS_MAX = 128
@@ -24,6 +25,10 @@ ITEM_BYTES = 16
 
 Actor = tuple[int, bytes]
 Readers = dict[Actor, set[str]]
+Admitting = dict[bytes, Position | None]
+"""The keys of the actors that admit a caller, each with that actor's first event that stores no callers."""
+Admitted = dict[tuple[int, str], Admitting]
+"""By actor type and caller."""
 
 
 class PolicyOutdated(Exception):
@@ -36,8 +41,7 @@ class Question(NamedTuple):
     caller: str
     actor_type: int
     keys: set[bytes]
-    answer: Callable[[set[bytes]], None]
-    """Called with their keys."""
+    answer: Callable[[Admitting], None]
 
 
 @define(eq=False)
@@ -86,15 +90,16 @@ class ReaderChecks:
             return
         for reader, (caller, actor_type, keys, answer) in questions.items():
             if self._waiting.pop(reader, None):
-                answer({key for key in keys if caller in admitted[actor_type, key]})
+                admitting = admitted[actor_type, caller]
+                answer({key: admitting[key] for key in keys if key in admitting})
 
-    async def _admitted(self, readers: Readers) -> Readers:
-        admitted: Readers = defaultdict(set)
+    async def _admitted(self, readers: Readers) -> Admitted:
+        admitted: Admitted = defaultdict(dict)
         for part in _parts(readers, batch_bytes(self.calls.frame_bytes_max) - WRAPPER_BYTES):
             await self._check(part, admitted)
         return admitted
 
-    async def _check(self, part: Readers, admitted: Readers) -> None:
+    async def _check(self, part: Readers, admitted: Admitted) -> None:
         """Add to `admitted`. Raises PolicyOutdated."""
         actors = [(*actor, [*callers]) for actor, callers in part.items()]
         _, answer = await self.calls.system_query(CheckReaders(actors, self.build))
@@ -111,8 +116,10 @@ class ReaderChecks:
         elif answer.is_outdated:
             raise PolicyOutdated
         else:
-            for actor, callers in zip(part, answer.callers, strict=True):
-                admitted[actor].update(callers)
+            verdicts = zip(part, answer.callers, answer.first_events, strict=True)
+            for (actor_type, key), callers, first_event in verdicts:
+                for caller in callers:
+                    admitted[actor_type, caller][key] = first_event
 
 
 def _parts(readers: Readers, bytes_max: int) -> Iterator[Readers]:

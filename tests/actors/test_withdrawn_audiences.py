@@ -85,6 +85,17 @@ def test_an_event_of_10_000_members_stores_none_of_them_and_stays_private():
     assert fold.ask_system(request).callers == [names[-3:]]
 
 
+def test_a_return_to_version_11_leaves_no_record_that_its_release_cannot_read():
+    fold = Folded(app, rules=11)
+    fold.at(Fleet, "a", caller="ann").add(["ann"])
+    fold.upgrade(app)
+    fold.at(Fleet, "a", caller="ann").post("hello")
+    assert fold.machine.state.first_events.table
+
+    fold.roll_back()
+    assert not fold.machine.state.first_events.table
+
+
 def test_an_audience_that_is_too_large_to_store_names_the_option():
     crew = Folded(app, strict=False).at(Crew, "a", caller="ann")
     fill(crew, 2000)

@@ -51,7 +51,11 @@ class AccessRequests:
         for id in {id for id, _, _ in request.actors} & self.app.actor_types.keys():
             if self.app.actor_types[id].audience in (None, only_the_owner):
                 return requests.AdmittedReaders([], is_outdated=True)
-        return requests.AdmittedReaders([self.readers(*actor) for actor in request.actors])
+        callers = [self.readers(*actor) for actor in request.actors]
+        positions = (
+            self.state.first_events.position_of((id, key)) for id, key, _ in request.actors
+        )
+        return requests.AdmittedReaders(callers, first_events=tuple(positions))
 
     def find_session(self, request: requests.FindSession) -> requests.SessionOwner:
         """Whether a session belongs to a user, and under which id a guest has it."""

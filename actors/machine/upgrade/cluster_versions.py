@@ -13,6 +13,7 @@ from msgspec import UNSET
 
 from ...app import App
 from ...clock.schedules import follow_new_zones
+from ...machine_state.first_events import FirstEvents
 from ...machine_state.forgetting import Forgetting
 from ...machine_state.jobs import Jobs
 from ...machine_state.state import State
@@ -204,6 +205,10 @@ def _forget_admissions(switch: Switch) -> None:
     switch.state.wills.forget_admissions()
 
 
+def _forget_first_events(switch: Switch) -> None:
+    switch.state.first_events = FirstEvents()
+
+
 def _end_eviction(switch: Switch) -> None:
     switch.state.sessions.end_eviction()
 
@@ -248,6 +253,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("former_keys_expire", When.IS_ON, _forget_unused_key_types),
         ("given_up_effects_kept", When.ENDS, _forget_given_up_effects),
         ("sessions_evicted", When.ENDS, _end_eviction),
+        ("class_audiences_marked", When.ENDS, _forget_first_events),
         ("rollbacks_keep_version", When.IS_ON, _raise_version_of_previous_build),
     ],
 }

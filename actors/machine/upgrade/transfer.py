@@ -57,6 +57,7 @@ class Transfer:
         if gone := verdict.plan.dropped_types:
             for name in [name for name, _ in state.creations if name[0] in gone]:
                 state.creations.remove(name)
+            state.first_events.remove_types(gone)
         state.fingerprints.update(records.fingerprints)
         state.former_events = records.former_events
         state.former_keys = records.former_keys

@@ -87,11 +87,24 @@ def test_the_last_events_of_a_large_team_have_no_position_for_a_stranger():
     web.team.post("hello")
     web.receive()
 
-    assert web.stream.serial_of_last(1, (web.id, b"a"), b"ann", is_member=True) == 0
+    assert web.stream.serial_of_last(1, (web.id, b"a"), b"ann", first_event=(0, 0, 0)) == 0
     web.team.post("again")
     web.receive()
     starts = {web.stream.serial_of_last(1, (web.id, key), b"eve") for key in (b"a", b"missing")}
     assert len(starts) == 1
+
+
+def test_a_lagging_reader_gets_no_event_of_an_earlier_actor_with_the_key():
+    web = Web(Fleet)
+    lagging = web.cursor("eve")
+    web.team.add(["ann"])
+    web.team.post("salary")
+    web.team.disband()
+    web.team.add(["ann", "eve"])
+    web.team.post("hello")
+    web.receive()
+
+    assert web.read(lagging) == [["hello"]]
 
 
 def test_events_are_withheld_if_the_leader_cannot_check_them(monkeypatch):

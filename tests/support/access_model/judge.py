@@ -102,6 +102,7 @@ def after(world, request):
     members = dict(world.members)
     if request.method == "dissolve":
         members.pop(request.room, None)
+        world = evolve(world, dissolved=(*world.dissolved, request.room))
     elif names is not None:
         members[request.room] = frozenset(names)
     return evolve(world, members=members)

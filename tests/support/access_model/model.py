@@ -98,6 +98,8 @@ class Event:
     kind: str
     """"addressed" with `to=`, "listed" by its class, "current" by that option, or "public"."""
     names: frozenset[str] = frozenset()
+    life: int = 0
+    """How often its room had been dissolved before."""
 
 
 @frozen
@@ -110,6 +112,8 @@ class World:
     default_allow: str
     is_short: bool = False
     """Whether only the users' reserve is left of a shared limit."""
+    dissolved: tuple[Room, ...] = ()
+    """A room appears once for each of its deletions."""
 
     def _listed(self, rule, room):
         members = self.members.get(room, frozenset())
@@ -180,7 +184,7 @@ class World:
         if to is not None:
             return Event(room, "addressed", frozenset(to))
         if rules.audience == "current":
-            return Event(room, "current")
+            return Event(room, "current", life=self.dissolved.count(room))
         if rules.for_events in OPEN_RULES:
             return Event(room, "public")
         return Event(room, "listed", self._listed(rules.for_events, room))
@@ -212,6 +216,8 @@ class World:
             return False
         if event.kind == "current" and self.rules[event.room.cls].for_events not in FUNCTIONS:
             return False  # It has no names, and must not become public with its class.
+        if event.kind == "current" and event.life != self.dissolved.count(event.room):
+            return False  # Its audience has ended with its actor, whoever has the key now.
         return self.is_in_audience(caller, event.room) and not self.is_lost(event)
 
 

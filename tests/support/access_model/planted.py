@@ -11,6 +11,7 @@ from leftfold.actors.machine.requests import access_verdicts
 from leftfold.actors.machine.requests.access_verdicts import AccessRequests
 from leftfold.actors.machine.requests.tracked_queries import TrackedQueries
 from leftfold.actors.machine.requests.web_requests import WebRequests
+from leftfold.actors.machine_state.first_events import FirstEvents
 from leftfold.actors.machine_state.wills import Wills
 from leftfold.actors.system_messages.access_requests import SessionOwner
 from leftfold.runtime.web import event_stream, logins, own_list, server_sent_events
@@ -206,6 +207,11 @@ def admitted_readers_are_remembered():
         return [caller for caller in callers if (actor_type, key, caller) in admitted]
 
     return wrapped(AccessRequests, "readers", readers)
+
+
+@planted
+def new_actor_inherits_the_events_of_its_key():
+    return mock.patch.object(FirstEvents, "remove")
 
 
 @planted

@@ -103,6 +103,7 @@ def test_every_kind_of_record_is_in_these_tests() -> None:
     state.timers.parked[timer.id] = Parked(timer.id, timer.deadline_ns, "a bug")
     state.timers.schedules[timer.id] = Schedule(timer.id, 10**9, "", "UTC", True)
     state.creations.add([(timer.owner, (3, 0))])
+    state.first_events.note(timer.owner, (3, 0, 1))
     state.timers.dropped[1] = Dropped(attrs.evolve(timer, id=1), "rejected")
     state.sessions.restore_eviction_order([(b"", 3)])
     state.forgetting.period_ns = 10**15

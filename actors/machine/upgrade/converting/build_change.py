@@ -35,7 +35,7 @@ from .kept_types import plans_for, reads_all_effects
 
 Indexes: TypeAlias = dict[int, dict[str, _native.Index]]
 """The indexes of an App, by actor type and name."""
-SHARED_PARTS = ("sessions", "events", "receipts", "creations", "wills")
+SHARED_PARTS = ("sessions", "events", "receipts", "creations", "first_events", "wills")
 """The parts of the state that pass to the new build as they are."""
 
 

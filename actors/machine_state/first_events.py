@@ -1,0 +1,50 @@
+"""The position of each actor's first event that stores no callers (access/private_events.py).
+
+Such an event goes to the current audience of the actor that emitted it. An earlier one with the same
+key belongs to a deleted actor, and goes to nobody.
+
+Only actors that exist and have emitted such an event are recorded. The record starts with the event
+rather than the actor, so it does not matter which build has created or deleted the actor.
+"""
+
+from collections.abc import Container, Iterator
+from struct import Struct
+
+from attrs import Factory, define
+
+from ..table import Table
+from .creations import Name, pack_name, unpack_name
+from .retained_events import Position
+
+POSITION = Struct("<QII")
+
+
+@define
+class FirstEvents:
+    """Oldest first. It is a Table, since a dict would pause as it grows."""
+
+    table: Table[bytes, bytes] = Factory(Table[bytes, bytes])
+
+    def note(self, name: Name, position: Position) -> None:
+        """Record an event, unless its actor has an earlier one."""
+        packed = pack_name(name)
+        if packed not in self.table:
+            self.table[packed] = POSITION.pack(*position)
+
+    def remove(self, name: Name) -> None:
+        """Forget an actor, if it is recorded."""
+        self.table.pop(pack_name(name), None)
+
+    def remove_types(self, actor_types: Container[int]) -> None:
+        """Forget all actors of these types."""
+        for name in [name for name, _ in self if name[0] in actor_types]:
+            self.remove(name)
+
+    def position_of(self, name: Name) -> Position | None:
+        """None if the actor is missing, or has emitted no such event."""
+        packed = self.table.get(pack_name(name))
+        return None if packed is None else POSITION.unpack(packed)
+
+    def __iter__(self) -> Iterator[tuple[Name, Position]]:
+        for name, position in self.table.items():
+            yield unpack_name(name), POSITION.unpack(position)
