@@ -26,7 +26,7 @@ from typing import (
 import attrs
 
 from .. import _native
-from ..access import Allow, class_guard, guard_of, set_class_guard
+from ..access import Allow, _includes, class_guard, guard_of, set_class_guard
 from ..access.private_events import AudienceOption, set_audience_option
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..class_scope import signature_of
@@ -170,6 +170,7 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
     """An inherited method gets a message of this class, and an override inherits the decorator."""
     functions: dict[str, FunctionType] = {}
     marks: dict[str, Mark] = {}
+    marks_by_base: dict[str, dict[type, Mark]] = {}
     for base in reversed(cls.__mro__):
         for name, value in vars(base).items():
             functions[name] = (
@@ -182,7 +183,9 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
                         "decorator has none: repeat the option, or remove the decorator to inherit it"
                     )
                 marks[name] = mark if base is cls else attrs.evolve(mark, id=None)
+                marks_by_base.setdefault(name, {})[base] = mark
     for name, mark in marks.items():
+        _check_no_restriction_is_hidden(cls, name, marks_by_base[name])
         function = functions[name]
         posted = cast(object, mark.message)
         if isinstance(posted, FunctionType):  # `@returned(credit)`, in the class of `credit`.
@@ -194,6 +197,30 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
                 yield method.declared
             else:
                 yield checked_method(cls, name, function, mark, key, context_is_optional=True)
+
+
+def _check_no_restriction_is_hidden(cls: type, name: str, marks: dict[type, Mark]) -> None:
+    """Each class has a copy of the methods that it inherits, which can hide a later base's override.
+    Choosing that one instead would change how old logs replay. `marks` has the nearest base last."""
+    origins: dict[int, type] = {}
+    for base, mark in marks.items():
+        origins.setdefault(id(mark), base)
+    *_, nearest = marks
+    *_, overrider = origins.values()
+    is_hidden = overrider not in nearest.__mro__
+    if is_hidden and Definitions.are_checked and _may_admit_more(marks[nearest], marks[overrider]):
+        refuse(
+            f"{cls.__qualname__}: an earlier base hides {overrider.__name__}.{name}, which restricts "
+            f"its callers: list {overrider.__name__} first, or declare {name} in {cls.__name__}"
+        )
+
+
+def _may_admit_more(mark: Mark, other: Mark) -> bool:
+    if mark.internal:
+        return False
+    if other.internal or (mark.web and not other.web):
+        return True
+    return other.allow is not None and not _includes(other.allow, mark.allow)
 
 
 def _takes_message(function: FunctionType) -> bool:

@@ -352,6 +352,43 @@ def test_a_base_cannot_hide_the_guard_of_another_unnoticed():
     fold.at(Logged, "ann", caller="eve").erase()
 
 
+@pytest.mark.parametrize(
+    "options", [{"web": True, "allow": "owner"}, {"allow": "users"}, {"internal": True}]
+)
+def test_a_base_cannot_hide_a_stricter_override_unnoticed(options):
+    class Base(Actor[str]):
+        @command(web=True, allow="users")
+        def erase(self) -> None: ...
+
+    class Plain(Base): ...
+
+    class Private(Base):
+        @command(**options)
+        def erase(self) -> None: ...
+
+    class Public(Base):
+        @command(web=True, allow="anyone")
+        def erase(self) -> None: ...
+
+    with pytest.raises(DefinitionError, match=r"hides Private\.erase"):
+
+        class Hidden(Plain, Private): ...
+
+    class Reordered(Private, Plain): ...
+
+    class Harmless(Plain, Public): ...
+
+    class Declared(Plain, Private):
+        @command(allow="owner")
+        def erase(self) -> None: ...
+
+    with code_of_a_log(12):
+
+        class Logged(Plain, Private): ...
+
+    Folded(App(actors=[Logged])).at(Logged, "ann", caller="eve").erase()
+
+
 def test_a_caller_that_is_not_a_string_is_refused():
     class Purse(Actor[int], allow="owner"):
         @command
