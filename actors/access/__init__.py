@@ -157,14 +157,14 @@ def _check_no_guard_is_hidden(cls: type, inherited: Guard) -> None:
     Choosing that one instead would change how old logs replay, so the author has to choose."""
     nearest = next(base for base in cls.__mro__ if "__declared_allow__" in vars(base))
     hidden = vars(nearest)["__declared_allow__"]
-    if Definitions.are_checked and not _includes(hidden, inherited.allow):
+    if Definitions.are_checked and not admits_all_of(hidden, inherited.allow):
         refuse(
             f"{cls.__qualname__}: an earlier base hides the `allow=` of {nearest.__name__}: "
             f"list {nearest.__name__} first, or give {cls.__name__} its own `allow=`"
         )
 
 
-def _includes(allow: object, other: object) -> bool:
+def admits_all_of(allow: object, other: object) -> bool:
     """Whether a rule is known to admit everyone whom the other admits."""
     return allow in (other, ANYONE) or (allow == USERS and other != ANYONE)
 

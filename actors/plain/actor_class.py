@@ -26,7 +26,7 @@ from typing import (
 import attrs
 
 from .. import _native
-from ..access import Allow, _includes, class_guard, guard_of, set_class_guard
+from ..access import Allow, admits_all_of, class_guard, guard_of, set_class_guard
 from ..access.private_events import AudienceOption, set_audience_option
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..class_scope import signature_of
@@ -220,7 +220,7 @@ def _may_admit_more(mark: Mark, other: Mark) -> bool:
         return False
     if other.internal or (mark.web and not other.web):
         return True
-    return other.allow is not None and not _includes(other.allow, mark.allow)
+    return other.allow is not None and not admits_all_of(other.allow, mark.allow)
 
 
 def _takes_message(function: FunctionType) -> bool:

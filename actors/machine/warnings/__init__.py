@@ -1,5 +1,6 @@
 """Finds code that would not do what its author expects. Nothing here changes the state or a reply.
 
+overrides.py             overrides that lose an option, or never run
 declaration_warnings.py  declared types that do not mean what they appear to
 hidden_state.py          state outside the fields
 second_references.py     one object in two places

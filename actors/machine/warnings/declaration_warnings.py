@@ -29,7 +29,8 @@ from ...fields.constructors import (
 from ...fields.field_rules import MERGED_KEYS_REMEDY, merged_keys
 from ...machine_state.state import State
 from ...protocol.rules import Rules
-from ...schema.routes import ActorType, Route, decode_key
+from ...schema.routes import ActorType, decode_key
+from .overrides import warn_about_overrides
 from .pydantic_features import ignored_features
 
 VIOLATIONS_LISTED_MAX = 5
@@ -56,6 +57,7 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
     written: dict[type, object] = {actor.cls: actor.cls for actor in app.actor_types.values()}
     written |= {cls: cls for cls in app.messages.values()}
     for route in (app.commands | app.queries | app.timers).values():
+        warn_about_overrides(route)
         if route.method.as_handler:
             written |= dict.fromkeys((route.message, *route.replies), route.method.function)
     requests = _requests(app)
@@ -66,27 +68,9 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
         if method.kind == "on_result" and _excludes_giving_up(method.function):
             problem = f"{method.name} also gets GaveUp, which the type of its result leaves out"
             warn("W304", problem, "Add `| GaveUp`, and handle it", at=method.function)
-    for route in filter(_has_lost_creates, app.commands.values()):
-        problem = f"{route.method.name} lacks the creates=True of the method that it overrides"
-        remedy = "Repeat the option, or callers can run it on an existing actor"
-        warn("W308", problem, remedy, at=route.method.function)
     for actor in app.actor_types.values() if rules.constraints_checked else ():
         if violation := next(_violations(actor, state), None):
             warn("W303", violation, VIOLATION_REMEDY, at=actor.cls)
-
-
-def _has_lost_creates(route: Route) -> bool:
-    if route.method.creates:
-        return False
-    name = route.method.name.rpartition(".")[2]
-    for base in route.actor.cls.__mro__[1:]:
-        overridden: Any = vars(base).get(name)
-        if isinstance(overridden, _native.Method):
-            overridden = cast(Any, overridden).declared.function
-        mark = getattr(overridden, "__leftfold__", None)
-        if mark is not None and mark.creates:
-            return True
-    return False
 
 
 def stored_violations(app: App, state: State) -> Iterator[str]:

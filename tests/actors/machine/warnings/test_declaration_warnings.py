@@ -111,3 +111,26 @@ def test_an_override_that_drops_creates_gets_a_warning():
         Folded(App(actors=[Inheriting, Forgetful]))
 
     assert len(caught) == 1
+
+
+def test_an_override_that_an_earlier_base_hides_gets_a_warning():
+    class Base(Actor[str]):
+        @command
+        def erase(self) -> str:
+            return "erased"
+
+    class Plain(Base): ...
+
+    class Careful(Base):
+        def erase(self) -> str:
+            return "kept"
+
+    class Hidden(Plain, Careful): ...
+
+    class Reordered(Careful, Plain): ...
+
+    with pytest.warns(AppWarning, match=r"W309 .*Hidden\.erase does not run Careful") as caught:
+        fold = Folded(App(actors=[Plain, Hidden, Reordered]))
+
+    assert len(caught) == 1
+    assert fold.at(Reordered, "a").erase() == "kept"
