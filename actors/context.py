@@ -23,7 +23,13 @@ from attrs import define, setters
 from msgspec import UNSET, UnsetType
 
 from . import _native
-from .access.private_events import AUDIENCE_BYTES_MAX, FROM_CLASS, NOBODY, encode_audience
+from .access.private_events import (
+    AUDIENCE_BYTES_MAX,
+    CURRENT_AUDIENCE,
+    FROM_CLASS,
+    NOBODY,
+    encode_audience,
+)
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits, encode_only_fields
@@ -108,7 +114,7 @@ class EmitTo:
 
 @define(on_setattr=setters.NO_OP)
 class EmitToCurrent:
-    """An event that stores no callers. Unlike an `EmitTo`, C leaves it to committer.py."""
+    """An event that stores no callers, and may be its actor's first. C leaves it to committer.py."""
 
     event: Emit
 
@@ -474,9 +480,7 @@ class Context:
         assert actor is not None
         is_marked = to is None and self._rules.class_audiences_marked
         if is_marked and actor.has_current_audience:
-            # After `delete`, the event would count as the first of the next actor with this key.
-            exists = self._key in self._state.actors[actor.id]
-            self._put(EmitToCurrent(output) if exists else EmitTo(output, NOBODY))
+            self._put(self._to_current_audience(actor.id, output))
             return
         if to is None and actor.audience is not None:
             to = actor.audience(self._state.actors[actor.id], self._key, self)
@@ -492,6 +496,15 @@ class Context:
         elif len(audience) > AUDIENCE_BYTES_MAX // 2:
             near_limit("bytes in an audience", len(audience), AUDIENCE_BYTES_MAX, remedy)
         self._put(EmitTo(output, audience))
+
+    def _to_current_audience(self, actor_type: int, output: Emit) -> EmitTo | EmitToCurrent:
+        state, key = self._state, self._key
+        # C commits an `EmitTo` faster. An earlier output may be a deletion, which ends the record.
+        if not self._outputs and state.first_events.has((actor_type, key)):
+            return EmitTo(output, CURRENT_AUDIENCE)
+        # After `delete`, the event would count as the first of the next actor with this key.
+        exists = key in state.actors[actor_type]
+        return EmitToCurrent(output) if exists else EmitTo(output, NOBODY)
 
     def set_timer(
         self,

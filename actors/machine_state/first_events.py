@@ -40,6 +40,10 @@ class FirstEvents:
         for name in [name for name, _ in self if name[0] in actor_types]:
             self.remove(name)
 
+    def has(self, name: Name) -> bool:
+        """Whether an actor is recorded."""
+        return pack_name(name) in self.table
+
     def position_of(self, name: Name) -> Position | None:
         """None if the actor is missing, or has emitted no such event."""
         packed = self.table.get(pack_name(name))

@@ -8,6 +8,7 @@ from crews import Crew, Fleet, app
 
 from leftfold import Actor, ActorFailed, App, DefinitionError, Folded, command
 from leftfold.actors.access.private_events import may_receive
+from leftfold.actors.machine.committer import Committer
 from leftfold.actors.machine_state import retained_events
 from leftfold.actors.protocol.slot_layout import events_of
 from leftfold.actors.system_messages.access_requests import CheckReaders
@@ -83,6 +84,17 @@ def test_an_event_of_10_000_members_stores_none_of_them_and_stays_private():
     assert not may_receive(event.audience, b"ann") and not may_receive(event.audience, b"")
     request = CheckReaders([(event.actor_type, b"a", [*names[-3:], "eve", ""])])
     assert fold.ask_system(request).callers == [names[-3:]]
+
+
+def test_a_later_event_of_a_large_team_is_committed_in_c(monkeypatch):
+    fold = Folded(app, strict=False)
+    fleet = fold.at(Fleet, "a", caller="ann")
+    fleet.add(["ann"])
+    fleet.post("first")
+    monkeypatch.delattr(Committer, "commit")
+    fleet.post("second")
+
+    assert history(fold, "ann", all_private=True) == ["first", "second"]
 
 
 def test_a_return_to_version_11_leaves_no_record_that_its_release_cannot_read():
