@@ -386,7 +386,9 @@ def test_a_base_cannot_hide_a_stricter_override_unnoticed(options):
 
         class Logged(Plain, Private): ...
 
-    Folded(App(actors=[Logged])).at(Logged, "ann", caller="eve").erase()
+    with pytest.warns(AppWarning, match="W309"):
+        fold = Folded(App(actors=[Logged]))
+    fold.at(Logged, "ann", caller="eve").erase()
 
 
 def test_a_caller_that_is_not_a_string_is_refused():
