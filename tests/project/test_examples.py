@@ -591,7 +591,10 @@ def test_tenants(reader: Reader):
     with reader.names["backend"]:
         for role, issued_s in ("admin", 1), ("member", 3), ("admin", 2):
             name_for({"sub": "cy", "org": "acme", "role": role, "iat": issued_s})
+        for role in "member", None:
+            name_for({"sub": "di", "org": "acme", "role": role, "iat": 1})
     acme = state(reader, "Org", "acme")
+    assert "user:di" not in acme["members"]
     assert "user:cy" in acme["members"] and acme["admins"] == ["user:ann"]
 
     reader.names["acme"].set_webhook("https://hooks.example")
