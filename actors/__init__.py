@@ -25,6 +25,7 @@ sources that logs store may import them: limits.py, errors.py, base_error.py and
 besides those above. lazy_imports.py carries out an app's lazy imports, own_packages.py marks its
 further packages, class_scope.py reads its annotations, app_warnings.py and limit_warnings.py warn its
 author, message_sizes.py says which size limit applies, and rejections.py carries its errors to clients.
+reply_filter.py removes the fields that the type of a reply does not declare.
 The rest of the implementation is in the folders:
 
 fix/            FIX messages as classes, and the session as an actor

@@ -27,7 +27,7 @@ from .message import make_message
 from .protocol.failure import describe_error, encoded_text, reason_of, supply_reason
 from .protocol.rejection import DETAILS_FOLLOW, Details, details_in, reason_in
 from .protocol.rules import code_of_a_log
-from .schema.reply_filter import filter_for
+from .reply_filter import filter_for
 
 PLAIN = int | float | str | bool | None
 """The type of an attribute without an annotation."""

@@ -108,6 +108,8 @@ class Committer:
             state.timers.orphan_dropped(owner)
         if owner in state.jobs.by_owner and self._rules.jobs_accounted:
             lifetimes.orphan_jobs(self._app, state, owner)
+        if change.key in state.wills.admitted_by_key and self._rules.admissions_end_with_actor:
+            lifetimes.end_admissions(self._app, state, owner)
 
     def emit_post(self, post: Post, number: int) -> None:
         """Emit a post. The first one to a cluster creates a hold, since its exporter may start

@@ -1,7 +1,8 @@
 """The consequences of creating or deleting an actor, applied when its command commits.
 
 A deleted actor's timers and pending effects end, and its jobs lose their final method. Its events
-that store no callers lose their audience (machine_state/first_events.py).
+that store no callers lose their audience (machine_state/first_events.py), and the wills that its guard
+has admitted must pass a guard again.
 
 A post that returns to a deleted actor is parked: it must not be lost, and must not reach a new actor
 with the same key. So the state records when each actor that can post was created, and a post that is
@@ -43,6 +44,13 @@ def orphan_jobs(app: App, state: State, owner: tuple[int, bytes]) -> None:
     actor = app.actor_types.get(actor_type)
     if actor is not None and not actor.is_keyless:
         state.jobs.orphan(owner)
+
+
+def end_admissions(app: App, state: State, name: tuple[int, bytes]) -> None:
+    """A user who was present in a deleted actor has no access to the next one with its key."""
+    actor_type, key = name
+    ids = {id for id, route in app.commands.items() if route.actor.id == actor_type}
+    state.wills.forget_admissions_to(key, ids)
 
 
 def adapt_dropped(state: State, rules: Rules) -> None:

@@ -75,6 +75,8 @@ class Wills:
     _by_deadline: dict[int, set[bytes]] = Factory(dict[int, set[bytes]])
     _bequests: Counter[tuple[Bequest, bool]] = Factory(Counter[tuple[Bequest, bool]])
     """With whether each is admitted."""
+    admitted_by_key: dict[bytes, set[bytes]] = Factory(dict[bytes, set[bytes]])
+    """The owners who have an admitted will for an actor with this key."""
     _retry_ns: int = field(default=0, init=False, eq=False)
     """Spaces the TIME entries while wills wait for the leader's queue. It is not replicated."""
 
@@ -170,6 +172,19 @@ class Wills:
             will_owner.admitted = UNSET
             self._count(will_owner, 1)
 
+    def forget_admissions_to(self, key: bytes, message_ids: set[int]) -> None:
+        """Guard the wills for one actor again."""
+        for owner in [*self.admitted_by_key.get(key, ())]:
+            will_owner = self.by_owner[owner]
+            admitted = will_owner.admitted or []
+            kept = [
+                each for each in admitted if each.key != key or each.message_id not in message_ids
+            ]
+            if len(kept) < len(admitted):
+                self._count(will_owner, -1)
+                will_owner.admitted = kept or UNSET
+                self._count(will_owner, 1)
+
     def restore(self, will_owner: WillOwner) -> None:
         """Add an owner as it is."""
         self.by_owner[will_owner.owner] = will_owner
@@ -195,6 +210,14 @@ class Wills:
             self._bequests[held] += change
             if not self._bequests[held]:
                 del self._bequests[held]
+        for command in will_owner.admitted or ():
+            owners = self.admitted_by_key.setdefault(command.key, set())
+            if change > 0:
+                owners.add(will_owner.owner)
+            else:
+                owners.discard(will_owner.owner)
+            if not owners:
+                del self.admitted_by_key[command.key]
 
     def _schedule(self, will_owner: WillOwner) -> None:
         self._by_deadline.setdefault(will_owner.deadline_ns, set()).add(will_owner.owner)

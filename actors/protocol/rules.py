@@ -407,7 +407,7 @@ class Rules:
     nearest declared class, as it does elsewhere. Before, it failed the handler."""
     replies_filtered = Rule(13)
     """Replies, answers and the fields of rejections hold only what their types declare
-    (schema/reply_filter.py). Before, only a web server dropped the rest, by its own build's types."""
+    (reply_filter.py). Before, only a web server dropped the rest, by its own build's types."""
     session_callers_checked = Rule(13)
     """A command that is marked WITHOUT_CALLER does not find a session that has a caller. Before, any
     token that could send commands could go on using such a session."""
@@ -417,6 +417,9 @@ class Rules:
     withdrawn_methods_refused = Rule(13)
     """A command that only an earlier build has exposed is refused, and a release cancels the wills of
     the guarded methods that it withdraws. Before, both ran under the new guard alone."""
+    admissions_end_with_actor = Rule(13)
+    """Once an actor is deleted, the wills that its guard has admitted are guarded again. Before, they
+    ran unchecked on the next actor with that key."""
     rollbacks_keep_version = Rule(13)
     """A rollback to a build that ran under version 12 or later keeps the cluster version. Before, it
     returned to that build's version, and so to the faults that later rules have fixed."""

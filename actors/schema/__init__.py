@@ -4,7 +4,6 @@ routes.py                which method handles a message, and how keys are encode
 access_rules.py          what `deny_by_default` refuses
 resp_commands.py         the commands that an app offers to Redis clients
 declared_values.py       removes the undeclared fields that hooks and defaults add
-reply_filter.py          removes the undeclared fields of an encoded reply
 schema.py                builds the schema
 removals.py              the names in `removed=`
 compatibility.py         compares two schemas: messages, actors, versions

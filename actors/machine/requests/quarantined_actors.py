@@ -53,6 +53,8 @@ class QuarantinedActors:
             lifetimes.apply(state, Lifetime(*name, begins=False), position)
             if self._context._rules.dropped_orphans_refused:
                 state.timers.orphan_dropped(name)
+            if self._context._rules.admissions_end_with_actor:
+                lifetimes.end_admissions(self.app, state, name)
         del state.quarantined[name]
         if not self._index(actor, request.key):
             indexes.index_one(self._context._indexes, state, name, adds=False)

@@ -17,6 +17,8 @@ def remove_present_user(stage):
     if (entered := _enter(stage, rooms)) is None:
         return
     page, presence = entered
+    if stage.rng.random() < 0.2:
+        stage.manage(presence.room, "dissolve")
     _list_only(stage, presence.room, [user for user in USERS if user != page.login.caller])
     if stage.rng.random() < 0.5:
         page.end_presence(presence)

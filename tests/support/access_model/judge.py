@@ -181,7 +181,9 @@ class Judge:
             since = world, *self.worlds_since(request.sent_s)
             is_justified = any(each.justifies_will(caller, *call) for each in since)
             require(is_justified, "a will ran that no build has allowed", request)
-            has_entered = any(each.may_run(caller, *call) for each in self._worlds_of(request))
+            at_entry = self._worlds_of(request)
+            of_this_actor = [each for each in at_entry if each.has_same_actor(world, request.room)]
+            has_entered = any(each.may_run(caller, *call) for each in of_this_actor)
             was_present = request.kind == "presence" and has_entered
             is_allowed = world.may_run_will(caller, *call, was_present=was_present)
         else:

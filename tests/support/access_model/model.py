@@ -124,6 +124,10 @@ class World:
             return caller != GUEST or (rule or self.default_allow) == "anyone"
         return caller in self._listed(rule, room)
 
+    def has_same_actor(self, other, room):
+        """Access to a deleted actor is no access to the next one with its key."""
+        return self.dissolved.count(room) == other.dissolved.count(room)
+
     # Commands and queries
 
     def may_send(self, login, room, method):

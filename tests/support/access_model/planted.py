@@ -128,6 +128,11 @@ def own_list_outlives_a_guard():
     return mock.patch.object(own_list, "_has_lost_guard", return_value=False)
 
 
+@planted
+def admission_outlives_its_actor():
+    return mock.patch.object(Wills, "forget_admissions_to")
+
+
 # Bugs that let too much through
 
 

@@ -96,6 +96,35 @@ class Room(Actor[str], allow=lambda room: room.owner or room.context.caller):
     def leave(self) -> None:
         self.departures += 1
 
+    @command
+    def close(self) -> None:
+        self.context.delete()
+
+    @command
+    def give_away(self) -> None:
+        self.owner = "ann"
+
+
+class Hall(Room): ...
+
+
+@pytest.mark.parametrize(("rules", "departures"), [(12, 1), (13, 0)])
+def test_access_to_a_deleted_actor_is_not_access_to_the_next_with_its_key(rules, departures):
+    fold = Folded(App(actors=[Room, Hall]), rules=rules)
+    for cls in (Room, Hall):
+        fold.at(cls, "b", caller="bob").claim()
+        set_will(fold, cls.leave())
+    fold.at(Hall, "b", caller="bob").give_away()
+
+    fold.at(Room, "b", caller="bob").close()
+    fold.at(Room, "b", caller="ann").claim()
+    fold.check_replay()
+    fold.advance(seconds=6)
+
+    assert fold.actor(Room, "b").departures == departures
+    assert fold.actor(Hall, "b").departures == 1
+    assert not fold.machine.state.wills.admitted_by_key
+
 
 def test_access_to_a_missing_actor_is_not_access_to_the_one_that_another_user_creates():
     fold = Folded(App(actors=[Room]))
