@@ -108,7 +108,8 @@ class Committer:
             state.timers.orphan_dropped(owner)
         if owner in state.jobs.by_owner and self._rules.jobs_accounted:
             lifetimes.orphan_jobs(self._app, state, owner)
-        if change.key in state.wills.admitted_by_key and self._rules.admissions_end_with_actor:
+        may_have_wills = change.key in state.wills.admitted_by_key or state.wills.running
+        if may_have_wills and self._rules.admissions_end_with_actor:
             lifetimes.end_admissions(self._app, state, owner)
 
     def emit_post(self, post: Post, number: int) -> None:

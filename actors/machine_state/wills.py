@@ -66,6 +66,12 @@ class WillOwner:
         """Whether the command runs without its guard."""
         return command in (self.admitted or ())
 
+    def forget_admissions_to(self, key: bytes, message_ids: set[int]) -> None:
+        """Guard the wills for one actor again."""
+        admitted = self.admitted or []
+        kept = [each for each in admitted if each.key != key or each.message_id not in message_ids]
+        self.admitted = kept or UNSET
+
 
 @define
 class Wills:
@@ -77,6 +83,8 @@ class Wills:
     """With whether each is admitted."""
     admitted_by_key: dict[bytes, set[bytes]] = Factory(dict[bytes, set[bytes]])
     """The owners who have an admitted will for an actor with this key."""
+    running: list[WillOwner] = field(factory=list[WillOwner], init=False, eq=False)
+    """The due owners while their wills run, since one will may delete the actor of the next."""
     _retry_ns: int = field(default=0, init=False, eq=False)
     """Spaces the TIME entries while wills wait for the leader's queue. It is not replicated."""
 
@@ -176,14 +184,12 @@ class Wills:
         """Guard the wills for one actor again."""
         for owner in [*self.admitted_by_key.get(key, ())]:
             will_owner = self.by_owner[owner]
-            admitted = will_owner.admitted or []
-            kept = [
-                each for each in admitted if each.key != key or each.message_id not in message_ids
-            ]
-            if len(kept) < len(admitted):
+            if any(command.message_id in message_ids for command in will_owner.commands):
                 self._count(will_owner, -1)
-                will_owner.admitted = kept or UNSET
+                will_owner.forget_admissions_to(key, message_ids)
                 self._count(will_owner, 1)
+        for will_owner in self.running:
+            will_owner.forget_admissions_to(key, message_ids)
 
     def restore(self, will_owner: WillOwner) -> None:
         """Add an owner as it is."""

@@ -211,7 +211,7 @@ def _check_no_restriction_is_hidden(cls: type, name: str, marks: dict[type, Mark
     if is_hidden and Definitions.are_checked and _may_admit_more(marks[nearest], marks[overrider]):
         refuse(
             f"{cls.__qualname__}: an earlier base hides {overrider.__name__}.{name}, which restricts "
-            f"its callers: list {overrider.__name__} first, or declare {name} in {cls.__name__}"
+            f"its callers: list {overrider.__name__} first, or give {cls.__name__}.{name} its own decorator"
         )
 
 

@@ -126,6 +126,7 @@ class WebRequests:
         Replies are dropped."""
         wills, rules = self.state.wills, self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
         due = wills.take_due(self.state.clock_ns, OWNERS_PER_ENTRY_MAX, wait_ns)
+        wills.running = [testator for testator in due if testator.admitted]
         done: dict[Bequest, bool] = {}
         for testator in due:
             for number, command in enumerate(testator.commands):
@@ -142,6 +143,7 @@ class WebRequests:
                 cause = OnBehalf(testator.caller, testator.owner, testator.deadline_ns, number)
                 self._run(command, cause, is_admitted=is_admitted)
                 ordinal += 1
+        wills.running = []
 
     def _run(self, command: EncodedCommand, cause: object, *, is_admitted: bool = False) -> Answer:
         route = self.app.commands.get(command.message_id)

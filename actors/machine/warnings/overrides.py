@@ -15,18 +15,20 @@ def warn_about_overrides(route: Route) -> None:
     if len(functions) < 2:
         return
     marks = [getattr(function, "__leftfold__", None) for function in functions.values()]
-    if not method.creates and any(mark and mark.creates for mark in marks):
+    is_ordinary_command = method.kind == "handler" and not method.creates
+    if is_ordinary_command and any(mark and mark.creates for mark in marks):
         problem = f"{method.name} lacks the creates=True of the method that it overrides"
         remedy = "Repeat the option, or callers can run it on an existing actor"
         warn("W308", problem, remedy, at=method.function)
     # Each class has a copy of the methods that it inherits, which can hide a later base's override.
     nearest = next(iter(functions))
     overrider = next(base for base in functions if not _only_inherits(base, functions))
-    if functions[overrider] is not functions[nearest]:
+    has_several_bases = any(len(base.__bases__) > 1 for base in functions)
+    if has_several_bases and functions[overrider] is not functions[nearest]:
         problem = (
             f"{method.name} does not run {overrider.__name__}.{name}: an earlier base hides it"
         )
-        remedy = f"List {overrider.__name__} first, or define {name} in {cls.__name__}"
+        remedy = f"List {overrider.__name__} first"
         warn("W309", problem, remedy, at=cls, about=problem)
 
 

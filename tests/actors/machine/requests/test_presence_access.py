@@ -126,6 +126,18 @@ def test_access_to_a_deleted_actor_is_not_access_to_the_next_with_its_key(rules,
     assert not fold.machine.state.wills.admitted_by_key
 
 
+def test_an_admission_ends_when_a_will_of_the_same_entry_deletes_the_actor():
+    fold = Folded(App(actors=[Room]))
+    fold.at(Room, "b", caller="bob").claim()
+    for message in Room.close(), Room.give_away(), Room.leave():
+        set_will(fold, message)
+    fold.advance(seconds=6)
+
+    room = fold.actor(Room, "b")
+    assert (room.owner, room.departures) == ("ann", 0)
+    fold.check_replay()
+
+
 def test_access_to_a_missing_actor_is_not_access_to_the_one_that_another_user_creates():
     fold = Folded(App(actors=[Room]))
     set_will(fold, Room.leave())
