@@ -41,7 +41,9 @@ RINGS = (
         False,
         "commands, session opens, queries, recalls, control requests, drain",
     ),
-    RingRow("egress", LOGIC, GATEWAY, True, "replies, answers, events, drain"),
+    RingRow(
+        "egress", LOGIC, GATEWAY, True, "replies, answers, events, activations of builds, drain"
+    ),
     RingRow("receive", GATEWAY, CONSENSUS, False, "Raft messages from peers"),
     RingRow(
         "send",
