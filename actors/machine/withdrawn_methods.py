@@ -44,11 +44,11 @@ def is_withdrawn(app: App, state: State, message_id: int, stamp: int) -> bool:
 
 def cancel_withdrawn_wills(wills: Wills, old: App, new: App) -> None:
     """Cancel the wills of the guarded methods that a release withdraws. Any user can register one,
-    and it would meet only the new guard."""
+    and it would meet only the new guard. So would an admitted one, once its actor is deleted."""
     guarded = {id for id in old.commands if _names_callers(old, id)}
     withdrawn = {id for id in guarded - new.web_ids if not _keeps_wills(old, new, id)}
     if withdrawn:
-        wills.cancel_unadmitted(withdrawn)
+        wills.cancel_all(withdrawn)
 
 
 def _keeps_wills(old: App, new: App, id: int) -> bool:

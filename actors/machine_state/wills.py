@@ -139,14 +139,10 @@ class Wills:
         elif owner in self.by_owner:
             self._remove(owner)
 
-    def cancel_unadmitted(self, message_ids: set[int]) -> None:
-        """Remove all wills with these messages, except those that have passed their guards."""
+    def cancel_all(self, message_ids: set[int]) -> None:
+        """Remove all wills with these messages."""
         for will_owner in [*self.by_owner.values()]:
-            kept = [
-                command
-                for command in will_owner.commands
-                if command.message_id not in message_ids or will_owner.has_admitted(command)
-            ]
+            kept = [each for each in will_owner.commands if each.message_id not in message_ids]
             if not kept:
                 self._remove(will_owner.owner)
             elif len(kept) < len(will_owner.commands):

@@ -138,6 +138,59 @@ def test_an_admission_ends_when_a_will_of_the_same_entry_deletes_the_actor():
     fold.check_replay()
 
 
+def lobby_with(**leave_options):
+    class Lobby(Actor[str]):
+        owner: str = ""
+        departures: int = 0
+
+        @command(allow="users")
+        def claim(self) -> None:
+            self.owner = self.context.caller
+
+        @command
+        def close(self) -> None:
+            self.context.delete()
+
+        @command(**leave_options)
+        def leave(self) -> None:
+            self.departures += 1
+
+    return Lobby
+
+
+def its_owner(lobby):
+    return lobby.owner
+
+
+@pytest.mark.parametrize(
+    ("options", "is_recreated", "departures"),
+    [
+        ({"leaves": True, "allow": its_owner}, False, 1),
+        ({"leaves": True, "allow": its_owner}, True, 0),
+        ({"leaves": True}, False, 0),
+        ({"leaves": True}, True, 0),
+        ({}, False, 0),
+        ({}, True, 0),
+    ],
+)
+def test_an_admission_does_not_keep_a_withdrawn_will(options, is_recreated, departures):
+    exposed = lobby_with(web=True, leaves=True, allow=its_owner)
+    withdrawn = lobby_with(**options)
+    fold = Folded(App(actors=[exposed]))
+    fold.at(exposed, "b", caller="bob").claim()
+    set_will(fold, exposed.leave())
+
+    fold.upgrade(App(actors=[withdrawn]))
+    if is_recreated:
+        fold.at(withdrawn, "b").close()
+    fold.at(withdrawn, "b", caller="ann").claim()
+    fold.advance(seconds=6)
+
+    assert fold.actor(withdrawn, "b").departures == departures
+    assert not fold.machine.state.wills.admitted_by_key
+    fold.check_replay()
+
+
 def test_access_to_a_missing_actor_is_not_access_to_the_one_that_another_user_creates():
     fold = Folded(App(actors=[Room]))
     set_will(fold, Room.leave())
