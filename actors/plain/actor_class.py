@@ -43,7 +43,7 @@ from ..schema.removals import listed_names
 from ..schema.routes import decode_key
 from ..versions import check_version, versions_of
 from . import inheritance
-from .methods import make_method
+from .methods import function_of, make_method
 
 K = TypeVar("K")
 RESERVED = ("key", "context", "at", "exists", "all", "find")
@@ -173,9 +173,7 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
     marks_by_base: dict[str, dict[type, Mark]] = {}
     for base in reversed(cls.__mro__):
         for name, value in vars(base).items():
-            functions[name] = (
-                cast(Any, value).declared.function if isinstance(value, _native.Method) else value
-            )
+            functions[name] = function_of(value)
             if isinstance(mark := getattr(functions[name], "__leftfold__", None), Mark):
                 if name in marks and marks[name].allow and not (mark.allow or mark.internal):
                     refuse(

@@ -21,6 +21,7 @@ from typing import (
     ParamSpec,
     Protocol,
     TypeVar,
+    cast,
     get_type_hints,
     overload,
 )
@@ -255,6 +256,13 @@ def _decorator(function: Any, mark: Mark) -> Any:
         return make_method(None, function.__name__, function, mark, (), bytes)
 
     return decorate if function is None else decorate(function)
+
+
+def function_of(attribute: object) -> Any:
+    """The function that `make_method` has wrapped. Any other class attribute is returned as it is."""
+    if isinstance(attribute, _native.Method):
+        return cast(Any, attribute).declared.function
+    return attribute
 
 
 def make_method(

@@ -64,7 +64,7 @@ class ActiveBuild:
             raise OperatorError(f"{error}.") from None
 
     def has_own_list(self, app: App, rules: AccessRules | None) -> bool:
-        """Whether the App that `load` has returned is another than that of the replicas."""
+        """Whether the App that `load` has returned differs from that of the replicas."""
         if self._has_listed_more is None and rules is not None:
             self._has_listed_more = not app.listed_web_ids.issubset(rules.exposed)
         return bool(self.other_app if self._knows_app else self._has_listed_more)

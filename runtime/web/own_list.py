@@ -18,9 +18,10 @@ from .exposure import Exposure
 def with_own_list(
     exposure: Exposure, own: AccessRules, active: AccessRules, default: Admits
 ) -> AccessRules:
-    """The cluster's rules, extended by the listed messages that are still safe to expose."""
-    calls = own.calls | active.calls
-    readers = own.events | active.events
+    """The cluster's rules, extended by the listed messages that are still safe to expose.
+    `active` must have a rule for everything in `own`."""
+    calls = dict(active.calls)
+    readers = dict(active.events)
     added = exposure.app.listed_web_ids.difference(active.exposed)
     unguarded: set[int] = set()
     for id in added & own.calls.keys():

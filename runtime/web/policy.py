@@ -8,7 +8,7 @@ exactly when it is replaced by an unequal one. A verdict that depends on the sta
 from enum import Enum, auto
 from typing import NamedTuple
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from ...actors.access import ANYONE, Admits
 from ...actors.access.private_events import (
@@ -81,14 +81,16 @@ class Policy:
         except for what the web server lists in an App of its own."""
         own = access_rules(exposure.app)
         active = active or own
+        # This web server's code may have messages and classes that the active build lacks.
+        active = evolve(active, calls=own.calls | active.calls, events=own.events | active.events)
         default = Admits(default_allow)
         stamps = dict.fromkeys(own.calls, active.stamp)
         if has_own_list:
             active = with_own_list(exposure, own, active, default)
             if active.stamp:  # An older cluster would misread one.
                 stamps |= stamps_for_own_list(exposure, own)
-        calls = own.calls | active.calls
-        readers = own.events | active.events
+        calls = active.calls
+        readers = active.events
         exposed = set(active.exposed)
         needs_key = {
             (actor_type, id): id in active.need_key or readers[actor_type] is Admits.CURRENT

@@ -1,9 +1,7 @@
 """Warns about overrides that lose something unnoticed. Correcting them would change how old logs replay."""
 
-from typing import Any, cast
-
-from ... import _native
 from ...app_warnings import warn
+from ...plain.methods import function_of
 from ...schema.routes import Route
 
 
@@ -11,7 +9,7 @@ def warn_about_overrides(route: Route) -> None:
     """Compare a method with the methods of that name in its actor's bases."""
     cls, method = route.actor.cls, route.method
     name = method.name.rpartition(".")[2]
-    functions = {base: _function_in(base, name) for base in cls.__mro__ if name in vars(base)}
+    functions = {base: function_of(vars(base)[name]) for base in cls.__mro__ if name in vars(base)}
     if len(functions) < 2:
         return
     marks = [getattr(function, "__leftfold__", None) for function in functions.values()]
@@ -30,11 +28,6 @@ def warn_about_overrides(route: Route) -> None:
         )
         remedy = f"List {overrider.__name__} first"
         warn("W309", problem, remedy, at=cls, about=problem)
-
-
-def _function_in(cls: type, name: str) -> object:
-    value = vars(cls)[name]
-    return cast(Any, value).declared.function if isinstance(value, _native.Method) else value
 
 
 def _only_inherits(cls: type, functions: dict[type, object]) -> bool:
