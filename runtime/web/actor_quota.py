@@ -9,6 +9,7 @@ handlers have created actors for it. The same reports name the deleted actors, w
 import asyncio
 from collections import OrderedDict
 from collections.abc import Container, Iterable
+from contextlib import suppress
 
 from attrs import define, field
 
@@ -81,13 +82,20 @@ class ActorQuota:
                 self._known.popitem(last=False)
         return denied
 
-    async def charge_page(self, quota: Quota, caller: str, commands: list[Sent]) -> set[Sent]:
-        """Like `charge`, but it gives up soon, since the page is not read meanwhile."""
-        try:
-            async with asyncio.timeout(FIND_ACTORS_S):
-                return await self.charge(quota, caller, commands)
-        except TimeoutError:  # There is no leader, and the page will send the commands again.
-            return set()
+    async def charge_page(
+        self, quota: Quota, caller: str, commands: list[Sent], *, has_leader: bool
+    ) -> set[Sent]:
+        """Like `charge`, but a limited number of commands pass unchecked if the leader does not
+        answer soon. A waiting page is not read, so its pings go unanswered and it reconnects."""
+        if has_leader:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(FIND_ACTORS_S):
+                    return await self.charge(quota, caller, commands)
+        now_s = asyncio.get_running_loop().time()
+        if quota.unchecked_actors.available(now_s) < len(commands):
+            return await self.charge(quota, caller, commands)
+        quota.unchecked_actors.borrow(len(commands), now_s)
+        return set()
 
     @staticmethod
     def is_overdrawn(quota: Quota, route: Route) -> bool:

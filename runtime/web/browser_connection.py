@@ -420,9 +420,10 @@ class BrowserConnection:
                 if frame.kind in (SlotType.COMMAND, WILL, PRESENT, ABSENT)
                 and frame.message_id in commands
             }
-            if (unknown := server.actor_quota.unknown(sent)) and server.link.connected:
-                caller = self.caller.decode()
-                denied = await server.actor_quota.charge_page(self._quota, caller, unknown)
+            if unknown := server.actor_quota.unknown(sent):
+                denied = await server.actor_quota.charge_page(
+                    self._quota, self.caller.decode(), unknown, has_leader=server.link.connected
+                )
         if server.reserve.applies_to(self._principal):
             await self._make_way_for_users(requests)
         is_doubtful = self._principal.may_have_older_address(self.session)

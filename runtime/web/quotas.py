@@ -21,6 +21,8 @@ class Quota:
 
     requests: Bucket
     actors: Bucket
+    unchecked_actors: Bucket
+    """Those that pages address while the leader cannot say whether they are new."""
     sessions: Bucket
     connections: int = 0
     live_queries: int = 0
@@ -63,9 +65,10 @@ class Quotas:
                 limits.caller_sessions_per_hour_max,
             )
             quota = Quota(
-                Bucket(limits.requests_burst_max, limits.requests_per_s_max),
-                Bucket(actors, actors / HOUR_S),
-                Bucket(sessions, sessions / HOUR_S),
+                requests=Bucket(limits.requests_burst_max, limits.requests_per_s_max),
+                actors=Bucket(actors, actors / HOUR_S),
+                unchecked_actors=Bucket(actors, actors / HOUR_S),
+                sessions=Bucket(sessions, sessions / HOUR_S),
             )
         if not quota.connections:
             self._remember(caller, quota)

@@ -307,6 +307,24 @@ def test_http_commands_that_wait_for_a_leader_keep_to_the_quota_of_actors():
     assert sorted(statuses) == [200, 200, 429, 429, 429]
 
 
+@pytest.mark.parametrize("caller", ["ann", GUEST])
+@pytest.mark.parametrize("stalled", [(), ("logic",)], ids=["replica", "logic"])
+def test_a_stalled_leader_lets_a_page_create_at_most_twice_its_quota(caller, stalled):
+    with open_shop(0, caller_actors_per_hour_max=2) as shop:
+        page = Page(shop, caller)
+        shop.cluster[1].pause(*stalled)
+        for number in range(1, 9):
+            page.post(number, "hold", key=b"%d" % number)
+            shop.cluster.run(1)
+        shop.cluster[1].resume()
+        shop.cluster.run(2)
+
+        statuses = [page.send(number, "hold", key=b"%d" % number) for number in range(1, 9)]
+
+        assert statuses == [Status.OK] * 4 + [429] * 4
+        assert shop.state.actors_count == 4
+
+
 def test_idempotency_keys_events_and_evictable_sessions_need_no_reserve(monkeypatch):
     monkeypatch.setattr(receipts, "UNITS_MAX", LIMIT)
     with open_shop(0, {"sessions_max": LIMIT, "events_kept_max": LIMIT}) as shop:
