@@ -18,6 +18,9 @@ class Driver:
 
     def __init__(self, app: Any) -> None:
         self.fold = Folded(app, strict=False)
+        state = self.fold.machine.state
+        if hasattr(state, "uuid_key"):  # The release under --baseline may lack it.
+            state.uuid_key = bytes(32)  # Replicas have a key, which makes UUIDs cost more.
         self._request = 0
 
     def apply(self, requests: Iterable[Request]) -> float:
