@@ -52,7 +52,7 @@ from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
 from ..system_messages.system_requests import SYSTEM
 from ..system_messages.web_requests import WebLoad
-from . import adoption, quarantines, sweeps
+from . import adoption, lifetimes, quarantines, sweeps
 from .cursor import Cursor
 from .due_timers import DueTimers
 from .execution import Executor
@@ -321,6 +321,8 @@ class Machine:
         index_one(indexes, state, name, adds=False)
         unsettled = quarantines.apply(self.app, state, body)
         self.unsettled = [] if unsettled is None else [unsettled]
+        if rules.admissions_end_with_actor and record.quarantine and not record.rewrites_state:
+            lifetimes.end_admissions(self.app, state, name)  # Some replicas may have deleted it.
         if rules.transactions and actor and record.key in state.actors[actor.id]:
             adoption.adopt(self.app, state, actor, record.key)
         # An actor that was only read back stays in service.

@@ -418,8 +418,8 @@ class Rules:
     """A command that only an earlier build has exposed is refused, and a release cancels the wills of
     the guarded methods that it withdraws. Before, both ran under the new guard alone."""
     admissions_end_with_actor = Rule(13)
-    """Once an actor is deleted, the wills that its guard has admitted are guarded again. Before, they
-    ran unchecked on the next actor with that key."""
+    """Once an actor is deleted or has diverged, the wills that its guard has admitted are guarded
+    again. Before, they ran unchecked on the next actor with that key."""
     rollbacks_keep_version = Rule(13)
     """A rollback to a build that ran under version 12 or later keeps the cluster version. Before, it
     returned to that build's version, and so to the faults that later rules have fixed."""

@@ -205,6 +205,17 @@ def _forget_admissions(switch: Switch) -> None:
     switch.state.wills.forget_admissions()
 
 
+def _end_admissions_to_missing_actors(switch: Switch) -> None:
+    state = switch.state
+    for id, route in switch.app.commands.items():
+        if not route.method.leaves or route.actor.is_keyless:
+            continue
+        actors = state.actors.get(route.actor.id, ())
+        for key in list(state.wills.admitted_by_key):
+            if key not in actors:
+                state.wills.forget_admissions_to(key, {id})
+
+
 def _forget_first_events(switch: Switch) -> None:
     switch.state.first_events = FirstEvents()
 
@@ -255,6 +266,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("sessions_evicted", When.ENDS, _end_eviction),
         ("class_audiences_marked", When.ENDS, _forget_first_events),
         ("rollbacks_keep_version", When.IS_ON, _raise_version_of_previous_build),
+        ("admissions_end_with_actor", When.BEGINS, _end_admissions_to_missing_actors),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

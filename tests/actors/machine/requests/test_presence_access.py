@@ -6,10 +6,13 @@ from kanban import Board, Inbox, Wall, app
 from leftfold import Actor, App, Folded, Forbidden, Rejected, audience, command
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.limits import SECOND_NS
+from leftfold.actors.machine.quarantines import QuarantineRecord
+from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.machine_state.wills import WillOwner
 from leftfold.actors.message import message_version
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.failure import Code
 from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import web_requests as requests
@@ -136,6 +139,39 @@ def test_an_admission_ends_when_a_will_of_the_same_entry_deletes_the_actor():
     room = fold.actor(Room, "b")
     assert (room.owner, room.departures) == ("ann", 0)
     fold.check_replay()
+
+
+def test_an_admission_to_an_actor_that_older_rules_have_deleted_ends_with_them():
+    rooms = App(actors=[Room, Hall])
+    fold = Folded(rooms, rules=12)
+    for cls in (Room, Hall):
+        fold.at(cls, "b", caller="bob").claim()
+        set_will(fold, cls.leave())
+    fold.at(Hall, "b", caller="bob").give_away()
+    fold.at(Room, "b", caller="bob").close()
+
+    fold.upgrade(rooms)
+    fold.at(Room, "b", caller="ann").claim()
+    fold.advance(seconds=6)
+
+    assert fold.actor(Room, "b").departures == 0
+    assert fold.actor(Hall, "b").departures == 1
+    fold.check_replay()
+
+
+def test_replicas_that_disagree_about_a_deletion_have_the_same_wills_after_the_quarantine():
+    replicas = [Folded(App(actors=[Room])) for _ in range(2)]
+    for fold, message in zip(replicas, ("close", "claim"), strict=True):
+        room = fold.at(Room, "b", caller="bob")
+        room.claim()
+        set_will(fold, Room.leave())
+        getattr(room, message)()
+        quarantine = Quarantine(1, 0, str(Code.DIFFERENT_STATES), "Room.close", "replicas differ")
+        record = QuarantineRecord(fold.machine.app.actor_type(Room).id, b"b", quarantine)
+        fold.apply(EntryKind.QUARANTINE, record.encode())
+
+    first, second = (fold.machine.state.wills.by_owner[PAGE] for fold in replicas)
+    assert first == second
 
 
 def lobby_with(**leave_options):
