@@ -402,10 +402,7 @@ class BrowserConnection:
     async def _take_frames(self, requests: list[Frame], ready: CheckedFrames) -> None:
         server = self.server
         denied: set[Sent] = set()
-        if not server.has_policy.is_set() and any(
-            frame.kind != SlotType.PING for frame in requests
-        ):
-            await server.has_policy.wait()
+        await self._wait_for_policy(requests)
         # Large answers may have arrived since the last request.
         if wait_s := self.charge_answer(0):
             await asyncio.sleep(wait_s)
@@ -429,10 +426,16 @@ class BrowserConnection:
         is_doubtful = self._principal.may_have_older_address(self.session)
         if is_doubtful and any(frame.kind not in SESSIONLESS for frame in requests):
             await self._check_session()
+        await self._wait_for_policy(requests)  # The waits above may have spanned an outage.
         if self._closing is None:
             forwarded = [self._pass_on(frame, denied, ready) for frame in requests]
             await self.requests.forward(forwarded, self._account or self)
         await self._spend(sum(1 + len(frame.body) // BYTES_PER_REQUEST for frame in requests))
+
+    async def _wait_for_policy(self, requests: list[Frame]) -> None:
+        has_policy = self.server.has_policy
+        if not has_policy.is_set() and any(frame.kind != SlotType.PING for frame in requests):
+            await has_policy.wait()
 
     async def _make_way_for_users(self, requests: list[Frame]) -> None:
         """Wait until a guest's commands can be judged by a recent usage, and judge its session."""

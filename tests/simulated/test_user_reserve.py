@@ -23,7 +23,7 @@ from leftfold.runtime.web import browser_protocol as protocol
 from leftfold.runtime.web import dense_bodies, guest_window, http_api
 from leftfold.runtime.web.config import WebConfig, WebLimits
 from leftfold.runtime.web.http_connection import SMALL_BODY_BYTES
-from leftfold.runtime.web.process import POLL_IDLE_S
+from leftfold.runtime.web.process import POLL_IDLE_S, WebServer
 
 APP = """
 from simulated_cluster.costs import spend
@@ -323,6 +323,24 @@ def test_a_stalled_leader_lets_a_page_create_at_most_twice_its_quota(caller, sta
 
         assert statuses == [Status.OK] * 4 + [429] * 4
         assert shop.state.actors_count == 4
+
+
+def test_a_command_that_has_waited_for_its_quota_needs_a_current_policy(monkeypatch):
+    with open_shop(0, caller_actors_per_hour_max=1) as shop:
+        page = Page(shop, "ann")
+        shop.cluster[1].kill()
+        for _ in range(2):  # The first attempt is lost, and uses up what may pass unchecked.
+            shop.cluster.run(1)
+            page.post(1, "hold")
+        shop.cluster.run(1)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(WebServer, "_checked", lambda server, index: None)
+            shop.cluster[1].start()
+            shop.cluster.run(5)
+            assert shop.state.actors_count == 0
+
+        shop.cluster.run_until(lambda: shop.state.actors_count == 1)
 
 
 def test_idempotency_keys_events_and_evictable_sessions_need_no_reserve(monkeypatch):
