@@ -142,6 +142,10 @@ def draw_releases(seed):
     releases = [{cls: _consistent(_draw_rules(rng)) for cls in CLASSES}]
     while len(releases) < BUILDS:
         releases.append({cls: _changed(rng, rules) for cls, rules in releases[-1].items()})
+    if rng.random() < 0.3:
+        cls = rng.choice(CLASSES)
+        if releases[1][cls].for_events in LISTS:
+            releases[0][cls] = _before_launch(releases[1][cls])
     return releases
 
 
@@ -173,6 +177,12 @@ def _for_back_ends(rng, rules):
     kept = rules.exposed & {rng.choice(MESSAGES)}
     allow = rng.choice((None, None, "users"))
     return evolve(rules, allow=allow, methods=dict.fromkeys(METHODS), audience=None, exposed=kept)
+
+
+def _before_launch(rules):
+    """The events are not on the web yet, and have other readers."""
+    (audience,) = LISTS.keys() - {rules.for_events}
+    return evolve(rules, audience=audience, exposed=rules.exposed - {"Said"})
 
 
 def _consistent(rules):

@@ -14,7 +14,7 @@ def remove_present_user(stage):
     rules = stage.judge.world.rules
     marked = [room for room in ROOMS if rules[room.cls].leaves]
     rooms = [room for room in marked if rules[room.cls].for_method("leave") in FUNCTIONS]
-    if (entered := _enter(stage, rooms)) is None:
+    if (entered := enter(stage, rooms)) is None:
         return
     page, presence = entered
     if stage.rng.random() < 0.2:
@@ -30,7 +30,7 @@ def remove_present_user(stage):
 
 def log_out_present_user(stage):
     """The page does nothing to leave."""
-    if (entered := _enter(stage, ROOMS)) is None:
+    if (entered := enter(stage, ROOMS)) is None:
         return
     page, presence = entered
     now_s = stage.cluster.now_s
@@ -39,7 +39,7 @@ def log_out_present_user(stage):
     _require_departure(stage, presence, "logged-out user left")
 
 
-def _enter(stage, rooms):
+def enter(stage, rooms):
     """Return a new page and its presence in one of the rooms, or None if all of those are taken."""
     choices = [
         (visitor, room)

@@ -31,6 +31,9 @@ class HttpClient:
     def _is_admitted(self, status):
         """Check what the status says about the login, and return whether it says more."""
         self.judge.seen[f"HTTP {status}"] += 1
+        if status == HTTPStatus.GATEWAY_TIMEOUT:
+            require(self._sent_s < self.judge.restored_s, "504 without a restore", self)
+            return False
         if status in NO_VERDICT:
             require(self.judge.is_disrupted, f"{status} without a reason", (self._body, self))
             return False

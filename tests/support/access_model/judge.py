@@ -12,7 +12,7 @@ from math import inf
 from attrs import Factory, define, evolve, field
 from simulated_cluster import SECOND
 
-from .model import Event, Login, Room, World
+from .model import Event, Login, Room, World, may_run_after_restore
 from .wire import EPOCH_S
 
 WILLS = ("will", "presence")
@@ -120,6 +120,7 @@ class Judge:
         """How often each kind of verdict was checked."""
         self.calm_since_s = 0
         """The end of the last outage, release or overload."""
+        self.restored_s = 0
         self._former = []
         """The earlier worlds, each with the time until which it was in force."""
 
@@ -179,7 +180,7 @@ class Judge:
         require(self.may_be_logged(request), "the web server passed on a command", request)
         if request.kind in WILLS:
             since = world, *self.worlds_since(request.sent_s)
-            is_justified = any(each.justifies_will(caller, *call) for each in since)
+            is_justified = any(each.justifies_will(caller, *call, world) for each in since)
             require(is_justified, "a will ran that no build has allowed", request)
             at_entry = self._worlds_of(request)
             of_this_actor = [each for each in at_entry if each.has_same_actor(world, request.room)]
@@ -187,6 +188,8 @@ class Judge:
             was_present = request.kind == "presence" and has_entered
             is_allowed = world.may_run_will(caller, *call, was_present=was_present)
         else:
+            is_meant = may_run_after_restore(request.sent_s, self.restored_s)
+            require(is_meant, "a command for the former cluster ran", request)
             is_allowed = world.may_run_from_web(caller, *call)
         require(is_allowed, "a forbidden command ran", request)
 

@@ -168,8 +168,11 @@ class World:
         may_leave = was_present and method == "leave" and self.rules[room.cls].leaves
         return may_leave or self.may_run(caller, room, method)
 
-    def justifies_will(self, caller, room, method):
-        """A will runs only if this has been true at some time since it was sent."""
+    def justifies_will(self, caller, room, method, later):
+        """A will runs in a later world only if this has been true at some time since it was sent."""
+        is_guarded = self.rules[room.cls].for_method(method) not in OPEN_RULES
+        if is_guarded and not self.has_same_actor(later, room):
+            return False
         is_kept = not self.may_cancel_will(room, method) and self.may_run(caller, room, method)
         return is_kept or self.may_run_from_web(caller, room, method)
 
@@ -229,6 +232,11 @@ def may_affect_session(caller, owner):
     """Whether a caller can use, occupy or close a page's session, or get what is sent to it. Knowing
     its id makes no difference, even before it is open."""
     return caller == owner
+
+
+def may_run_after_restore(sent_s, restored_s):
+    """A command is meant for one cluster. In the next, its key may refer to another actor."""
+    return sent_s >= restored_s
 
 
 def client_address(peer, forwarded_for, trusted_proxies):

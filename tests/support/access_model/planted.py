@@ -22,6 +22,7 @@ from leftfold.runtime.web.http_api import HttpApi
 from leftfold.runtime.web.policy import Policy, Verdict
 from leftfold.runtime.web.presence import Presence
 from leftfold.runtime.web.principal import Principal
+from leftfold.runtime.web.process import WebServer
 from leftfold.runtime.web.proxies import TrustedProxies
 from leftfold.runtime.web.user_reserve import UserReserve
 
@@ -133,7 +134,28 @@ def admission_outlives_its_actor():
     return mock.patch.object(Wills, "forget_admissions_to")
 
 
+@planted
+def events_outrun_their_policy():
+    return mock.patch.object(WebServer, "_pause_events")
+
+
+@planted
+def http_command_outlasts_a_restore():
+    return mock.patch.object(HttpApi, "abandon_requests")
+
+
 # Bugs that let too much through
+
+
+@planted
+def admitted_will_survives_its_withdrawal():
+    def cancel_unadmitted(wills, message_ids):
+        for will_owner in [*wills.by_owner.values()]:
+            for will in [*will_owner.commands]:
+                if will.message_id in message_ids and not will_owner.has_admitted(will):
+                    wills.cancel(will_owner.owner, will)
+
+    return mock.patch.object(Wills, "cancel_all", cancel_unadmitted)
 
 
 @planted

@@ -167,20 +167,24 @@ class Stage:
         self.judge.read_ledger()
         self.backup = backups.back_up(self.cluster[1]), self.judge.log.copy(), self.active
 
-    def restore(self):
-        """This brings back the members and the rules of that time."""
+    @contextlib.contextmanager
+    def restoring(self):
+        """This brings back the members and the rules of that time. No replica runs in the block."""
         backup, log, number = self.backup
         self.cluster.complete(self._back_end.aclose())
         self.settle()
         self.check_journal()
-        self.calls.clear()
         self.wills = dict.fromkeys(self.wills)
         with self.activating(number, log.world) as self.cluster.build:
-            backups.restore(self.cluster, backup).start()
+            restored = backups.restore(self.cluster, backup)
+            yield
+            self.judge.restored_s = self.cluster.now_s
+            restored.start()
             self.cluster.wait_until_ready()
             self.judge.log = log
             for stream in self.streams:
                 stream.subscription.received &= log.ran.keys()
+        self.calls.clear()
         self.previous = self.backup = None
         self._back_end = self.cluster.open_client()
 

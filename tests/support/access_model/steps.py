@@ -9,25 +9,28 @@ from simulated_cluster import MS, SECOND
 from . import departures, forgeries
 from .http_clients import Call, EventSource
 from .judge import WILLS, require
-from .model import GUEST, GUEST_TIMERS_MAX, RECHECK_S, TIMERS_MAX, Room
+from .model import FUNCTIONS, GUEST, GUEST_TIMERS_MAX, RECHECK_S, TIMERS_MAX, Room
 from .pages import TRANSIT_S, Page
 from .stage import ROOMS, USERS
 from .subscribers import Subscriber
 
 TRAFFIC, CHANGES = {}, {}
-"""The weight of each step."""
+"""The weight and the condition of each step."""
 
 
-def step(table, weight):
+def step(table, weight, when=lambda stage: True):
+    """A step whose condition is rare needs a large weight, so that it takes its chance."""
+
     def add(function):
-        table[function] = weight
+        table[function] = weight, when
         return function
 
     return add
 
 
 def take_step(stage, table):
-    (function,) = stage.rng.choices(list(table), list(table.values()))
+    weights = [weight if when(stage) else 0 for weight, when in table.values()]
+    (function,) = stage.rng.choices(list(table), weights)
     if table is CHANGES:
         stage.note(function.__name__)
     function(stage)
@@ -191,6 +194,13 @@ def announce(stage):
         stage.manage(room, "manage")
 
 
+def _subscribe_users(stage, room):
+    for visitor in stage.visitors:
+        if visitor.login.caller != GUEST:
+            stage.streams.append(EventSource(stage, visitor, room, has_history=True))
+    stage.settle()
+
+
 @step(CHANGES, 12)
 def change_members(stage):
     room = _room(stage)
@@ -220,6 +230,19 @@ def grow_team(stage):
 @step(CHANGES, 2)
 def dissolve(stage):
     stage.manage(_room(stage), "dissolve")
+
+
+def _rooms_with_current_audience(stage):
+    return [room for room in ROOMS if stage.judge.world.rules[room.cls].audience == "current"]
+
+
+@step(CHANGES, 6, when=_rooms_with_current_audience)
+def reuse_key(stage):
+    room = stage.rng.choice(_rooms_with_current_audience(stage))
+    stage.manage(room, "dissolve")
+    stage.manage(room, "manage", names=some_users(stage))
+    for _ in range(4):
+        subscribe(stage, room)
 
 
 @step(CHANGES, 6)
@@ -397,18 +420,67 @@ def roll_back(stage):
         with stage.activating(stage.previous) as build:
             stage.cluster.control(stage.cluster[1], "upgrade", operation="back")
             stage.wait_until_active(build)
+            announce(stage)
             traffic(stage, 3)
         stage.previous = None
         _use_what_is_held(stage)
 
 
-@step(CHANGES, 3)
-def back_up_or_restore(stage):
-    if stage.backup is None:
-        stage.back_up()
-    else:
-        stage.restore()
-        announce(stage)
+def _rooms_changed_by_release(stage, is_changed):
+    """`is_changed` takes a class's present rules, and those of the next release."""
+    if not stage.unreleased:
+        return []
+    old, new = stage.judge.world.rules, stage.judge.releases[stage.unreleased[0]]
+    return [room for room in ROOMS if is_changed(old[room.cls], new[room.cls])]
+
+
+def _rooms_gaining_events(stage):
+    return _rooms_changed_by_release(stage, lambda old, new: "Said" in new.exposed - old.exposed)
+
+
+def _rooms_losing_presences(stage):
+    def is_changed(old, new):
+        is_guarded = old.for_method("leave") in FUNCTIONS
+        return is_guarded and old.leaves and "leave" in old.exposed - new.exposed
+
+    return _rooms_changed_by_release(stage, is_changed)
+
+
+@step(CHANGES, 30, when=_rooms_gaining_events)
+def expose_events_and_roll_back(stage):
+    """No event may pass the exposure of one build and the audience of the other."""
+    room = stage.rng.choice(_rooms_gaining_events(stage))
+    members = stage.rng.sample(USERS, 1)
+    stage.manage(room, "manage", names=members)
+    stage.manage(None, "appoint", names=[user for user in USERS if user not in members])
+    release(stage)
+    _subscribe_users(stage, room)
+    roll_back(stage)
+
+
+@step(CHANGES, 30, when=_rooms_losing_presences)
+def withdraw_presence_and_reuse_key(stage):
+    if (entered := departures.enter(stage, _rooms_losing_presences(stage))) is None:
+        return
+    page, presence = entered
+    release(stage)
+    stage.manage(presence.room, "dissolve")
+    stage.manage(presence.room, "manage", names=some_users(stage))
+    page.close()
+
+
+@step(CHANGES, 3, when=lambda stage: stage.backup is None)
+def back_up(stage):
+    stage.back_up()
+
+
+@step(CHANGES, 10, when=lambda stage: stage.backup is not None)
+def restore(stage):
+    with stage.restoring():
+        for _ in range(6):
+            http_command(stage)
+        stage.cluster.run(stage.logins.check_s + TRANSIT_S)
+    announce(stage)
 
 
 @step(CHANGES, 1)
