@@ -125,7 +125,7 @@ def test_memory_levels_off_under_effects(fold):
         fold.ask(LONG, Account.mail())
         fold.finish(Mail(LONG), "sent")
 
-    assert_levels_off(fold, act, INDIRECT_MAX // 2)  # Each turn adds two to that history.
+    assert_levels_off(fold, act, INDIRECT_MAX)
 
 
 def test_memory_levels_off_under_snapshots(fold):

@@ -98,6 +98,16 @@ class PeerGateway:
             consumer.release(len(run))
         return slots_of(run)
 
+    def counts(self) -> dict[str, int]:
+        """The counters of the links. The gateway's thread may add or remove a link while the
+        test's thread counts them, in which case the count starts again."""
+        while True:
+            try:
+                return self.peers.counts()
+            except RuntimeError as error:
+                if "during iteration" not in str(error):
+                    raise
+
     def stop(self) -> None:
         self.gateway.drain()
         until(

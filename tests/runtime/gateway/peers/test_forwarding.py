@@ -29,8 +29,8 @@ def test_gateways_exchange_raft_messages_without_python() -> None:
             assert replica.peers.forwarding is not None
             counts = replica.peers.forwarding.counts
             until(lambda counts=counts: counts() == (99, 99), "the last message is counted as sent")
-            assert replica.peers.counts()["peer_messages_in"] == 99
-            assert replica.peers.counts()["peer_messages_out"] == 99
+            assert replica.counts()["peer_messages_in"] == 99
+            assert replica.counts()["peer_messages_out"] == 99
 
 
 @contextmanager
@@ -117,8 +117,8 @@ def test_a_connection_that_closes_mid_frame_is_reported_and_removed() -> None:
         caller.close()
         message = until(lambda: one.logged, "the error is reported")[0]
         assert "it closed the connection in the middle of a frame" in message
-        until(lambda: not one.peers.counts()["peers_linked"], "the link is gone")
-        assert one.peers.counts()["peer_messages_in"] == 1
+        until(lambda: not one.counts()["peers_linked"], "the link is gone")
+        assert one.counts()["peer_messages_in"] == 1
 
 
 def test_messages_that_do_not_fit_the_ring_are_dropped_and_later_ones_forwarded() -> None:
@@ -127,7 +127,7 @@ def test_messages_that_do_not_fit_the_ring_are_dropped_and_later_ones_forwarded(
         for term in range(1, count + 1):
             caller.sendall(beat(term))
         until(lambda: arrived_count(one) == count, "each message is forwarded or dropped")
-        assert one.peers.counts()["peer_dropped_in"]
+        assert one.counts()["peer_dropped_in"]
         received = raft_messages(one)
         caller.sendall(beat(count + 1))
         until(
@@ -137,13 +137,13 @@ def test_messages_that_do_not_fit_the_ring_are_dropped_and_later_ones_forwarded(
         terms = [struct.unpack_from("<Q", slot, 24)[0] for slot in received]
         assert terms == sorted(set(terms))
         until(lambda: arrived_count(one) == count + 1, "the last is counted")
-        assert len(received) == one.peers.counts()["peer_messages_in"]
+        assert len(received) == one.counts()["peer_messages_in"]
         assert one.logged == []
 
 
 def arrived_count(one: PeerGateway) -> int:
     """The number of messages that have arrived, forwarded or dropped."""
-    counts = one.peers.counts()
+    counts = one.counts()
     return counts["peer_messages_in"] + counts["peer_dropped_in"]
 
 
@@ -153,15 +153,15 @@ def test_a_peer_that_does_not_read_gets_the_queued_messages_in_order() -> None:
     with linked_caller() as (one, caller):
         assert one.peers.forwarding is not None
         term = 0
-        while not one.peers.counts()["peer_dropped_out"]:
+        while not one.counts()["peer_dropped_out"]:
             term += 1
             until(lambda term=term: one.send.write(large(term)), "send has room")
         until(lambda: not one.send.used(), "the send ring is empty")
         received: list[int] = []
-        while len(received) < one.peers.counts()["peer_messages_out"]:
+        while len(received) < one.counts()["peer_messages_out"]:
             received += terms(caller)
         assert received == sorted(set(received))
-        assert len(received) + one.peers.counts()["peer_dropped_out"] == term
+        assert len(received) + one.counts()["peer_dropped_out"] == term
 
         forwarded = one.peers.forwarding.counts()[1]
         while one.peers.forwarding.counts()[1] == forwarded:

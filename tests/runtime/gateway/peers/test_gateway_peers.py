@@ -87,7 +87,7 @@ def test_a_sleeping_gateway_resumes_bulk_data_when_its_ring_has_room() -> None:
         bulk = encode(AppendEntries(2, 1, 7, 0, 0, (entry,), 0))
         for _ in range(40):
             until(lambda: two.bulk_send.write(bulk), "room to send")
-        until(lambda: one.peers.counts()["bulk_pauses"], "the link pauses")
+        until(lambda: one.counts()["bulk_pauses"], "the link pauses")
         received: list[bytes] = []
         until(
             lambda: received.extend(one.received(one.bulk_receive)) or len(received) == 40,
@@ -98,8 +98,8 @@ def test_a_sleeping_gateway_resumes_bulk_data_when_its_ring_has_room() -> None:
 
 def test_all_link_metrics_are_defined() -> None:
     with replicas(1, 2) as (one, _):
-        assert set(one.peers.counts()) < set(schema()[GATEWAY].counters)
-        until(lambda: one.peers.counts()["peers_linked"] == 1, "the peer is counted")
+        assert set(one.counts()) < set(schema()[GATEWAY].counters)
+        until(lambda: one.counts()["peers_linked"] == 1, "the peer is counted")
 
 
 @pytest.mark.parametrize("kind", [slots.RAFT_MESSAGE, slots.PEERS])
