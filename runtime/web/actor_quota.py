@@ -26,6 +26,8 @@ Address = tuple[int, bytes]
 """An actor's type id and key."""
 Sent = tuple[Route, bytes]
 """A command's route and key."""
+Denied = set[tuple[int, bytes]]
+"""The message ids and keys of the commands over quota. Unlike a route, an id outlasts a release."""
 
 
 @define(eq=False)
@@ -59,12 +61,12 @@ class ActorQuota:
         for each in deleted:
             self._known.pop(each, None)
 
-    async def charge(self, quota: Quota, caller: str, commands: list[Sent]) -> set[Sent]:
+    async def charge(self, quota: Quota, caller: str, commands: list[Sent]) -> Denied:
         """Charge a caller for the actors that do not exist. Returns the commands over quota.
 
         One that its guard refuses is free, or the quota would tell whether its actor exists.
         """
-        denied: set[Sent] = set()
+        denied: Denied = set()
         lookups = (
             FindActor(route.actor.id, key, route.message_id, caller) for route, key in commands
         )
@@ -75,7 +77,7 @@ class ActorQuota:
             if self._knows(*actor) or (answer is not None and answer.is_forbidden):
                 continue
             if answer is not None and not answer.exists and not quota.actors.take(now_s):
-                denied.add((route, key))
+                denied.add((route.message_id, key))
                 continue
             self._known[actor_hash(*actor)] = actor
             if len(self._known) > KNOWN_ACTORS_MAX:
@@ -84,7 +86,7 @@ class ActorQuota:
 
     async def charge_page(
         self, quota: Quota, caller: str, commands: list[Sent], *, has_leader: bool
-    ) -> set[Sent]:
+    ) -> Denied:
         """Like `charge`, but a limited number of commands pass unchecked if the leader does not
         answer soon. A waiting page is not read, so its pings go unanswered and it reconnects."""
         if has_leader:

@@ -36,7 +36,7 @@ from ..client import tracing
 from ..client.refusals import ANSWERS_UNREAD, MEMORY_FULL
 from ..protocol import client_frames as frames
 from ..serving.token_bucket import Bucket
-from .actor_quota import Sent
+from .actor_quota import Denied
 from .browser_protocol import (
     ABSENT,
     CANCEL_WILL,
@@ -401,7 +401,7 @@ class BrowserConnection:
 
     async def _take_frames(self, requests: list[Frame], ready: CheckedFrames) -> None:
         server = self.server
-        denied: set[Sent] = set()
+        denied: Denied = set()
         await self._wait_for_policy(requests)
         # Large answers may have arrived since the last request.
         if wait_s := self.charge_answer(0):
@@ -441,13 +441,14 @@ class BrowserConnection:
         """Wait until a guest's commands can be judged by a recent usage, and judge its session."""
         server = self.server
         if sizes := [len(frame.body) for frame in requests if frame.kind in NUMBERED]:
+            await self._wait_for_policy(requests)  # Places would expire during this wait.
             await server.guest_window.enter(self.session, sizes)
         if any(map(_opens_lasting_session, requests)):
             server.poll_soon()
             if server.reserve.refuses_lasting_session(self._principal):
                 self.refuse(NO_ROOM_FOR_GUESTS, again=True)
 
-    def _pass_on(self, frame: Frame, denied: set[Sent], ready: CheckedFrames) -> bytes:
+    def _pass_on(self, frame: Frame, denied: Denied, ready: CheckedFrames) -> bytes:
         """The frame to forward to the cluster. The caller is set here, whatever the browser claims."""
         kind, id, body = frame.kind, frame.message_id, frame.body
         if kind == SlotType.PING:
@@ -484,7 +485,7 @@ class BrowserConnection:
         details = rejection_frame(self.server.exposure.rejection(status, body))
         return status, self.server.reason(status, body).decode(), details
 
-    def _command(self, frame: Frame, denied: set[Sent], ready: CheckedFrames) -> bytes:
+    def _command(self, frame: Frame, denied: Denied, ready: CheckedFrames) -> bytes:
         kind, id, number, unanswered, version, key, body = frame
         if self.server.reserve.needs_confirmation(self._principal, unanswered):
             self.server.guest_window.answered(self.session)
@@ -507,7 +508,7 @@ class BrowserConnection:
         is_overdrawn = kind != CANCEL_WILL and self.server.actor_quota.is_overdrawn(
             self._quota, route
         )
-        if is_overdrawn or (route, key) in denied:
+        if is_overdrawn or (route.message_id, key) in denied:
             reason = "this user has created too many actors: try again later"
             return self._fail_command(frame, TOO_MANY_REQUESTS, reason)
         stamp = self.server.policy.stamps[id]

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from access_model.pages import split
 from access_model.wire import Site, WebSocket
-from simulated_cluster import MS, Cluster
+from simulated_cluster import MS, Cluster, build_of
 from simulated_cluster.builds import Loader
 
 from leftfold import Guest
@@ -120,13 +120,22 @@ class Page:
         elif message and json.loads(message)["type"] == "refused":
             self.refusal = json.loads(message)
 
-    def post(self, number, method, kind=SlotType.COMMAND, *, key=b"a", confirmed=0, **fields):
+    def _frame(self, number, method, kind=SlotType.COMMAND, *, key=b"a", confirmed=0, **fields):
         build = self._cluster.build
         id, _ = build.app.encode(getattr(build.Cart, method)())
         rest = key + msgspec.msgpack.encode(fields)
         unanswered = 0 if kind == protocol.LIVE else number - confirmed
         head = COMMAND.size + len(rest), kind, id, self.session, number, unanswered, len(key), 0
-        self.socket.send(COMMAND.pack(*head) + rest)
+        return COMMAND.pack(*head) + rest
+
+    def post(self, *arguments, **options):
+        self.socket.send(self._frame(*arguments, **options))
+
+    def post_to_carts(self, count):
+        """Send one message with a command for each of `count` carts."""
+        numbers = range(1, count + 1)
+        commands = (self._frame(number, "hold", key=b"%d" % number) for number in numbers)
+        self.socket.send(b"".join(commands))
 
     def send(self, number, *arguments, **options):
         """The status of the reply, if that comes at once."""
@@ -341,6 +350,64 @@ def test_a_command_that_has_waited_for_its_quota_needs_a_current_policy(monkeypa
             assert shop.state.actors_count == 0
 
         shop.cluster.run_until(lambda: shop.state.actors_count == 1)
+
+
+def start_with_new_code(cluster):
+    """The schema and the policy stay the same, so pages stay connected."""
+    cluster.build = cluster[1].build = build_of(APP.replace("return 1", "return 2"))
+    cluster[1].start()
+
+
+@pytest.mark.parametrize("caller", ["ann", GUEST])
+def test_commands_that_wait_across_a_release_stay_within_the_actor_quota(caller):
+    with open_shop(0, caller_actors_per_hour_max=2) as shop:
+        page = Page(shop, caller)
+        shop.cluster[1].kill()
+        shop.cluster.run(1)
+        page.post_to_carts(10)
+        shop.cluster.run(3)
+
+        start_with_new_code(shop.cluster)
+        shop.cluster.run_until(lambda: 10 in page.statuses)
+
+        statuses = [page.statuses[number] for number in range(1, 11)]
+        assert sorted(statuses) == [Status.OK] * 2 + [429] * 8
+        assert shop.state.actors_count == 2
+
+
+def test_guests_who_wait_for_a_slow_import_stay_within_their_window(monkeypatch):
+    load_build, admit_command = WebServer._load_build, WebServer.admit_command
+    reported = guest_window.GuestWindow.reported
+    commands_per_report = [0]
+
+    async def load_slowly(*arguments):
+        await asyncio.sleep(guest_window.LOST_AFTER_S + 1)
+        await load_build(*arguments)
+
+    def count_command(*arguments, **options):
+        commands_per_report[-1] += 1
+        return admit_command(*arguments, **options)
+
+    def count_report(*arguments):
+        commands_per_report.append(0)
+        reported(*arguments)
+
+    monkeypatch.setattr(guest_window, "PLACES_MAX", LIMIT)
+    with open_shop(25, caller_actors_per_hour_max=1) as shop:
+        pages = [Page(shop, GUEST) for _ in range(50)]
+        shop.cluster[1].kill()
+        shop.cluster.run(1)
+        for page in pages:
+            page.post_to_carts(2)
+        shop.cluster.run(3)
+        monkeypatch.setattr(WebServer, "_load_build", load_slowly)
+        monkeypatch.setattr(WebServer, "admit_command", count_command)
+        monkeypatch.setattr(guest_window.GuestWindow, "reported", count_report)
+
+        start_with_new_code(shop.cluster)
+        shop.cluster.run_until(lambda: sum(commands_per_report) == 2 * len(pages))
+
+    assert max(commands_per_report) == LIMIT
 
 
 def test_idempotency_keys_events_and_evictable_sessions_need_no_reserve(monkeypatch):
