@@ -31,8 +31,9 @@ def test_histories_of_releases(mode):
     check("0-4" if SHORT else "0-299", mode)
 
 
-def test_a_history_that_undoes_the_rollback_to_a_hook_while_a_timer_is_pending():
-    check("378259530", "strict", jobs=1)
+@pytest.mark.parametrize("seed", ["378259530", "303438386"])
+def test_a_history_that_undoes_the_rollback_to_a_hook_while_a_timer_is_pending(seed):
+    check(seed, "strict", jobs=1)
 
 
 @pytest.mark.campaign

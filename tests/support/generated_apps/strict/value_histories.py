@@ -241,7 +241,13 @@ class ValueHistory:
     def all_survive(self, new, move, move_of_timers):
         types = new.type, self.release.type
         actors = (survives(value, move, *types) for value in self.values.values())
-        return all(actors) and all(survives(each, move_of_timers, *types) for each in self.timers)
+        timers = (survives(value, move_of_timers, *types) for value in self.timers)
+        return all(actors) and (all(timers) or self.reads_timers_as_written(new.type))
+
+    def reads_timers_as_written(self, new):
+        """A build may give the timers back the values that a rollback has changed."""
+        old = self.release.type
+        return not new.is_named and all(new.keeps(value, old) for value in self.written_timers)
 
     def switch(self, release, module):
         if release.timer != self.release.timer:
