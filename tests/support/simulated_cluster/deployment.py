@@ -206,11 +206,16 @@ class Deployment:
         self.weather.keep_changing()
 
     def _join(self):
+        """Even without faults, a leader with a slow disk may hand over, and then refuses."""
         cluster = self.cluster
-        cluster.wait_until_ready(cluster.join())
+        for _ in self.attempts("a member is added"):
+            with contextlib.suppress(Refused):
+                cluster.wait_until_ready(cluster.join())
+                break
         for _ in self.attempts("a new member votes"):
-            if cluster.control(cluster.leader(), "members", operation="list")["settled"]:
-                return
+            with contextlib.suppress(Refused):
+                if cluster.control(cluster.leader(), "members", operation="list")["settled"]:
+                    return
 
     def close(self):
         if self._client is not None:
