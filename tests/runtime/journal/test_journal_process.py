@@ -117,11 +117,11 @@ def test_a_batch_is_reported_as_durable_only_after_its_sync(journal, make_rings)
     """I4: at the moment of the sync, `persisted` has no slot that covers the batch."""
     rings = make_rings(journal)
     rings.recovered()
-    seen = []
+    seen_at_syncs = []
     sync = journal.current.disk.sync
 
     def watched(file):
-        seen.extend(rings.take(rings.persisted))
+        seen_at_syncs.append([*rings.take(rings.persisted)])
         sync(file)
 
     journal.current.disk = evolve(journal.current.disk, sync=watched)
@@ -129,7 +129,7 @@ def test_a_batch_is_reported_as_durable_only_after_its_sync(journal, make_rings)
     rings.persist.write(run)
     rings.work()
 
-    assert seen == []
+    assert seen_at_syncs == [[]]
     ((kind, _, slot),) = rings.take(rings.persisted)
     assert kind == slots.PERSISTED
     assert slots.unpack_persisted(memoryview(slot)) == (1, 3, len(run))
