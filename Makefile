@@ -55,7 +55,7 @@ bytecode: build $(VENV)/.compiled
 
 .PHONY: test
 test: bytecode
-	$(BIN)/pytest -n $(WORKERS) --dist worksteal -q $(TESTS)
+	$(BIN)/pytest -p run_report -n $(WORKERS) --dist worksteal -q $(TESTS)
 
 .PHONY: pythons
 pythons:
@@ -89,14 +89,14 @@ demo: $(VENV)/.installed
 
 .PHONY: campaign
 campaign: build
-	$(BIN)/pytest -m "campaign and not long" -n $(WORKERS) --dist worksteal -q
+	$(BIN)/pytest -p run_report -m "campaign and not long" -n $(WORKERS) --dist worksteal -q
 
 # LEFTFOLD_CAMPAIGN=full runs every case, and LEFTFOLD_SEED repeats a run: see tests/support/long_run.py.
 .PHONY: long
 long: export LEFTFOLD_CAMPAIGN ?= short
 long: bytecode
 	@$(PIP) --no-compile --group frameworks
-	$(BIN)/pytest -p long_run -m long -n $(WORKERS) --dist loadgroup --no-loadscope-reorder \
+	$(BIN)/pytest -p run_report -p long_run -m long -n $(WORKERS) --dist loadgroup --no-loadscope-reorder \
 		-v --tb=short -rsfE --durations=50 $(TESTS)
 
 # SANITIZE=--short runs the part that CI runs, and SANITIZE=PATH only those tests.

@@ -2,7 +2,6 @@
 skip."""
 
 import gc
-import inspect
 import logging
 import os
 import signal
@@ -10,11 +9,13 @@ import sys
 from collections.abc import Generator
 from decimal import localcontext
 from importlib.util import find_spec
+from types import ModuleType
 
 import pytest
+from commit_sample import is_left_out
 from hypothesis import HealthCheck, settings
 from paths import DATA, SUPPORT
-from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, starts_a_cluster
+from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, in_starting_order, starts_a_cluster
 
 from leftfold.actors import App  # noqa: F401 - or a test might be the first to import it, and unload it
 from leftfold.actors._native import PYTHON_MINOR_MIN
@@ -103,11 +104,21 @@ def missing_modules(item: pytest.Item) -> list[str]:
     return [mark.args[0] for mark in item.iter_markers("needs") if not find_spec(mark.args[0])]
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """A test that is not in CI's sample is left to `make long`."""
+    if is_left_out(item):
+        item.add_marker(pytest.mark.long)
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
-    """Real clusters run one at a time, so they come first: see processes/turns.py."""
+    """Real clusters take turns, so they come first: see processes/turns.py."""
     if "PYTEST_XDIST_WORKER" in os.environ:
-        items.sort(key=starts_a_cluster, reverse=True)
+        clusters, others = [], []
+        for item in items:
+            (clusters if starts_a_cluster(item) else others).append(item)
+        workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
+        items[:] = in_starting_order(clusters, others, CLUSTER_TURNS.count, workers)
 
 
 def pytest_collection_finish() -> None:
@@ -150,9 +161,11 @@ def unloaded_apps(tmp_path_factory: pytest.TempPathFactory) -> Generator[None]:
     base = f"{tmp_path_factory.getbasetemp()}/"
     sys.path[:] = [path for path in sys.path if not str(path).startswith(base)]
     for name, module in [*sys.modules.items()]:
-        # Unlike `getattr`, this does not make a lazy module import itself.
-        if str(inspect.getattr_static(module, "__file__", "")).startswith(base):
-            del sys.modules[name]
+        if issubclass(type(module), ModuleType):  # The `lib` of cffi only claims to be one.
+            # Unlike `vars`, this does not make a lazy module import itself.
+            attributes = object.__getattribute__(module, "__dict__")
+            if str(attributes.get("__file__")).startswith(base):
+                del sys.modules[name]
 
 
 @pytest.fixture(autouse=True, scope="module")

@@ -1,10 +1,13 @@
-"""Checks of conftest.py and long_run.py: the tests that they list exist, and Ctrl-C works."""
+"""Checks of conftest.py and the plugins: the tests that they list exist, CI's sample follows the
+commit, and Ctrl-C works."""
 
-import ast
+import re
 import signal
 import subprocess
 import sys
+from types import SimpleNamespace
 
+import commit_sample
 import long_run
 import pytest
 from conftest import MAY_SKIP_ON_CI
@@ -14,16 +17,60 @@ from paths import ROOT, TESTS
 def test_every_listed_test_exists() -> None:
     """If a test were renamed but not its entry in the list, the entry would have no effect."""
     names = {
-        node.name
+        name
         for path in TESTS.rglob("test_*.py")
-        for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.FunctionDef)
+        for name in re.findall(r"^ *def (test_\w+)\(", path.read_text(), re.MULTILINE)
     }
     listed = (*MAY_SKIP_ON_CI, *long_run.FIRST, *long_run.ONLY_IN_FULL)
 
     assert {name.partition("[")[0] for name in listed} - names == set()
     assert set(long_run.SLOWEST_FILES) <= {path.name for path in TESTS.rglob("test_*.py")}
     assert all((ROOT / path).exists() for path in long_run.SAMPLED_TOGETHER)
+    assert all((ROOT / path).exists() for path in commit_sample.INTERPRETER_TESTS)
+
+
+def test_each_commit_draws_its_own_twentieth_of_the_sampled_tests() -> None:
+    def sample(commit: str) -> set[int]:
+        return {test for test in range(1_000) if commit_sample.is_drawn(commit, f"test_{test}")}
+
+    assert sample("a") == sample("a")
+    assert 30 < len(sample("a")) < 70
+    assert len(sample("a") & sample("b")) < 10
+
+
+def collected(nodeid, sampled):
+    return SimpleNamespace(nodeid=nodeid, get_closest_marker={"sampled": sampled}.get)
+
+
+def test_the_first_case_can_be_exempt_from_the_sample(monkeypatch):
+    monkeypatch.setattr(commit_sample, "SEED", None)
+    monkeypatch.setattr(commit_sample, "IS_SECOND_PYTHON", False)
+    mark = pytest.mark.sampled(but_first=True)
+    cases = [collected(f"a.py::test[{number}]", mark) for number in range(3)]
+
+    assert [*map(commit_sample.is_left_out, cases)] == [False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("path", "is_sampled", "is_second_python", "runs"),
+    [
+        ("tests/actors/test_app.py", False, False, "always"),
+        ("tests/actors/test_app.py", True, False, "sometimes"),
+        ("tests/actors/test_app.py", False, True, "sometimes"),
+        ("tests/actors/test_python_versions.py", False, True, "always"),
+    ],
+)
+def test_which_tests_depend_on_the_commit(path, is_sampled, is_second_python, runs, monkeypatch):
+    def is_left_out(seed):
+        monkeypatch.setattr(commit_sample, "SEED", seed)
+        return commit_sample.is_left_out(item)
+
+    item = collected(f"{path}::test", pytest.mark.sampled if is_sampled else None)
+    monkeypatch.setattr(commit_sample, "IS_SECOND_PYTHON", is_second_python)
+
+    outcomes = {is_left_out(str(commit)) for commit in range(200)}
+    assert outcomes == {"always": {False}, "sometimes": {False, True}}[runs]
+    assert is_left_out(None) == (runs == "sometimes")
 
 
 def test_child_processes_do_not_ignore_ctrl_c() -> None:

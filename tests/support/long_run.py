@@ -4,17 +4,18 @@ A full campaign runs them all. A short one runs FIRST, leaves out ONLY_IN_FULL, 
 the cases of every other test, at least one. The tests of a class count as the cases of one test.
 
 Each run draws a seed and prints it. It decides that sample, and what `random` returns in each test,
-so LEFTFOLD_SEED repeats a run or any test of it. A failure is printed as soon as it happens.
+so LEFTFOLD_SEED repeats a run or any test of it.
 """
 
 import os
 import random
 import secrets
+import zlib
 from collections import defaultdict
 
 import pytest
 from campaign_length import SHORT, rounds
-from processes.turns import starts_a_cluster
+from processes.turns import CLUSTER_TURNS, starts_a_cluster
 
 SEED = os.environ.setdefault("LEFTFOLD_SEED", str(secrets.randbelow(10**9)))
 """The workers inherit it, since they must all collect the same tests."""
@@ -77,9 +78,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
-    """Real clusters take turns. If one worker runs them all, no other waits for its turn."""
+    """Real clusters take turns. With one group of them for each turn, no worker waits for one."""
     if starts_a_cluster(item) and not item.get_closest_marker("xdist_group"):
-        item.add_marker(pytest.mark.xdist_group("clusters"))
+        turn = zlib.crc32(item.path.name.encode()) % CLUSTER_TURNS.count
+        item.add_marker(pytest.mark.xdist_group(f"clusters-{turn}"))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -117,22 +119,3 @@ def rank(item: pytest.Function) -> tuple[int, str, int]:
 @pytest.fixture(autouse=True)
 def seeded_random(request: pytest.FixtureRequest) -> None:
     random.seed(f"{SEED} {request.node.name}")
-
-
-class FailurePrinter:
-    def __init__(self, terminal: pytest.TerminalReporter) -> None:
-        self.terminal = terminal
-
-    @pytest.hookimpl(trylast=True)
-    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if report.failed:
-            self.terminal.write_sep("_", report.nodeid, red=True)
-            self.terminal.write_line(report.longreprtext)
-            self.terminal.flush()
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_configure(config: pytest.Config) -> None:
-    if "PYTEST_XDIST_WORKER" not in os.environ:
-        terminal = config.pluginmanager.get_plugin("terminalreporter")
-        config.pluginmanager.register(FailurePrinter(terminal))
