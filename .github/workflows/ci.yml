@@ -11,6 +11,10 @@ permissions:
 
 jobs:
   checks:
+    strategy:
+      fail-fast: false
+      matrix:
+        stages: [checks cross, sanitizers, newest, suite]
     runs-on: ubuntu-24.04
     # Debian has every program that the tests use. --init collects the orphans of killed replicas.
     container:
@@ -22,4 +26,4 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.stages }}
