@@ -14,25 +14,28 @@ FLAGS = ["-std=gnu11", LEVEL, "-g", "-Wall", "-Wextra", "-Werror", "-Wno-format"
 SANITIZE = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
 
 
+_objects: dict[Path, Path] = {}
+"""The object file of each source that this process has compiled. Harnesses share most sources."""
+
+
 def compile_harness(directory: Path, name: str, sources: list[Path]) -> Path:
+    for source in sources:
+        if source not in _objects:
+            # pytest deletes `directory` after the test, but keeps its parent.
+            compiled = directory.parent / f"sanitized-{source.stem}.o"
+            _compile("-c", source, "-o", compiled)
+            _objects[source] = compiled
     program = directory / name
-    command = [
-        "cc",
-        *FLAGS,
-        *SANITIZE,
-        *INCLUDE_FLAGS,
-        str(SUPPORT / f"c/{name}.c"),
-    ]
-    built = subprocess.run(
-        [*command, *map(str, sources), "-pthread", "-o", str(program)],
-        check=False,
-        capture_output=True,
-        text=True,
-    )
+    _compile(SUPPORT / f"c/{name}.c", *map(_objects.get, sources), "-pthread", "-o", program)
+    return program
+
+
+def _compile(*arguments: object) -> None:
+    command = ["cc", *FLAGS, *SANITIZE, *INCLUDE_FLAGS, *map(str, arguments)]
+    built = subprocess.run(command, check=False, capture_output=True, text=True)
     if built.returncode and "cannot find" in built.stderr and "san" in built.stderr:
         pytest.skip("this compiler has no address sanitizer")
     assert built.returncode == 0, built.stderr
-    return program
 
 
 def run_harness(program: Path, seed: int, rounds: int) -> dict[str, int]:
