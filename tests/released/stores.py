@@ -5,9 +5,10 @@ To record a release, install its wheel into an environment, and run with that en
     python tests/released/stores.py tests/released/COMMIT
 
 That writes the data, the expected answers, the public API and the code. The tests in this folder
-pick up every recorded release. Add its replicated strings too (test_replicated_strings.py). The
-data holds the path of this folder, so record from a copy at a neutral path, such as /tmp/release.
-Never edit an app that has been recorded: the logs name its build.
+pick up every recorded release. Add its replicated strings too (test_replicated_strings.py), and
+name it as LATEST in stored_cases.py. The data holds the path of this folder, so record from a copy
+at a neutral path, such as /tmp/release. Never edit an app that has been recorded: the logs name its
+build.
 """
 
 import contextlib

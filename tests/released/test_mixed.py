@@ -12,8 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from campaign_length import in_sample
 from processes.cluster import Cluster
 from processes.replica import DEADLINE_S, RunningReplica, wait_until
+from stored_cases import LATEST
 from stores import HERE, RELEASES, unpack_code
 
 from leftfold.actors.protocol.rules import NEWEST
@@ -168,7 +170,7 @@ def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     return directory if directory.exists() else unpack_code(request.param, directory)
 
 
-BETWEEN = ("1acb925", "e8d317a", "2b45309", "b84313b", "a58ee8d", "65647be", "acac6e5")
+BETWEEN = set(RELEASES) - {"c87f290", LATEST}
 first_and_last = pytest.mark.parametrize(
     "release",
     [pytest.param(name, marks=pytest.mark.long if name in BETWEEN else ()) for name in RELEASES],
@@ -187,7 +189,15 @@ def cleanup() -> Iterator[list[Any]]:
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("old", ["client", "replica"])
+@pytest.mark.parametrize(
+    ("old", "release"),
+    [
+        *(("client", name) for name in RELEASES),
+        ("replica", LATEST),
+        *in_sample(*(("replica", name) for name in RELEASES if name != LATEST)),
+    ],
+    indirect=["release"],
+)
 def test_a_client_and_a_replica_of_two_releases_work_together(
     old: str, release: Path, tmp_path: Path, cleanup: list[Any]
 ) -> None:
@@ -202,7 +212,7 @@ def test_a_client_and_a_replica_of_two_releases_work_together(
     work.check()
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @first_and_last
 def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
     release: Path, tmp_path: Path, cleanup: list[Any], capsys: pytest.CaptureFixture[str]

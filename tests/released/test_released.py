@@ -2,23 +2,31 @@
 data."""
 
 import json
+import re
 from itertools import cycle
 from pathlib import Path
 
 import pytest
+from paths import ROOT
 from processes.replica import wait_until
+from stored_cases import LATEST, is_sampled
 from stores import ENDS, HERE, RELEASES, STORED, expected_answers, releases_with, serving, unpack
 from surface import counterpart_of, missing, surface
 
 from leftfold.tools.cli import COMMANDS
 
 QUICK = set(zip(RELEASES, cycle(("piece", "ledger", "exchange", "tickets")), cycle(ENDS)))
-"""A sample that covers each release, each way of ending, and each app that test_released_plain.py does
-not open. `make campaign` opens every combination."""
+"""What `make test` opens: each release, each way of ending, and four apps."""
+
+
+def marks_of(release: str, app: str, end: str) -> list[pytest.MarkDecorator]:
+    if (release, app, end) in QUICK:
+        return []
+    return [pytest.mark.sampled if is_sampled(release, end) else pytest.mark.campaign]
+
+
 STORES = [
-    pytest.param(
-        release, app, end, marks=[] if (release, app, end) in QUICK else pytest.mark.campaign
-    )
+    pytest.param(release, app, end, marks=marks_of(release, app, end))
     for app in STORED
     if STORED[app].read
     for release in releases_with(app)
@@ -31,6 +39,13 @@ def test_everything_that_a_release_offered_is_still_there(release: str) -> None:
     before = json.loads((HERE / release / "surface.json").read_text())
 
     assert [*missing(before, counterpart_of(before))] == []
+
+
+def test_the_latest_release_is_recorded() -> None:
+    table = (ROOT / "docs/reference/compatibility.md").read_text()
+    commits = re.findall(r"^\| [\d.]+ \| `(\w{7})` \|", table, re.MULTILINE)
+
+    assert commits[0] == LATEST and LATEST in RELEASES
 
 
 def test_the_surface_of_a_new_release_has_only_what_is_public() -> None:

@@ -8,15 +8,15 @@ import depot
 import pytest
 from depot_store import PARCELS, command, import_and_export, serving, stock
 from processes.replica import DEADLINE_S, wait_until
-from stores import HERE, expected_answers, releases_with, unpack
+from stored_cases import releases_and_ends
+from stores import HERE, expected_answers, unpack
 
 from leftfold import BlockingClient, NoSuchActor, Quarantined
 from leftfold.tools.cli import call
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("end", ["stopped", "killed"])
-@pytest.mark.parametrize("release", releases_with("depot"))
+@releases_and_ends("depot")
 def test_a_stored_depot_keeps_working(release: str, end: str, tmp_path: Path, capsys) -> None:
     expected = expected_answers(release, "depot", end)
     assert expected["parcels"] == PARCELS and expected["senders"] == ["ann", "bob"]

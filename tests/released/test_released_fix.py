@@ -9,14 +9,15 @@ from fix_engines.clock import wait_for_open_venue
 from fix_engines.peers import SocketPeer
 from fix_stores import BOOKINGS, HARBOR, ORDER, VENUE, accepting, read_harbor
 from harbor import Berth, TooHeavy
-from stores import ENDS, HERE, expected_answers, releases_with, serving, unpack
+from stored_cases import releases_and_ends
+from stores import HERE, expected_answers, serving, unpack
 
 from leftfold.actors.fx.terms import HOURS
 
-pytestmark = [pytest.mark.campaign, pytest.mark.parametrize("end", ENDS[:2])]
+pytestmark = pytest.mark.campaign
 
 
-@pytest.mark.parametrize("release", releases_with("harbor"))
+@releases_and_ends("harbor")
 def test_a_stored_harbor_keeps_working(release: str, end: str, tmp_path: Path) -> None:
     unpack(HERE / release, "harbor", end, tmp_path / "replica")
     stored = expected_answers(release, "harbor", end)
@@ -36,7 +37,7 @@ def test_a_stored_harbor_keeps_working(release: str, end: str, tmp_path: Path) -
             assert line.next(34, 11) == ("6", "fourth")
 
 
-@pytest.mark.parametrize("release", releases_with("venue"))
+@releases_and_ends("venue")
 def test_the_members_of_a_stored_venue_trade_on(release: str, end: str, tmp_path: Path) -> None:
     """The stored trading day may have ended by now, so the members reset their numbers. The harbor,
     whose day never ends, shows that those carry on."""

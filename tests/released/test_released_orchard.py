@@ -4,12 +4,12 @@ import orchard
 import pytest
 from orchard_store import CORRECTED, TREES, UNKNOWN, run_command, serving, wait_for_reports
 from processes.replica import wait_until
-from stores import HERE, expected_answers, releases_with, unpack
+from stored_cases import releases_and_ends
+from stores import HERE, expected_answers, unpack
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("end", ["stopped", "killed"])
-@pytest.mark.parametrize("release", releases_with("orchard"))
+@releases_and_ends("orchard")
 def test_a_stored_orchard_keeps_working(release, end, tmp_path):
     expected = expected_answers(release, "orchard", end)
     unpack(HERE / release, "orchard", end, tmp_path / "replica")

@@ -8,15 +8,16 @@ import pytest
 from library import Acquired, Book, Desk, Lent, Reader
 from plain_stores import PLAYERS, TITLES, client_for, play_cards, read_chips, read_library
 from processes.replica import wait_until
-from stores import HERE, expected_answers, releases_with, serving, unpack
+from stored_cases import releases_and_ends
+from stores import HERE, expected_answers, serving, unpack
 
 from leftfold import Rejected
 from leftfold.actors.cards import WELCOME_CHIPS
 from leftfold.tools.cli import call
 
 
-@pytest.mark.parametrize("end", ["killed", pytest.param("stopped", marks=pytest.mark.campaign)])
-@pytest.mark.parametrize("release", releases_with("library"))
+@pytest.mark.campaign
+@releases_and_ends("library")
 def test_a_stored_library_keeps_working(release: str, end: str, tmp_path: Path, capsys) -> None:
     unpack(HERE / release, "library", end, tmp_path / "replica")
     with serving("library", tmp_path / "replica") as (running, client):
@@ -45,8 +46,8 @@ def test_a_stored_library_keeps_working(release: str, end: str, tmp_path: Path, 
         wait_until(lambda: desk.progress()[1] == len(TITLES) - 1, "the parked timer runs")
 
 
-@pytest.mark.parametrize("end", ["killed", pytest.param("stopped", marks=pytest.mark.campaign)])
-@pytest.mark.parametrize("release", releases_with("cards"))
+@pytest.mark.campaign
+@releases_and_ends("cards")
 def test_a_stored_card_game_goes_on(release: str, end: str, tmp_path: Path) -> None:
     unpack(HERE / release, "cards", end, tmp_path / "replica")
     with serving("cards", tmp_path / "replica") as (_, client):

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from campaign_length import as_option, fresh_seeds, rounds
+from campaign_length import as_option, fresh_seeds, in_sample, rounds
 from paths import ROOT
 from simulated_cluster.campaign import run_seed
 from simulated_cluster.planted import PLANTED
@@ -57,8 +57,9 @@ def campaign(*options):
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("seed", range(rounds(100)))
+@pytest.mark.parametrize("seed", [*range(4), *in_sample(*range(4, rounds(100)))])
 def test_a_seed_finds_nothing(seed):
+    """The first four seeds have one app each."""
     passed(seed)
 
 
