@@ -18,6 +18,7 @@ VERDICTS = (
     *("will ran", "presence ran", "live answered", "live refused"),
     *("subscription accepted", "subscription refused", "page logged out", "HTTP 401"),
     *("removed user left", "logged-out user left"),
+    *("actor quota reached", "admitted on the way"),
     *("addressed event", "listed event", "current event", "public event"),
 )
 

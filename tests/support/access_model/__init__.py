@@ -10,6 +10,7 @@ judge.py         compares what happened with them, in both directions
 apps.py          draws an app and its releases
 steps.py         what a history draws from: traffic, withdrawals, releases and faults
 departures.py    present users who are removed or logged out
+founders.py      callers who use up their quota of actors
 forgeries.py     frames that the script would never send
 histories.py     one seed
 stage.py         the replica, the web server and the operator

@@ -57,7 +57,44 @@ class Desk(Actor[int]):
     def appoint(self, text: str, names: list[str]) -> None:
         Ledger.at(0).add(text, self.context.caller)
         self.staff = names
+
+
+class Project(Actor[str], allow="anyone"):
+    def _note(self, text):
+        Ledger.at(0).add(text, self.context.caller)
+        return text
+
+    @command(web=True, allow=lambda: Desk.at(0).staff)
+    def found(self, text: str) -> str:
+        return self._note(text)
+
+    @command(web=True)
+    def start(self, text: str) -> str:
+        return self._note(text)
+
+    @command(web=True)
+    def visit(self, text: str) -> str:
+        return self._note(text)
+
+    @command(web=True)
+    def branch(self, text: str, keys: list[str]) -> str:
+        for key in keys:
+            Project.at(key).begin()
+        return self._note(text)
+
+    @command(internal=True)
+    def begin(self) -> None: ...
 """
+
+PROJECT = Rules(
+    allow="anyone",
+    methods={"found": "staff"},
+    audience=None,
+    needs_key=None,
+    leaves=False,
+    exposed=frozenset(("found", "start", "visit", "branch")),
+)
+"""No release changes this class, whose actors use up the quotas."""
 
 CLASS = """
 
@@ -122,7 +159,7 @@ AUDIENCE = """
 
 TAIL = """
 
-ACTORS = (Ledger, Clock, Desk, Club, Team)
+ACTORS = (Ledger, Clock, Desk, Project, Club, Team)
 app = alias = App(actors=ACTORS, strict_releases=True)
 listing = App(
     actors=ACTORS,
@@ -146,7 +183,7 @@ def draw_releases(seed):
         cls = rng.choice(CLASSES)
         if releases[1][cls].for_events in LISTS:
             releases[0][cls] = _before_launch(releases[1][cls])
-    return releases
+    return [{**release, "Project": PROJECT} for release in releases]
 
 
 def _draw_rules(rng):
@@ -192,7 +229,7 @@ def _consistent(rules):
 
 
 def build(releases, number):
-    classes = (_class_source(cls, rules) for cls, rules in releases[number].items())
+    classes = (_class_source(cls, releases[number][cls]) for cls in CLASSES)
     return build_of(HEAD.format(build=number) + "".join(classes) + TAIL)
 
 

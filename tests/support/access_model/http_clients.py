@@ -85,6 +85,7 @@ class Call(HttpClient):
                 self.judge.turned_away(request)
             return
         body = json.loads(self._body)
+        request.is_over_limit = status == HTTPStatus.TOO_MANY_REQUESTS
         if status == HTTPStatus.OK:
             self.judge.answered(request, body)
         elif status == HTTPStatus.GONE:

@@ -42,6 +42,10 @@ class Request:
     outcome: object = None
     worlds: list = field(factory=list, repr=False)
     """The worlds that were in force until its outcome arrived."""
+    is_under_quota: bool = field(default=False, repr=False)
+    """Whether founders.py judges a refusal for the actor quota."""
+    is_over_limit: bool = field(default=False, repr=False)
+    """Whether its status was 429."""
 
     @property
     def text(self):
@@ -234,7 +238,8 @@ class Judge:
         if outcome == REFUSED:
             require(not has_run, "a command that ran is reported as refused", request)
             is_owed = all(_allows(world, request) for world in request.worlds)
-            require(not is_owed, "an allowed request was refused", request)
+            is_for_quota = request.is_under_quota and request.is_over_limit
+            require(is_for_quota or not is_owed, "an allowed request was refused", request)
         elif request.kind == "command":
             require(outcome == request.text, "a command got another's reply", request)
             is_known = has_run or not self.cluster[1].is_ready

@@ -23,6 +23,11 @@ RELEASE_S = 0.3
 TIMERS_MAX, GUEST_TIMERS_MAX = 8, 4
 """The rest is the users' reserve."""
 
+ACTORS_MAX = 8
+"""A caller's quota. No history is long enough for it to grow back."""
+REPORT_S = 0.3
+"""A web server learns within this time which actors a handler has created."""
+
 
 class Room(NamedTuple):
     """An actor. In a subscription to all actors of a class, the key is None."""
@@ -226,6 +231,60 @@ class World:
         if event.kind == "current" and event.life != self.dissolved.count(event.room):
             return False  # Its audience has ended with its actor, whoever has the key now.
         return self.is_in_audience(caller, event.room) and not self.is_lost(event)
+
+
+@frozen
+class Burst:
+    """Commands that one caller sends at once, and the actors that they create."""
+
+    sent: int
+    addressed: int
+    """The new actors to which the commands were sent."""
+    nested: int
+    """The new actors that their handlers have called."""
+    is_during_outage: bool = False
+    has_page: bool = False
+    """Whether a page may have sent some of them."""
+    is_admitted_on_the_way: bool = False
+    """Whether their guard has begun to allow the caller while they were under way."""
+
+
+@define
+class ActorQuota:
+    """One caller's usage of one web server. Its bursts are at least REPORT_S apart."""
+
+    is_guest: bool
+    charged_min: int = 0
+    charged_max: int = 0
+    """A command that was lost in an outage may or may not have been charged."""
+    addressed: int = 0
+    has_nested: bool = False
+    """Whether the web server must know that a handler creates actors for this caller."""
+
+    @property
+    def may_be_used_up(self):
+        """Until then, the quota refuses nothing."""
+        return self.charged_max >= ACTORS_MAX
+
+    def allows(self, burst):
+        left = max(0, ACTORS_MAX - self.charged_min)
+        if burst.is_admitted_on_the_way:  # Exception: the lookup has found them forbidden.
+            return True
+        if burst.is_during_outage and burst.has_page:  # Exception: a page cannot wait long.
+            return self.addressed + burst.addressed <= 2 * ACTORS_MAX
+        if burst.nested and self.has_nested and not left:
+            return False
+        return burst.addressed <= left  # Exception: what handlers create is charged afterwards.
+
+    def add(self, burst):
+        nested = 0 if self.is_guest else burst.nested  # Exception: the cluster knows no guests.
+        self.charged_max += burst.sent if burst.is_during_outage else burst.addressed + nested
+        if burst.is_admitted_on_the_way:  # Exception: these are not charged afterwards either.
+            return
+        self.addressed += burst.addressed
+        if not (burst.is_during_outage and burst.has_page):
+            self.charged_min += burst.addressed + nested
+            self.has_nested |= nested > 0
 
 
 def may_affect_session(caller, owner):

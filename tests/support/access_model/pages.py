@@ -304,6 +304,7 @@ class Page:
         if request.kind == "absence":
             return  # What counts is whether the presence's command runs.
         body = frame[REPLY.size :]
+        request.is_over_limit = status == protocol.TOO_MANY_REQUESTS
         if status:
             require(status in OUTCOMES, f"a request failed with {status} {body}", request)
             self.judge.answered(request, OUTCOMES[status])

@@ -7,14 +7,16 @@ from attrs import evolve
 
 from leftfold.actors.access import Admits
 from leftfold.actors.machine import machine
-from leftfold.actors.machine.requests import access_verdicts
+from leftfold.actors.machine.requests import access_verdicts, system
 from leftfold.actors.machine.requests.access_verdicts import AccessRequests
 from leftfold.actors.machine.requests.tracked_queries import TrackedQueries
 from leftfold.actors.machine.requests.web_requests import WebRequests
 from leftfold.actors.machine_state.first_events import FirstEvents
 from leftfold.actors.machine_state.wills import Wills
 from leftfold.actors.system_messages.access_requests import SessionOwner
+from leftfold.actors.system_messages.web_requests import Existence, FindActor
 from leftfold.runtime.web import event_stream, logins, own_list, server_sent_events
+from leftfold.runtime.web.actor_quota import ActorQuota
 from leftfold.runtime.web.browser_connection import BrowserConnection
 from leftfold.runtime.web.browser_protocol import ABSENT, PRESENT
 from leftfold.runtime.web.cluster_calls import ClusterCalls
@@ -257,6 +259,24 @@ def every_will_may_leave():
 @planted
 def every_peer_is_a_trusted_proxy():
     return mock.patch.object(TrustedProxies, "includes", lambda self, peer: True)
+
+
+@planted
+def pages_have_no_actor_quota():
+    return mock.patch.object(ActorQuota, "charge_page", mock.AsyncMock(return_value=set()))
+
+
+@planted
+def handlers_create_actors_for_free():
+    return mock.patch.object(ActorQuota, "is_overdrawn", return_value=False)
+
+
+@planted
+def quota_shows_which_actors_exist():
+    def find_actor(requests, request):
+        return Existence(request.key in requests.state.actors[request.actor_type])
+
+    return mock.patch.dict(system.QUERIES, {FindActor: (WebRequests, find_actor)})
 
 
 # Bugs that withhold too much

@@ -13,7 +13,16 @@ from leftfold.runtime.web.config import WebConfig, WebLimits
 from . import apps
 from .judge import Judge, after, require
 from .logins import MARKER, SHARED_TOKENS, LoginService
-from .model import GUEST, GUEST_TIMERS_MAX, RECHECK_S, RELEASE_S, TIMERS_MAX, Room, World
+from .model import (
+    ACTORS_MAX,
+    GUEST,
+    GUEST_TIMERS_MAX,
+    RECHECK_S,
+    RELEASE_S,
+    TIMERS_MAX,
+    Room,
+    World,
+)
 from .wire import HttpConnection
 
 USERS = ("ann", "anna", "bob")
@@ -23,6 +32,7 @@ GRACE_S = 0.75
 SETTLE_S_MAX = 8
 LIMITS = WebLimits(
     requests_burst_max=100_000,
+    caller_actors_per_hour_max=ACTORS_MAX,
     silence_s_max=600,
     user_reserve_percent=100 - 100 * GUEST_TIMERS_MAX // TIMERS_MAX,
 )
@@ -42,6 +52,7 @@ class Stage:
         """The numbers of the active build, and of the one that a rollback would activate."""
         self.unreleased = list(range(1, apps.BUILDS))
         self.backup = None
+        self.founders = 0
         self._releases = releases
         (self._served,) = rng.choices(("alias", "listing", "app"), (1, 2, 7))
         """The attribute that has the web server's App. The replicas run `app`."""

@@ -6,7 +6,7 @@ from math import inf
 from attrs import evolve
 from simulated_cluster import MS, SECOND
 
-from . import departures, forgeries
+from . import departures, forgeries, founders
 from .http_clients import Call, EventSource
 from .judge import WILLS, require
 from .model import FUNCTIONS, GUEST, GUEST_TIMERS_MAX, RECHECK_S, TIMERS_MAX, Room
@@ -545,3 +545,8 @@ def fill_timers(stage):
     _use_timers(stage, stage.rng.choice(USERS), 1)
     with judge.changing_to(evolve(judge.world, is_short=False)):
         stage.set_clock("stop")
+
+
+@step(CHANGES, 5)
+def use_up_actor_quota(stage):
+    founders.found_projects(stage)
