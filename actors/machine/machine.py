@@ -273,7 +273,7 @@ class Machine:
         former_app = self.app
         activation.change_build(self, kind, body, is_skipped=is_skipped)
         if self.active_rules.withdrawn_methods_refused and self.state.wills.by_owner:
-            cancel_withdrawn_wills(self.state.wills, former_app, self.app)
+            cancel_withdrawn_wills(self.state.wills, former_app, self.app, self.active_rules)
         if not self.active_rules.uuids_secret:  # An older snapshot has no place for the key.
             self.state.uuid_key = b""
         # A rollback names no build, and has the same leader as the entries before it.

@@ -19,6 +19,7 @@ from ..app import App
 from ..machine_state.state import State
 from ..machine_state.wills import Wills
 from ..protocol.build_record import BuildRecord
+from ..protocol.rules import Rules
 from ..protocol.slot_layout import STAMP_BITS, STAMPED, STAMPED_UNANSWERED_MAX
 
 WITHDRAWN = b"a release has withdrawn this method from the web"
@@ -42,13 +43,20 @@ def is_withdrawn(app: App, state: State, message_id: int, stamp: int) -> bool:
     return not _identifies_active_build(state, stamp)
 
 
-def cancel_withdrawn_wills(wills: Wills, old: App, new: App) -> None:
-    """Cancel the wills of the guarded methods that a release withdraws. Any user can register one,
-    and it would meet only the new guard. So would an admitted one, once its actor is deleted."""
+def cancel_withdrawn_wills(wills: Wills, old: App, new: App, rules: Rules) -> None:
+    """Cancel the wills of the methods that a release withdraws. Any user can register one, and it
+    would meet only the new guard. So would an admitted one, once its actor is deleted."""
     guarded = {id for id in old.commands if _names_callers(old, id)}
     withdrawn = {id for id in guarded - new.web_ids if not _keeps_wills(old, new, id)}
+    if rules.open_wills_cancelled:
+        withdrawn |= (_for_pages(old) - _for_pages(new)) - guarded
     if withdrawn:
         wills.cancel_all(withdrawn)
+
+
+def _for_pages(app: App) -> set[int]:
+    """The commands that are exposed, or that their author has declared harmless as wills."""
+    return {id for id, route in app.commands.items() if id in app.web_ids or route.method.leaves}
 
 
 def _keeps_wills(old: App, new: App, id: int) -> bool:

@@ -424,6 +424,10 @@ class Rules:
     """A rollback to a build that ran under version 12 or later keeps the cluster version. Before, it
     returned to that build's version, and so to the faults that later rules have fixed."""
 
+    open_wills_cancelled = Rule(14)
+    """A release also cancels the wills of a withdrawn method that was open to all, unless it has
+    `leaves=True`. Before, it cancelled only those of methods that admitted particular users."""
+
 
 def __getattr__(name: str) -> int:
     """The version that introduced a rule, by its name in capitals: `CALLS_CHECKED` is 5."""

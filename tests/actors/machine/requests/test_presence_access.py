@@ -227,6 +227,33 @@ def test_an_admission_does_not_keep_a_withdrawn_will(options, is_recreated, depa
     fold.check_replay()
 
 
+@pytest.mark.parametrize("allow", [None, "anyone", "users"])
+@pytest.mark.parametrize(
+    ("releases", "rules", "departures"),
+    [
+        ([{}], 13, 1),
+        ([{}], 14, 0),
+        ([{"web": True}], 14, 1),
+        ([{"leaves": True}], 14, 1),
+        ([{"leaves": True}, {}], 14, 0),
+    ],
+)
+def test_open_wills_cancelled_unless_marked(allow, releases, rules, departures):
+    lobby = lobby_with(web=True, allow=allow)
+    fold = Folded(App(actors=[lobby]), rules=rules)
+    fold.at(lobby, "b", caller="bob").claim()
+    set_will(fold, lobby.leave())
+
+    for options in releases:
+        lobby = lobby_with(allow=allow, **options)
+        fold.offered.append(App(actors=[lobby]))
+        fold._activate(BuildRecord(str(len(fold.offered) - 1), rules).encode(), "upgrade")
+    fold.advance(seconds=6)
+
+    assert fold.actor(lobby, "b").departures == departures
+    fold.check_replay()
+
+
 def test_access_to_a_missing_actor_is_not_access_to_the_one_that_another_user_creates():
     fold = Folded(App(actors=[Room]))
     set_will(fold, Room.leave())
