@@ -104,6 +104,7 @@ class Lib:
     WIRE_MEMORY: Final[int]
     WIRE_JOBS: Final[int]
     WIRE_TIMER_PACE: Final[int]
+    WIRE_READ_TIME: Final[int]
     WIRE_FORGETTING: Final[int]
     WIRE_NEW_SEGMENT: Final[int]
     WIRE_KEEP_STATE: Final[int]
@@ -232,6 +233,7 @@ class Lib:
     def batch_crc(self, crc: int, bytes: CData, size: int, /) -> int: ...
     LEADER_WRITES: Final[int]
     LEADER_READS: Final[int]
+    LEADER_READ_LAG_NS: Final[int]
     LEADER_PEERS: Final[int]
     LEADER_FLIGHTS: Final[int]
     LEADER_DUE: Final[int]

@@ -212,15 +212,18 @@ class Cache:
     @query
     def read(self, query: Read, context: Context) -> Replies:
         """Execute read-only commands."""
-        time_ns = query.time_ns
-        if time_ns < context.time_ns:  # noqa: PLR1730 - max() would add a tenth to each GET
-            time_ns = context.time_ns
+        # The gateway sends its clock. Asking the context would have a quiet cluster write an entry.
+        time_ns = query.time_ns or context.time_ns
+        last_ns = context._state.time_ns  # pyright: ignore[reportPrivateUsage]
+        if time_ns < last_ns:  # noqa: PLR1730 - max() would add a tenth to each GET
+            time_ns = last_ns
         return self.run(query.commands, time_ns, context, query.database, reads=True)
 
     @query
     def more(self, query: More, context: Context) -> Replies:
         """The next part of a reply. `done` is 1 if nothing is left of it."""
-        part = RESTS.more(query.rest, max(query.time_ns, context.time_ns) // MS_NS)
+        last_ns = context._state.time_ns  # pyright: ignore[reportPrivateUsage]
+        part = RESTS.more(query.rest, max(query.time_ns, last_ns) // MS_NS)
         return Replies(1, b"") if part is None else Replies(0, *part)
 
     @on_timer

@@ -43,7 +43,7 @@ from ..protocol.file_paths import file_name
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import Status
 from ..reply_filter import filter_for
-from ..schema.routes import Route, decode_key
+from ..schema.routes import ActorType, Route, decode_key
 from ..system_messages.system_requests import SYSTEM
 from ..table import Table
 from . import lifetimes
@@ -57,6 +57,7 @@ from .program import Program
 from .recording.activities import Activity
 from .recording.change_log import ChangeLog
 from .recording.observers import Observers
+from .recording.old_time import OLD_TIME
 from .recording.read_log import ReadLog
 from .recording.witness import Witness
 from .self_test import check_interpreter
@@ -209,8 +210,14 @@ class Executor(ABC):
             return None
         verdict = guard.is_function and self._run_guard(guard, target, key, caller)
         if verdict is False:
-            return self.answers.not_allowed(target)
+            return self._not_allowed(target)
         return None if verdict is True else verdict
+
+    def _not_allowed(self, target: Target) -> Answer:
+        status, id, reason = self.answers.not_allowed(target)
+        if cause := OLD_TIME.cause:
+            reason += f": {cause}".encode()
+        return status, id, reason
 
     @property
     def ids_by_name(self) -> Table[bytes, int] | None:
@@ -233,6 +240,12 @@ class Executor(ABC):
     def _run_guard(self, guard: Guard, target: Target, key: bytes, caller: str) -> bool | Answer:
         """Whether an `allow` function names the caller; or the answer, if it cannot run."""
         return self.answers.text(Status.FORBIDDEN, "an `allow` function needs cluster version 6")
+
+    def guard_lists(
+        self, guard: Guard, actor: ActorType, key: bytes, caller: str, name: str
+    ) -> bool:
+        """Whether a function names the caller. `name` says in a warning what it guards."""
+        return False
 
     def run_imported(
         self,

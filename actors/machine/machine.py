@@ -31,6 +31,7 @@ from ..indexes.indexes import index_one
 from ..limits import Limits
 from ..machine_state.forgetting import Sweep
 from ..machine_state.jobs import Batch, read_batch
+from ..machine_state.retained_events import ReaderCheck
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..protocol.assigned_ids import assign
@@ -60,6 +61,7 @@ from .jobs.visits import RecentSteps, Visits
 from .legacy.quarantining import QuarantiningExecutor
 from .program import Program
 from .recording.observers import Observers, Watch
+from .recording.old_time import OLD_TIME
 from .recording.witness import Witness
 from .requests import inspection, system
 from .requests.access_verdicts import AccessRequests
@@ -400,7 +402,8 @@ class Machine:
         With tag 0 it is a system request, or with version 0 too an inspection: the body names an
         actor type, and the answer is JSON.
         """
-        if native := self._commands.answer(slot, index):
+        # C cannot tell a guard's request for the time from a query's.
+        if not OLD_TIME.is_for_guards_only and (native := self._commands.answer(slot, index)):
             return native
         slot = bytes(slot)
         length, _, tag, session, request, asks, key_length, version = COMMAND.unpack_from(slot)
@@ -499,11 +502,11 @@ class Machine:
         """In strict mode: the exception of the last handler that failed."""
         return self._executor.last_error
 
-    def subscribe(self, slot: bytes | memoryview) -> bytes:
-        """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events."""
-        return self.state.events.answer(
-            bytes(slot), self.state.index, self.app.actor_types, self.may_read
-        )
+    def subscribe(self, slot: bytes | memoryview, check: ReaderCheck | None = None) -> bytes:
+        """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events. It is
+        empty if a `check` is given, and needs another step."""
+        check = check or ReaderCheck(self.may_read)
+        return self.state.events.answer(bytes(slot), self.state.index, self.app.actor_types, check)
 
     def may_read(self, caller: str, actor_type: int, key: bytes) -> bool:
         """Whether the caller is in an actor's audience now."""

@@ -56,6 +56,7 @@ from .answers import SKIPPED_TEXT, Answer
 from .execution import CODES, FATAL, Executor
 from .explanations import explanation_of
 from .failures import Failure, actors_reached, frames_of_the_app, stack_of
+from .recording.old_time import OLD_TIME
 from .simple_effects import describe_effects
 from .targets import Target
 from .transaction_context import TransactionContext
@@ -221,14 +222,25 @@ class TransactionExecutor(Executor):
         self.context._live_reads = self.live_reads if observes else None
 
     def _run_guard(self, guard: Guard, target: Target, key: bytes, caller: str) -> bool | Answer:
-        """It runs in a transaction of its own, which is always rolled back. A missing actor is
-        created in it, so the function sees the defaults."""
-        context, actor, is_query = self.context, target.actor, self.context._asking is not None
+        return self.guard_lists(guard, target.actor, key, caller, target.route.method.name)
+
+    def guard_lists(
+        self, guard: Guard, actor: ActorType, key: bytes, caller: str, name: str
+    ) -> bool:
+        if OLD_TIME.is_for_guards_only:
+            return OLD_TIME.judge(partial(self._lists, guard, actor, key, caller, name))
+        return self._lists(guard, actor, key, caller, name)
+
+    def _lists(self, guard: Guard, actor: ActorType, key: bytes, caller: str, name: str) -> bool:
+        """The function runs in a transaction of its own, which is always rolled back. A missing actor
+        is created in it, so the function sees the defaults."""
+        context, is_query = self.context, self.context._asking is not None
+        instances = self._state.actors[actor.id]
 
         def ask(question: Callable[..., Any], *arguments: object) -> Any:
             if not guard.takes_actor:
                 return question(None, *arguments)
-            instance = target.instances[key]
+            instance = instances[key]
             if not isinstance(instance, _native.ActorBase):
                 return question(instance, *arguments)
             _native.set_key(instance, key)
@@ -238,44 +250,29 @@ class TransactionExecutor(Executor):
         try:
             try:
                 self._transaction.begin(is_query)
-                if guard.takes_actor and key not in target.instances:
+                if guard.takes_actor and key not in instances:
                     _native.create_actor(actor.cls, key)
                     if actor.is_created_explicitly and self._rules.unset_fields_hidden:
                         callers = partial(self._transaction.read, partial(ask, guard.listed))
-                        with without_unset_fields(target.instances[key], callers):
+                        with without_unset_fields(instances[key], callers):
                             return self._transaction.read(lists_caller)
                 return self._transaction.read(lists_caller)
             finally:
                 self._transaction.roll_back()
                 context._before.clear()
         except BaseException as error:  # noqa: BLE001 (the function's, whatever it is)
-            return self._refuse(guard, target, key, error)
+            _report_refusal(guard, name, error, has_actor=key in instances)
+            return False
 
     def refuse_caller(self, id: int, key: bytes, outcome: BaseException | Literal[False]) -> Answer:
         """The answer after an `allow` function has raised, or has not named the caller. It is always
         the same, since even the reason of a rejection would tell a stranger about the actor."""
         target = self.guarded[id]
         assert target.route.guard is not None
-        return self._refuse(target.route.guard, target, key, outcome)
-
-    def _refuse(
-        self, guard: Guard, target: Target, key: bytes, outcome: BaseException | Literal[False]
-    ) -> Answer:
-        if isinstance(outcome, FATAL):
-            raise outcome
-        if outcome is False or isinstance(outcome, Rejected):
-            return self.answers.not_allowed(target)
-        # For a missing actor, these mean that it has read what only an existing one has.
-        if key in target.instances or not isinstance(outcome, AttributeError | LookupError):
-            warn(
-                "W207",
-                f"The `allow` function of {target.route.method.name} raised "
-                f"{describe_error(outcome)}, so the caller was refused",
-                "Make it return the allowed callers in every state, also for a new actor",
-                at=guard.allow,
-                about=type(outcome),
-            )
-        return self.answers.not_allowed(target)
+        if outcome is not False:
+            guard, name = target.route.guard, target.route.method.name
+            _report_refusal(guard, name, outcome, has_actor=key in target.instances)
+        return self._not_allowed(target)
 
     # Commands
 
@@ -566,3 +563,20 @@ def _describe_route(target: Target, actors_number: int) -> dict[str, Any]:
         "is_boxed": any(map(is_boxed, route.replies)),
         "creates": route.method.creates,
     }
+
+
+def _report_refusal(guard: Guard, name: str, error: BaseException, *, has_actor: bool) -> None:
+    """Warn if what an `allow` function has raised is a mistake. A fatal error is raised again."""
+    if isinstance(error, FATAL):
+        raise error
+    if isinstance(error, Rejected):
+        return
+    # For a missing actor, these mean that it has read what only an existing one has.
+    if has_actor or not isinstance(error, AttributeError | LookupError):
+        warn(
+            "W207",
+            f"The `allow` function of {name} raised {describe_error(error)}, so the caller was refused",
+            "Make it return the allowed callers in every state, also for a new actor",
+            at=guard.allow,
+            about=type(error),
+        )

@@ -12,8 +12,9 @@ refill a sink that has lost its tail.
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from functools import cache, partial
 from itertools import takewhile
+
+from attrs import define, field
 
 from .. import _native
 from ..access.private_events import SEPARATOR, is_from_class
@@ -30,8 +31,10 @@ from ..protocol.slot_layout import (
 from .unguarded_events import ActorTypes, UnguardedEvents
 
 Position = tuple[int, int, int]
-MayRead = Callable[[str, int, bytes], bool]
-"""Whether a caller is now in the audience of the actor with this type and key."""
+MayRead = Callable[[str, int, bytes], bool | None]
+"""Whether a caller is now in the audience of the actor with this type and key; None if unknown."""
+Part = tuple[bytes, int, bool]
+"""A run of events, their count, and whether more may follow."""
 SUBSCRIBED_TYPE = int(SlotType.SUBSCRIBED)
 EVENTS_LOST_TYPE = int(SlotType.EVENTS_LOST)
 END_OF_TIME_NS = (1 << 63) - 1
@@ -62,25 +65,55 @@ def _slots_before(run: bytes, position: Position) -> list[bytes]:
     return [*takewhile(lambda slot: position_of(slot) < position, _slots_of(run))]
 
 
-def _still_readable(
-    read: Callable[[Position], tuple[bytes, int, bool]],
-    after: Position,
-    admits: Callable[[int, bytes], bool],
-) -> tuple[bytes, int, bool]:
-    """Like `read`, but without the events whose actors no longer admit the subscriber. It reads on
-    until an event passes, since the subscriber resumes after the last one that it has received."""
+@define(eq=False)
+class ReaderCheck:
+    """Leaves out the past events whose actors no longer admit a subscriber. That runs the app's
+    guards, so it can take several steps."""
 
-    def passes(slot: bytes) -> bool:
-        event = parse_event(slot)
-        return not is_from_class(event.audience) or admits(event.actor_type, event.key)
+    may_read: MayRead = lambda _caller, _actor_type, _key: False
+    is_late: Callable[[], bool] = lambda: False
+    """Whether this step must end."""
+    skipped: Position = field(default=(0, 0, 0), init=False)
+    """The subscriber gets none of the events up to here."""
+    undecided: Position = field(default=(0, 0, 0), init=False)
+    """The event whose guard has given no verdict, so that it must be reported as lost."""
 
-    while True:
-        run, _, has_more = read(after)
-        slots = [*_slots_of(run)]
-        readable = [*filter(passes, slots)]
-        if readable or not has_more:
-            return b"".join(readable), len(readable), has_more
-        after = position_of(slots[-1])
+    def read(self, read: Callable[[Position], Part], after: Position, caller: str) -> Part | None:
+        """Like `read(after)`; None if it needs another step. It reads on until an event passes, since
+        the subscriber resumes after the last one that it has received."""
+        verdicts: dict[tuple[int, bytes], bool | None] = {}
+        while True:
+            run, _, has_more = read(max(after, self.skipped))
+            readable, is_complete = self._filter(run, caller, verdicts)
+            has_more |= not is_complete
+            if readable or not has_more or self.undecided > after:
+                return b"".join(readable), len(readable), has_more
+            if not is_complete or self.is_late():
+                return None
+
+    def _filter(
+        self, run: bytes, caller: str, verdicts: dict[tuple[int, bytes], bool | None]
+    ) -> tuple[list[bytes], bool]:
+        """The readable slots at the start of a run, and whether all of it has been checked."""
+        readable: list[bytes] = []
+        for slot in _slots_of(run):
+            event = parse_event(slot)
+            actor, verdict = (event.actor_type, event.key), True
+            if is_from_class(event.audience):
+                if actor not in verdicts:
+                    if self.is_late():
+                        return readable, False
+                    verdicts[actor] = self.may_read(caller, *actor)
+                verdict = verdicts[actor]
+            if verdict is None:
+                if not readable:  # Otherwise the subscriber gets those first.
+                    self.undecided = position_of(slot)
+                return readable, False
+            if verdict:
+                readable.append(slot)
+            elif not readable:
+                self.skipped = position_of(slot)
+        return readable, True
 
 
 class RetainedEvents:
@@ -143,10 +176,11 @@ class RetainedEvents:
         slot: bytes,
         index: int,
         actors: ActorTypes | None = None,
-        may_read: MayRead = lambda _caller, _actor_type, _key: False,
+        check: ReaderCheck | None = None,
     ) -> bytes:
         """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events.
-        The guards of `actors` also cover public events, and `may_read` narrows stored audiences."""
+        The guards of `actors` also cover public events, and `check` narrows stored audiences.
+        The run is empty if that check needs another step."""
         length, _, _, session, request, after_index, ordinal, number, actor, key_length, flags = (
             SUBSCRIBE.unpack_from(slot)
         )
@@ -164,12 +198,16 @@ class RetainedEvents:
                 last_withheld = max(floor, self._unguarded.floor(actor))
                 owned = self._unguarded.owned_keys(caller) or None
 
-            def read(start: Position) -> tuple[bytes, int, bool]:
+            def read(start: Position) -> Part:
                 return self.kept.after(*start, actor, key, ANSWER_BYTES_MAX, wanted, owned)
 
             if caller and wanted is not None:
-                admits = cache(partial(may_read, caller.decode(errors="replace")))
-                run, count, has_more = _still_readable(read, max(after, floor), admits)
+                check = check or ReaderCheck()
+                part = check.read(read, max(after, floor), caller.decode(errors="replace"))
+                if part is None:
+                    return b""
+                run, count, has_more = part
+                last_withheld = max(last_withheld, check.undecided)
             else:
                 run, count, has_more = read(max(after, floor))
             if max(after, floor) < last_withheld:

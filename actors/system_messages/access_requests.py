@@ -49,6 +49,10 @@ class AdmittedReaders:
     `callers` is then empty."""
     first_events: tuple[tuple[int, int, int] | None, ...] = ()
     """For each actor, the position of its first event that stores no callers, if it has one."""
+    undecided: tuple[int, ...] = ()
+    """The numbers of the actors whose audience needs a newer time than the leader can write."""
+    obstacle: str = ""
+    """Why it cannot."""
 
 
 @system_message(171, since=6, role="gateway")

@@ -17,6 +17,7 @@ network_fit.py        applies the round trips to the timeouts and windows
 watchdog.py           runs the checks for whatever has stopped or fallen behind
 stragglers.py         reports members that are silent, fall behind or receive a snapshot
 queries.py            queries and subscriptions, which are not in the log; refusals
+read_times.py         when the last entry's time is too old for them
 journal_writes.py     submits writes to the journal, and tracks what is durable
 logic_feed.py         gives logic committed entries, queries and snapshots
 peer_messages.py      Raft's messages to and from the other replicas

@@ -57,6 +57,7 @@ from .proposing.proposer import Proposer
 from .proposing.term import Term
 from .proposing.time_entries import TimeEntries
 from .queries import Queries
+from .read_times import ReadTimes
 from .readiness import Readiness
 from .rings import Rings
 from .standstill import Standstill
@@ -251,8 +252,9 @@ class Assembly:
             self.raft, self.peers.offers, self.apply, self.memory, self.peers.send_own, self.report
         )
         self.peers.preparations = self.preparations
+        times = ReadTimes(self.raft, self.feed, self.log_clock, self.peers, self.compaction)
         self.queries = Queries(
-            self.raft, self.feed, self.peers, self.compaction, self.send, self.counters
+            self.raft, self.feed, self.peers, self.compaction, times, self.send, self.counters
         )
         self.ingress = Ingress(
             self.startup.consumers["ingress"],

@@ -27,6 +27,7 @@ from ..protocol.digests import unpack_digests
 from ..protocol.forgetting_slots import unpack_forgetting
 from ..protocol.memory_slots import unpack_memory
 from ..protocol.preparation import unpack_progress
+from ..protocol.read_time_slots import NeededTime
 from ..protocol.replay_verdict import ReplayVerdict
 from ..protocol.timer_slots import unpack_timer_pace
 from ..protocol.transfer_slots import unpack_received
@@ -172,7 +173,8 @@ class Consensus:
             has_requests = rings.inputs.ready() & INGRESS
         if has_requests and self._takes_clients:
             done += self._take_ingress(now_ns)
-        if now_ns >= time_entries.due_ns:
+        read_times = self.queries.times
+        if now_ns >= time_entries.due_ns or (read_times.awaited_ns and read_times.is_entry_wanted):
             done += time_entries.propose(now_ns)
         if job_batch:
             done += time_entries.propose_job_batch(job_batch, now_ns)
@@ -202,6 +204,7 @@ class Consensus:
         self.watchdog.check_logic(now_ns, is_serving=lifecycle.serving)
         self.watchdog.check_disk(now_ns)
         self.ingress.poll(now_ns)
+        self.queries.times.poll(now_ns)
         self.proposer.measure_memory(now_ns)
         if not lifecycle.is_alone:
             if lifecycle.serving:  # Until then, this replica must repair a difference itself.
@@ -317,6 +320,8 @@ class Consensus:
                 self.time_entries.jobs.take(slot)
             elif kind == slots.TIMER_PACE:
                 self.time_entries.pace = unpack_timer_pace(slot)
+            elif kind == slots.READ_TIME:
+                self.queries.times.awaited_ns = NeededTime.unpack(slot).time_ns
             elif kind == slots.CULPRIT:
                 self.divergence.settlement.take(slot)
             elif kind == slots.SETTLED:
@@ -382,7 +387,7 @@ class Consensus:
         if split.count:
             self.proposer.propose_commands(split.body, split.count, now_ns)
         if split.queries:
-            self.queries.take(split.queries)
+            self.queries.take(split.queries, now_ns)
         if split.controls:
             for _, _, slot in slots.slots_of(memoryview(split.controls)):
                 control = slots.unpack_control(slot)

@@ -17,6 +17,7 @@ from .admission.ingress_split import Refusal
 from .compaction.log_compaction import LogCompaction
 from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
+from .read_times import ReadTimes
 
 
 @define(eq=False)
@@ -27,6 +28,7 @@ class Queries:
     feed: LogicFeed
     peers: PeerMessages
     compaction: LogCompaction
+    times: ReadTimes
     send: Producer
     counters: Counters
     leads: bool = field(default=False, init=False)
@@ -42,15 +44,16 @@ class Queries:
         size = sum(len(run) for _, run in readable) if readable else 0
         return size + sum(len(run) for run in waiting.values()) if waiting else size
 
-    def take(self, run: bytes) -> None:
+    def take(self, run: bytes, now_ns: int) -> None:
         """Take a run of queries and subscriptions from `ingress`."""
         if self.leads:
+            self.times.before_reads(now_ns)
             self._ask_raft(run)
             return
         queries: list[memoryview] = []
         for kind, _, slot in slots.slots_of(memoryview(run)):
             if kind == slots.SUBSCRIBE:
-                self._subscribe(slot)
+                self._subscribe(slot, now_ns)
             else:
                 queries.append(slot)
         self._refuse_each(queries)
@@ -72,7 +75,7 @@ class Queries:
         # Raft may have stepped down in this very iteration, at whose end `waiting` is refused.
         assert accepted or self.raft.role is not Role.LEADER, "a leader takes all that may wait"
 
-    def _subscribe(self, slot: memoryview) -> None:
+    def _subscribe(self, slot: memoryview, now_ns: int) -> None:
         """Subscribe a client at this replica.
 
         The reply holds past events, and later ones are streamed. The subscription is therefore
@@ -83,6 +86,7 @@ class Queries:
             self.refuse(Refusal(slots.REFUSED_NOT_READY, b""), run, 1)
             return
         self.feed.has_subscribers = True
+        self.times.before_reads(now_ns)
         self.feed.readable.append((self.feed.fed, run))
 
     # Refusing

@@ -13,6 +13,8 @@ muting.py             keeps replays and followers from repeating log records and
 build_changes.py      reports that a build was activated or refused
 build_analysis.py     analyzes the offered build before the replica serves
 preparer.py           prepares the state for another build, between entries
+reads.py              answers queries and subscriptions, with a recent time and within their budget
+timed_reads.py        holds those that wait for a newer time
 query_guard.py        interrupts a query that takes too long, and refuses one that has crashed
 long_polls.py         holds the queries of idle workers and exporters until there is work
 replay_check.py       whether this code can read the commands that an older build wrote

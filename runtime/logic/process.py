@@ -60,6 +60,7 @@ from ..protocol.forgetting_slots import pack_forgetting
 from ..protocol.kept_slots import AppRelease, pack_keep_state
 from ..protocol.memory_slots import pack_memory
 from ..protocol.preparation import pack_progress, unpack_request
+from ..protocol.read_time_slots import NeededTime
 from ..protocol.replay_verdict import Finding
 from ..protocol.slots import pieces
 from ..replica.acknowledged import Acknowledged
@@ -80,6 +81,7 @@ from .jobs import JobDriver
 from .long_polls import LongPolls
 from .operator_reports import OperatorReports
 from .query_guard import QueryGuard
+from .reads import Reads
 from .recent_outputs import RecentOutputs
 from .replay_guard import ReplayGuard
 from .reusable_memory import reusable_bytes
@@ -154,6 +156,7 @@ class Logic:
     jobs: JobDriver = field(init=False)
     timer_pacer: TimerPacer = field(factory=TimerPacer, init=False)
     long_polls: LongPolls = field(init=False)
+    reads: Reads = field(init=False)
     watched: Ends = field(init=False)
 
     _progress: bytearray = field(factory=bytearray, init=False)
@@ -178,6 +181,8 @@ class Logic:
         self.reports = OperatorReports(self.counters, self.report, self.clock_ns)
         self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
         self.long_polls = LongPolls(self.clock_ns)
+        part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
+        self.reads = Reads(self.query_guard, self.long_polls, part_bytes, self.clock_ns)
         self.watched = (self.apply,)
         for part in pack_offered_build(self.builds.offered.encode(), self.applied.capacity // 8):
             self._write(self.applied, part)
@@ -188,6 +193,8 @@ class Logic:
         done = self._apply_run()
         if self.long_polls.count and self.long_polls.has_due(self.machine.state):
             self._answer_held(self.long_polls.take_due(self.machine.state))
+        if self.reads.are_waiting and not self.replay.verdict.is_wrong:
+            done += self._continue_reads()
         if not self.replaying and not self.replay.verdict.is_wrong:
             self._progress += self.jobs.poll(self.machine)
         if self._progress:
@@ -226,7 +233,9 @@ class Logic:
                     last_index = self._apply_entry(slot, tag)
             elif kind == slots.SUBSCRIBE:
                 if not self.replay.verdict.is_wrong:
-                    self._write(self.egress, self.machine.subscribe(slot))
+                    self._send(self.reads.subscribe(self.machine, bytes(slot), self.reads.needed))
+            elif kind == slots.READ_TIME:
+                self.reads.needed = NeededTime.unpack(slot)
             elif kind == slots.SKIP:
                 self.replay.skip(self.machine, *slots.unpack_skip(slot))
             elif kind == slots.TAKE_SNAPSHOT:
@@ -236,6 +245,7 @@ class Logic:
                 last_index = self.machine.state.index
             elif kind == slots.DRAIN:
                 self._answer_held(self.long_polls.take_all())
+                self._drain_reads()
                 self._write(self.egress, slots.pack_drain())
             elif kind == slots.ASK_ORDINALS:
                 self._send_ordinals(unpack_ask_ordinals(slot))
@@ -278,7 +288,7 @@ class Logic:
 
     def _apply_fast_path(self) -> None:
         """Apply the entry that was taken, and those that follow while C can (entry_io.h)."""
-        if self.spin_ns is not None and not self.more:
+        if self.spin_ns is not None and not self.more and not self.reads.are_waiting:
             self._entry_io.allow_waiting(self.doorbell, self.spin_ns, self.sleep_ns())
             self.doorbell.watch(self.watched)
         kept: list[tuple[int, bytes]] = []
@@ -298,7 +308,9 @@ class Logic:
     @property
     def more(self) -> bool:
         """Whether there may be work that no ring shows: a child that exited just before the wait,
-        a failure or a quarantine to report, or a slice of an upgrade."""
+        a failure or a quarantine to report, or a slice of an upgrade or a subscription."""
+        if self.reads.subscriptions and not self.replay.verdict.is_wrong:
+            return True
         if self.reports.is_pending(self.machine) or self.builds.preparer.has_work:
             return True
         return self.snapshots.has_children or self.digest_child.pid != 0
@@ -466,10 +478,9 @@ class Logic:
             elif (
                 not self.replay.verdict.is_wrong
             ):  # Otherwise the client retries after our restart.
-                part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
-                hold, began_ns = self.long_polls.hold, self.clock_ns()
+                began_ns = self.clock_ns()
                 self._request_costs.begin(began_ns)
-                answers, done = self.query_guard.answer(self.machine, run, part_bytes, hold)
+                answers, done = self.reads.answer(self.machine, run)
                 if answers:
                     self._write(self.egress, answers)
                 self._request_costs.answered(run[:done], began_ns, self.clock_ns())
@@ -479,6 +490,23 @@ class Logic:
     def _answer_held(self, queries: list[bytes]) -> None:
         for query in () if self.replay.verdict.is_wrong else queries:
             self._write(self.egress, self.query_guard.answer_one(self.machine, memoryview(query)))
+
+    def _continue_reads(self) -> int:
+        """Returns whether a subscription has had a slice."""
+        had_slice = bool(self.reads.subscriptions)
+        for answer in self.reads.work(self.machine):
+            self._send(answer)
+            self._collect(len(answer))
+        self._progress += self.reads.timed.take_request()
+        return had_slice
+
+    def _drain_reads(self) -> None:
+        for answer in () if self.replay.verdict.is_wrong else self.reads.drain(self.machine):
+            self._send(answer)
+
+    def _send(self, answer: bytes) -> None:
+        if answer:
+            self._write(self.egress, answer)
 
     # Snapshots
 

@@ -3,18 +3,20 @@
 Each query is copied to where the supervisor sees it. If it exceeds its budget, the supervisor sends
 SIGUSR2, which interrupts the application's code; the query is then answered with an error. A query
 that has crashed an earlier logic process is refused. Queries are not in the log, so neither changes
-replicated state.
+replicated state. The same holds for each guard that a subscription runs.
 """
 
 import signal
+from collections import deque
 from collections.abc import Callable, Collection
 from types import FrameType
 
-from attrs import define
+from attrs import define, field
 
 from ...actors.indexes.scans import SCANS
 from ...actors.machine.machine import Machine
 from ...actors.machine.recording.activities import Activity
+from ...actors.machine.recording.old_time import OLD_TIME, TimeHidden
 from ...actors.machine_state.state import State
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND
@@ -55,6 +57,7 @@ LARGE = (
     *(TrackQuery, QueryAs, ListParked, ListEffects, ListEffectsOf, ListGivenUp),
     *(PrepareCall, PrepareCorrection, PrepareRows, ShowReply, ShowAnswer, ShowAnswerAs),
 )
+NO_SESSION = bytes(16)
 _SHIPPED = tuple(SHIPPED)
 
 
@@ -70,6 +73,9 @@ class QueryGuard:
     budget_ms: int = 0
     crashed: Collection[str] = ()
     """The fingerprints of the queries that have crashed logic."""
+    aborted: deque[bytes] = field(factory=deque[bytes], init=False)
+    """The queries of the last batch that have no answer, since the time was hidden from them."""
+    _checks: int = field(default=0, init=False)
 
     def install(self) -> None:
         """Handle the supervisor's signal."""
@@ -106,12 +112,14 @@ class QueryGuard:
             if kind != slots.QUERY:
                 break
             batch, done, error = b"", 0, None
-            if not self.crashed:
-                room = ANSWERS_BYTES - len(answers)
+            if not self.crashed and not OLD_TIME.is_for_guards_only:
+                room, refusals = ANSWERS_BYTES - len(answers), OLD_TIME.refusals
                 batch, done, error = machine.answer_queries(run[at:], watch, room, due_ns)
-            if isinstance(error, QueryInterrupted):
+                if OLD_TIME.refusals > refusals + isinstance(error, TimeHidden):
+                    batch, done, error = b"", 0, None  # One of them has caught the exception.
+            if isinstance(error, QueryInterrupted | TimeHidden):
                 length = slots.HEADER.unpack_from(run, at + done)[0]
-                batch += self._interrupted(run[at + done :], machine.state.index)
+                batch += self._ended_by(error, run[at + done :][:length], machine.state.index)
                 running.words[RUNNING] = IDLE
                 done += slots.padded(length)
             elif error is not None:
@@ -135,15 +143,43 @@ class QueryGuard:
         running.words[RUNNING] = QUERYING
         machine.stopwatch.enter(Activity.SYSTEM)  # Until it turns out to be a method's.
         try:
+            refusals = OLD_TIME.refusals
             answer = machine.query(query, index)
-        except QueryInterrupted:
-            answer = self._interrupted(query, index)
+            OLD_TIME.raise_if_caught(refusals)
+        except (QueryInterrupted, TimeHidden) as error:
+            answer = self._ended_by(error, query, index)
         running.words[RUNNING] = IDLE  # Not after another exception: the supervisor must see it.
         machine.stopwatch.note_answer(len(answer))
         machine.stopwatch.enter(Activity.OVERHEAD)
         return answer
 
-    def _interrupted(self, query: memoryview, index: int) -> bytes:
+    def may_read(self, machine: Machine, caller: str, actor_type: int, key: bytes) -> bool | None:
+        """`Machine.may_read`; None if the guard exceeds the budget, or has crashed logic before.
+        Raises TimeHidden."""
+        self._checks += 1  # The supervisor tells queries apart by their headers.
+        running, body = self.running, f"{actor_type} {caller}".encode()
+        length = COMMAND.size + len(key) + len(body)
+        head = COMMAND.pack(length, slots.QUERY, SYSTEM, NO_SESSION, self._checks, 0, len(key), 0)
+        running.query[:length] = head + key + body
+        if self.crashed and fingerprint(running.query) in self.crashed:
+            return None
+        running.words[RUNNING] = QUERYING
+        try:
+            refusals = OLD_TIME.refusals
+            verdict = machine.may_read(caller, actor_type, key)
+            OLD_TIME.raise_if_caught(refusals)
+        except QueryInterrupted:
+            verdict = None
+        except TimeHidden:
+            running.words[RUNNING] = IDLE
+            raise
+        running.words[RUNNING] = IDLE
+        return verdict
+
+    def _ended_by(self, error: BaseException, query: memoryview, index: int) -> bytes:
+        if isinstance(error, TimeHidden):
+            self.aborted.append(bytes(query))
+            return b""
         reason = f"the query was interrupted after {self.budget_ms} ms (--query-budget-ms)"
         return failed_answer(query, index, reason)
 

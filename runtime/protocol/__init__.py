@@ -24,6 +24,7 @@ build_slots.py            what logic tells consensus about builds
 memory_slots.py           how consensus learns what logic has freed
 job_slots.py              how logic offers the next batch of jobs
 timer_slots.py            how logic sets the pace of timers
+read_time_slots.py        which log time a read must see
 forgetting_slots.py       the messages of a replica that forgets old data
 kept_slots.py             how logic asks the journal to keep the state from before a release
 oldest_copy.py            what keeps the oldest copy of deleted data

@@ -81,6 +81,7 @@ enum wire_type {
     WIRE_MEMORY = 71,
     WIRE_JOBS = 90,
     WIRE_TIMER_PACE = 91,
+    WIRE_READ_TIME = 92,
     WIRE_FORGETTING = 73,
     WIRE_NEW_SEGMENT = 74,
     WIRE_DAMAGED = 75,

@@ -77,6 +77,11 @@ class EventFeed:
         self._retained_left = 0
         self.pause()
 
+    def note_contact(self) -> None:
+        """The cluster has just answered a query."""
+        for stream in self.streams.values():
+            stream.note_contact()
+
     def _unsubscribe(self, stream: EventStream) -> None:
         if stream.number:
             self.send(frames.unsubscribe(self.session, stream.number))

@@ -5,7 +5,7 @@ retains, so a browser that reconnects gets what it has missed from here. Every b
 position and pace, and nothing is queued for it. A private event goes only to the callers that it names.
 
 If the actor's class has named them, a replica also checks the reader now (reader_checks.py), unless the
-event has arrived live while the reader was subscribed. It always checks if the event stores no callers.
+reader was subscribed when the event was emitted. It always checks if the event stores no callers.
 Such an event must also come from the actor that has its key now, and not from a deleted one.
 
 An event is identified by its position in the log, and here by its serial number, which has no gaps.
@@ -109,6 +109,15 @@ class Scan:
 
 
 @define(eq=False)
+class CatchUp:
+    """The events that a stream has fetched, and not received live, while some readers were new.
+    They may be older than those subscriptions, since an outage is noticed only after it has begun."""
+
+    end: int = 0
+    """The serial number after the last of them."""
+
+
+@define(eq=False)
 class EventStream:
     """The retained events, oldest first."""
 
@@ -125,8 +134,8 @@ class EventStream:
     """The serial number of the oldest retained event."""
     end: int = field(default=0, init=False)
     """The serial number of the next event."""
-    history_end: int = field(default=0, init=False)
-    """The events from this serial number on have all arrived live."""
+    catch_up: CatchUp = field(factory=CatchUp, init=False)
+    """For the readers who have subscribed since the last `note_contact`."""
     has_current_audience: bool = field(default=False, init=False)
     """Whether any event has stored no callers."""
     number: int = 0
@@ -161,7 +170,7 @@ class EventStream:
         self.end += 1
         self.has_current_audience |= event.audience == CURRENT_AUDIENCE
         if not self.live:
-            self.history_end = self.end
+            self.catch_up.end = self.end
         self._events.append((event.position, event.message_id, event.key, frame, event.audience))
         self._bytes += len(frame) + len(event.audience)
         self._touched.add((event.message_id, event.key))
@@ -178,6 +187,12 @@ class EventStream:
         spare = 1 + 1 / SPARE_SHARE
         if len(self._events) > self.kept_max * spare or self._bytes > self.kept_bytes_max * spare:
             self._trim()
+
+    def note_contact(self) -> None:
+        """The cluster has answered on this stream's link. So whatever it has to fetch in the future is
+        newer than the present subscriptions."""
+        if self.live:
+            self.catch_up = CatchUp()
 
     def lost(self, floor: Position) -> None:
         """The cluster retains nothing up to `floor`, so events may have been missed."""
@@ -293,6 +308,7 @@ class Cursor:
     """Without them, the reader gets no event that needs a check."""
     _history_end: int = field(init=False)
     """The end of the stream when the reader subscribed."""
+    _catch_up: CatchUp = field(init=False)
     _is_checking: bool = field(default=False, init=False)
     _checked: tuple[bytes, int, int] | None = field(default=None, init=False)
     """The result of a check, until it is read."""
@@ -303,7 +319,7 @@ class Cursor:
     announced meanwhile belong to other topics, and need no scan."""
 
     def __attrs_post_init__(self) -> None:
-        self._history_end = self.stream.end
+        self._history_end, self._catch_up = self.stream.end, self.stream.catch_up
 
     @classmethod
     def after(
@@ -351,10 +367,10 @@ class Cursor:
     def _scan(self, bytes_max: int) -> tuple[bytes, int, int]:
         stream, serial = self.stream, self.serial
         scan = stream.scan(self.topic, serial, bytes_max)
-        is_history = serial < self._history_end or serial < stream.history_end
+        is_history = serial < self._history_end or serial < self._catch_up.end
         if not self.caller or not (is_history or scan.has_current_audience):
             return scan.read(self.caller)
-        to_check = scan.to_check(self.caller, max(self._history_end, stream.history_end))
+        to_check = scan.to_check(self.caller, max(self._history_end, self._catch_up.end))
         if not to_check or self.checks is None:
             return scan.read_checked(self.caller, to_check, {})
         answer = partial(self._end_check, scan, to_check)

@@ -3,6 +3,7 @@
 Guarantees: each answer comes from a query that was sent after its question, and is used only once.
 It comes from the build whose policy is in force, since another may name more readers and expose less.
 One query is in flight at a time, for many readers, and each reader has at most one question waiting.
+While the leader cannot tell an audience the time, its readers wait, and the others overtake them.
 """
 
 import asyncio
@@ -55,6 +56,8 @@ class ReaderChecks:
     _waiting: OrderedDict[object, Question] = field(
         factory=OrderedDict[object, Question], init=False
     )
+    _undecided: set[Actor] = field(factory=set[Actor], init=False)
+    """The actors of the current questions for which the leader has had no time."""
     _has_questions: asyncio.Event = field(factory=asyncio.Event, init=False)
 
     def ask(self, reader: object, question: Question) -> None:
@@ -83,15 +86,23 @@ class ReaderChecks:
                 readers[question.actor_type, key].add(question.caller)
             if len(readers) >= ACTORS_MAX:
                 break
+        self._undecided.clear()
         try:
             admitted = await self._admitted(readers)
         except PolicyOutdated:
             await asyncio.sleep(RETRY_S)
             return
         for reader, (caller, actor_type, keys, answer) in questions.items():
-            if self._waiting.pop(reader, None):
-                admitting = admitted[actor_type, caller]
-                answer({key: admitting[key] for key in keys if key in admitting})
+            if reader not in self._waiting:
+                continue
+            if any((actor_type, key) in self._undecided for key in keys):
+                self._waiting.move_to_end(reader)
+                continue
+            del self._waiting[reader]
+            admitting = admitted[actor_type, caller]
+            answer({key: admitting[key] for key in keys if key in admitting})
+        if self._undecided:
+            await asyncio.sleep(RETRY_S)
 
     async def _admitted(self, readers: Readers) -> Admitted:
         admitted: Admitted = defaultdict(dict)
@@ -116,6 +127,9 @@ class ReaderChecks:
         elif answer.is_outdated:
             raise PolicyOutdated
         else:
+            if answer.undecided:
+                self.warn(f"Events wait for an audience that reads the time: {answer.obstacle}.")
+                self._undecided.update(actors[number][:2] for number in answer.undecided)
             verdicts = zip(part, answer.callers, answer.first_events, strict=True)
             for (actor_type, key), callers, first_event in verdicts:
                 for caller in callers:

@@ -6,7 +6,7 @@ from uuid import UUID
 import pytest
 from crews import Crew, Fleet, app
 
-from leftfold import Actor, ActorFailed, App, DefinitionError, Folded, command
+from leftfold import Actor, ActorFailed, App, DefinitionError, Folded, audience, command, event
 from leftfold.actors.access.private_events import may_receive
 from leftfold.actors.machine.committer import Committer
 from leftfold.actors.machine_state import retained_events
@@ -58,8 +58,8 @@ def test_an_answer_skips_any_number_of_withheld_events(monkeypatch):
 
 def test_the_client_of_a_test_gets_the_same_history():
     async def first():
-        async for event in FoldedClient(fold, caller="rex").subscribe(actor=Crew):
-            return event.message.text
+        async for received in FoldedClient(fold, caller="rex").subscribe(actor=Crew):
+            return received.message.text
 
     fold, _ = after_a_removal()
     assert asyncio.run(first()) == "removed"
@@ -134,6 +134,67 @@ def test_a_guard_that_reads_the_caller_runs_for_each_reader():
     request = CheckReaders([(id, b"a", ["eve@other", "ann", "bob"]), (9, b"a", ["ann"])])
 
     assert fold.ask_system(request).callers == [["ann", "bob"], []]
+
+
+@event
+class Moved:
+    text: str
+
+
+def all_others(game):
+    return [name for name in game.players if name != game.context.caller]
+
+
+def next_player(game):
+    return [game.players[game.players.index(game.context.caller) - 1]]
+
+
+def others_or_everyone(game):
+    return all_others(game) if game.context.caller else ["ann", "bob", "cy"]
+
+
+@pytest.mark.parametrize("readers", [all_others, next_player, others_or_everyone])
+def test_an_audience_that_depends_on_the_sender_admits_members_but_nobody_who_was_removed(readers):
+    class Game(Actor[str]):
+        players: list[str] = ["cy", "ann", "bob"]  # noqa: RUF012
+
+        @audience
+        def receivers(self) -> list[str]:
+            return readers(self)
+
+        @command
+        def move(self) -> None:
+            self.context.emit(Moved("e4"))
+
+        @command
+        def keep(self, players: list[str]) -> None:
+            self.players = players
+
+    fold = Folded(App(actors=[Game]))
+    game = fold.at(Game, "a", caller="ann")
+    game.move()
+    assert (history(fold, "cy"), history(fold, "ann")) == (["e4"], [])
+
+    game.keep(["cy"])
+    assert history(fold, "cy") == ["e4"]
+    game.keep(["ann", "bob"])
+    assert history(fold, "cy") == []
+
+
+def test_a_class_without_commands_has_a_history():
+    class Inbox(Actor[str], allow=lambda inbox: [inbox.key]):
+        def deliver(self) -> None:
+            self.context.emit(Moved("hello"))
+
+    class Outbox(Actor[str]):
+        @command
+        def write(self) -> None:
+            Inbox.at("bob").deliver()
+
+    fold = Folded(App(actors=[Inbox, Outbox]))
+    fold.at(Outbox, "ann").write()
+
+    assert (history(fold, "bob"), history(fold, "eve")) == (["hello"], [])
 
 
 @pytest.mark.parametrize(("allow", "audience"), [("users", "current"), (list, "all")])

@@ -19,6 +19,7 @@ from ...indexes.tracked_lookups import ReadRange, Reads
 from ...protocol.rejection import without_details
 from ...system_messages.web_requests import IndexRange, Outcome, Tracked, TrackQuery
 from .change_log import OBSERVED_MAX, ChangeLog
+from .old_time import OLD_TIME
 
 READS_MAX = 2_048
 """A query that reads more actors and ranges depends on their whole types, since the web server keeps
@@ -97,6 +98,8 @@ def noting_reads(cls: type[Context]) -> tuple[Any, ContextReads]:
 
         def read(context: Context) -> object:
             setattr(has_read, name, True)
+            if name == "time_ns":  # live_queries.c replaces the class that would check this.
+                OLD_TIME.check()
             return descriptor.__get__(context)
 
         return property(read)

@@ -5,16 +5,18 @@ answer to a query, so it is not replicated state.
 """
 # pyright: reportPrivateUsage=false
 
-from collections.abc import Container
-from contextlib import suppress
+from collections.abc import Container, Generator
+from contextlib import contextmanager, suppress
+from itertools import islice
 from typing import Any
 
 import msgspec
 from attrs import define
 
 from ...access import Guard, class_guard, is_among
-from ...access.private_events import has_audience_method, only_the_owner
+from ...access.private_events import has_audience_method, has_current_audience, only_the_owner
 from ...app import App
+from ...context import Context
 from ...machine_state.state import State
 from ...protocol.guest_sessions import alias_of
 from ...protocol.slot_layout import Status
@@ -23,9 +25,15 @@ from ...system_messages import access_requests as requests
 from ...system_messages.web_requests import FindActor
 from ..answers import Answer
 from ..execution import Executor
-from ..recording.read_log import noting_reads
+from ..recording.old_time import OLD_TIME
+from ..recording.read_log import ContextReads, noting_reads
 from ..withdrawn_methods import stamp_of
 from .web_rules import access_rules, build_checksum
+
+SENDERS_MAX = 8
+"""How many senders are tried for an @audience method that depends on who sends."""
+STRANGER = "\0"
+"""The name of no user."""
 
 _decode = msgspec.msgpack.Decoder(FindActor).decode
 
@@ -51,11 +59,22 @@ class AccessRequests:
         for id in {id for id, _, _ in request.actors} & self.app.actor_types.keys():
             if self.app.actor_types[id].audience in (None, only_the_owner):
                 return requests.AdmittedReaders([], is_outdated=True)
-        callers = [self.readers(*actor) for actor in request.actors]
+        callers: list[list[str]] = []
+        undecided: list[int] = []
+        for number, actor in enumerate(request.actors):
+            refusals = OLD_TIME.refusals
+            callers.append(self.readers(*actor))
+            if OLD_TIME.refusals > refusals:
+                undecided.append(number)
         positions = (
             self.state.first_events.position_of((id, key)) for id, key, _ in request.actors
         )
-        return requests.AdmittedReaders(callers, first_events=tuple(positions))
+        return requests.AdmittedReaders(
+            callers,
+            first_events=tuple(positions),
+            undecided=tuple(undecided),
+            obstacle=OLD_TIME.obstacle,
+        )
 
     def find_session(self, request: requests.FindSession) -> requests.SessionOwner:
         """Whether a session belongs to a user, and under which id a guest has it."""
@@ -80,16 +99,11 @@ class AccessRequests:
 
     def _named_at_once(self, actor: ActorType, key: bytes, callers: list[str]) -> set[str] | None:
         """Run the function of a large audience only once. None: each caller needs a run."""
-        guard, context = _audience_guard(self.executor, actor, key), self.executor.context
+        guard = _audience_guard(self.executor, actor, key)
         if guard is None or key not in self.state.actors[actor.id]:
             return None
-        original = type(context)
-        context.__class__, has_read = noting_reads(original)
-        has_read.caller = False
-        try:
+        with _noting_caller(self.executor.context) as has_read:
             named = _named_by(self.executor, guard, actor, key, callers)
-        finally:
-            context.__class__ = original
         return None if has_read.caller else named
 
 
@@ -108,7 +122,7 @@ def verdict(
         is_allowed = id not in executor.guarded or not executor.check_query_access(id, key, caller)
     else:
         is_allowed = _may_read(executor, actor, key, caller)
-    return Status.OK if is_allowed else Status.FORBIDDEN, 0, b""
+    return (Status.OK, 0, b"") if is_allowed else (Status.FORBIDDEN, 0, OLD_TIME.cause.encode())
 
 
 def named_callers(executor: Executor, id: int, key: bytes, callers: list[str]) -> set[str]:
@@ -134,15 +148,67 @@ def _named_by(
                 names = set(names)
             named.update([caller for caller in callers if caller and is_among(caller, names)])
 
+    refusals = OLD_TIME.refusals
     _lists(executor, Guard(collect, guard.takes_actor), actor, key, callers[0])
-    return named
+    return named if OLD_TIME.refusals == refusals else set()
 
 
 def _may_read(executor: Executor, actor: ActorType, key: bytes, caller: str) -> bool:
     if actor.audience is only_the_owner:
         return caller == str(actor.decode_key(key))
     guard = _audience_guard(executor, actor, key)
-    return guard is None or _lists(executor, guard, actor, key, caller)
+    if guard is None or _lists(executor, guard, actor, key, caller):
+        return True
+    has_sender = has_audience_method(actor.cls) and not has_current_audience(actor.cls)
+    return has_sender and _hears_others(executor, guard, actor, key, caller)
+
+
+def _hears_others(
+    executor: Executor, audience: Guard, actor: ActorType, key: bytes, reader: str
+) -> bool:
+    """Whether an @audience method would name the reader if another user sent a command.
+
+    Its `context.caller` is the sender, whom an event does not store. So this tries the users that the
+    method names itself, or else a stranger. It never runs without a caller, since an app may give the
+    events of timers and back ends a wider audience.
+    """
+    senders = [reader]
+    for sender in senders:
+        named, has_read_caller = _audience_of(executor, audience, actor, key, sender)
+        if reader in named or not has_read_caller:
+            return reader in named
+        others = (name for name in named or [STRANGER] if name not in senders)
+        senders += [*islice(others, SENDERS_MAX - len(senders))]
+    return False
+
+
+def _audience_of(
+    executor: Executor, audience: Guard, actor: ActorType, key: bytes, sender: str
+) -> tuple[list[str], bool]:
+    """Whom the method names for a sender's command, and whether it has read who that is."""
+    named: list[str] = []
+
+    def collect(instance: object) -> None:
+        with suppress(Exception):  # It need not expect this sender.
+            named.extend(
+                sorted({name for name in audience.names(instance) if isinstance(name, str)})
+            )
+
+    refusals = OLD_TIME.refusals
+    with _noting_caller(executor.context) as has_read:
+        _lists(executor, Guard(collect, takes_actor=True), actor, key, sender)
+    return named if OLD_TIME.refusals == refusals else [], has_read.caller
+
+
+@contextmanager
+def _noting_caller(context: Context) -> Generator[ContextReads]:
+    original = type(context)
+    context.__class__, has_read = noting_reads(original)
+    has_read.caller = False
+    try:
+        yield has_read
+    finally:
+        context.__class__ = original
 
 
 def _audience_guard(executor: Executor, actor: ActorType, key: bytes) -> Guard | None:
@@ -161,10 +227,9 @@ def _audience_guard(executor: Executor, actor: ActorType, key: bytes) -> Guard |
 
 def _lists(executor: Executor, guard: Guard, actor: ActorType, key: bytes, caller: str) -> bool:
     context = executor.context
-    target = next((each for each in executor.dispatch.sends.values() if each.actor is actor), None)
     before = context._asking, context._actor, context._key
     context._asking, context._actor, context._key = caller, actor, key
     try:
-        return target is not None and executor._run_guard(guard, target, key, caller) is True
+        return executor.guard_lists(guard, actor, key, caller, actor.name)
     finally:
         context._asking, context._actor, context._key = before

@@ -15,6 +15,7 @@ from ...system_messages.system_requests import SYSTEM
 from ...system_messages.web_requests import Outcome, Tracked, TrackQuery, actor_hash
 from ..answers import Answer
 from ..execution import Executor
+from ..recording.old_time import OLD_TIME
 from ..recording.read_log import ContextReads, noting_reads
 from ..withdrawn_methods import WITHDRAWN, is_withdrawn
 from .access_verdicts import named_callers, verdict
@@ -117,7 +118,8 @@ class TrackedQueries:
         if not self._is_guarded(id):
             return None
         query = id, request.version, request.key, request.body, caller
-        in_c = self.executor.command_loop.admit_enclosed(*query)
+        may_use_c = not OLD_TIME.is_for_guards_only
+        in_c = may_use_c and self.executor.command_loop.admit_enclosed(*query)
         if in_c is True:
             return None
         return in_c or self.executor.check_query_access(id, request.key, caller)

@@ -142,6 +142,7 @@ class LeaderLoop:
         lead.log_ns, lead.monotonic_ns = log_time.base_log_ns, log_time.base_monotonic_ns
         lead.log_halvings = log_time.halvings
         lead.last_time_ns = log.last_time_ns
+        lead.read_time_ns = consensus.queries.times.announced.time_ns
         for name, number in numbers_of(exported).items():
             setattr(lead, name, number)
         lead.fed = feed.fed
@@ -242,6 +243,8 @@ class LeaderLoop:
             and consensus.snapshots.wanted is None
             and consensus.compaction.refusal is None
             and not consensus.memory.refusal
+            and not consensus.queries.times.awaited_ns
+            and not consensus.queries.times.announced.reason
             and not consensus.admin_replies.waiting
             and not consensus.peers.unsent_peers
             and not consensus.peers.unsent_bulk

@@ -156,6 +156,14 @@ static int queries_qualify(const struct leader_loop *l, const struct wire_split 
     return 1;
 }
 
+/* Whether Python must first tell logic that the last entry's time is too old for these queries. */
+static int is_time_outdated(const struct leader_loop *l, const struct wire_split *s, int64_t now_ns)
+{
+    if (!s->queries_count || s->body_count || l->read_time_ns > l->last_time_ns)
+        return 0;
+    return now_ns - LEADER_READ_LAG_NS >= timer_due(l, l->last_time_ns);
+}
+
 /* Whether the buffers of this run can take another entry with a body of this size. */
 static int has_buffer_room(const struct leader_loop *l, uint64_t body_bytes)
 {
@@ -222,7 +230,7 @@ static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
     }
     if (!queries_qualify(l, &s) || !(s.body_count + s.queries_count))
         return LEADER_OTHER;
-    if (is_memory_due(l, s.body_count))
+    if (is_memory_due(l, s.body_count) || is_time_outdated(l, &s, f->now_ns))
         return LEADER_OTHER;
     if (l->ahead && !work_ahead_fits(l->ahead, &s, &f->work, f->now_ns))
         return LEADER_OTHER;

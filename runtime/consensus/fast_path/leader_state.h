@@ -16,6 +16,7 @@ enum {
     LEADER_WRITES = 1024,     /* the maximum of unconfirmed writes */
     LEADER_REACHED = 1024,
     LEADER_READS = 256,       /* the maximum of runs of queries that wait */
+    LEADER_READ_LAG_NS = 100000000, /* how much older than a read the time that it sees may be */
     LEADER_INPUTS = 6,
     LEADER_PEERS = 8,
     LEADER_OFFER_BYTES = 1024, /* the maximum size of a JOBS slot */
@@ -90,6 +91,7 @@ struct leader_loop {
     uint64_t log_halvings;                 /* 1 while log time runs at half speed (runtime/replica/clock.py), else 0 */
     uint64_t first, last;                  /* the entries in `entries`; `first` was not applied when the run began */
     int64_t last_time_ns;
+    int64_t read_time_ns;                  /* the log time that reads need, as ../read_times.py has announced it */
     uint64_t durable, commit, applying, applied, fed;
     uint64_t durable_commit, given_commit; /* the commit index in the last durable write, and in the last write */
     uint64_t sequence, persisted;          /* the numbers of the last write, and of the last durable one */

@@ -121,7 +121,7 @@ SHIPPED_CODE = {
     "ledger": "5f493d7a164d64a5",
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
-    "cache": "93035dcd447840a1",
+    "cache": "7a86db8f9210106d",
     "fix": "a805199fb8ac6d8d",
     "fx": "f01fd2f16d7f7073",
 }

@@ -3,12 +3,14 @@
 import asyncio
 
 import pytest
+from attrs import evolve
 from crews import Chart, Crew, Fleet, app
 
 from leftfold import Folded
 from leftfold.actors.protocol.slot_layout import COMMAND, HEADER
 from leftfold.actors.schema.routes import encode_body
 from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.web import reader_checks
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.event_feed import EventFeed
 from leftfold.runtime.web.event_stream import Cursor
@@ -67,6 +69,44 @@ def test_only_an_event_that_arrives_live_needs_no_check(is_live):
     assert web.queries == (not is_live)
     late = web.cursor("rex"), web.cursor("rex", None), web.cursor("ann", None)
     assert web.read(*late) == [["removed"], ["removed"], ["salary"]]
+
+
+def test_an_event_that_is_fetched_after_an_outage_is_history_only_for_new_readers():
+    web = Web(Crew)
+    early = web.cursor("rex")
+    web.feed.note_contact()
+    web.team.add(["ann", "rex"])
+    web.team.post("salary")
+    web.team.remove("rex")
+    before_it_is_noticed = web.cursor("rex")
+    web.stream.live = False
+    web.feed.note_contact()
+    during = web.cursor("rex")
+    web.receive()
+
+    assert web.read(early) == [["salary", "removed"]]
+    assert web.read(before_it_is_noticed, during) == [["removed"], ["removed"]]
+
+
+def test_a_reader_whose_audience_has_no_time_waits_and_delays_no_other(monkeypatch):
+    web, ask = Web(Fleet), Folded.ask_system
+    for key in ("a", "b"):
+        web.fold.at(Fleet, key, caller="ann").add(["ann"])
+        web.fold.at(Fleet, key, caller="ann").post(key)
+    web.receive()
+    waiting, other = web.cursor("ann"), web.cursor("ann", b"b")
+    waiting.read(1 << 20), other.read(1 << 20)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(reader_checks, "RETRY_S", 0)
+        patch.setattr(
+            Folded, "ask_system", lambda *args: evolve(ask(*args), undecided=(0,), obstacle="full")
+        )
+        asyncio.run(web.checks._answer_oldest())
+
+    assert (waiting.has_more, other.has_more) == (False, True)
+    assert "full" in web.warnings[0]
+    assert web.read(waiting, other) == [["a"], ["b"]]
 
 
 def test_the_readers_of_a_large_team_share_their_queries():

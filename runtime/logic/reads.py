@@ -1,0 +1,147 @@
+"""Answers queries and subscriptions between entries, with a recent time and within their budget.
+
+Consensus says when the last entry's time is too old (runtime/consensus/read_times.py). A read that asks
+for it then is aborted, waits for one new entry (timed_reads.py), and runs again. If this replica does
+not lead, or stops, the read is refused, and its client goes to the leader. If the leader cannot write,
+a query gets the old time, but a guard does not; a subscription is refused, and its client asks again.
+
+A subscription may have to run the guards of many actors before it finds an event for its caller. It
+does so in slices, between which entries are applied, and it is answered as if it had arrived last.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import NamedTuple
+
+from attrs import define, field
+
+from ...actors.machine.machine import Machine
+from ...actors.machine.recording.old_time import OLD_TIME, TimeHidden
+from ...actors.machine_state.retained_events import ReaderCheck
+from ..protocol import slots
+from ..protocol.read_time_slots import NeededTime, pack_refused
+from .long_polls import LongPolls
+from .query_guard import QueryGuard
+from .timed_reads import TimedReads
+
+SLICE_NS = 5_000_000
+SUBSCRIPTIONS_MAX = 4_096
+OBSTACLES = {
+    0: "",
+    slots.REFUSED_DISK_FULL: "the leader's disk is full",
+    slots.REFUSED_NOT_READY: "the leader cannot commit",
+}
+"""By the reason of a refusal. With any other, a read has to go to another replica."""
+
+
+class _Subscription(NamedTuple):
+    slot: bytes
+    needed: NeededTime
+    check: ReaderCheck
+
+
+@define(eq=False)
+class Reads:
+    """The reads of one replica. What its methods return is for `egress`."""
+
+    guard: QueryGuard
+    long_polls: LongPolls
+    part_bytes: int
+    clock_ns: Callable[[], int]
+    needed: NeededTime = field(default=NeededTime(), init=False)
+    """For the reads that arrive now."""
+    timed: TimedReads = field(init=False)
+    subscriptions: deque[_Subscription] = field(factory=deque[_Subscription], init=False)
+    """Those that need another slice, in the order of their turns."""
+
+    def __attrs_post_init__(self) -> None:
+        self.timed = TimedReads(self.clock_ns)
+
+    @property
+    def are_waiting(self) -> bool:
+        """Whether `work` has anything to do."""
+        return bool(self.subscriptions or self.timed.waiting)
+
+    def answer(self, machine: Machine, run: memoryview) -> tuple[bytes, int]:
+        """Answer a batch of the queries at the start of a run. Also returns the bytes consumed."""
+        guard, needed = self.guard, self.needed
+        if machine.state.time_ns >= needed.time_ns:
+            return guard.answer(machine, run, self.part_bytes, self.long_polls.hold)
+        context = machine.context
+        OLD_TIME.hide(context, OBSTACLES.get(needed.reason, ""))
+        try:
+            answers, done = guard.answer(machine, run, self.part_bytes, self.long_polls.hold)
+        finally:
+            OLD_TIME.show(context)
+        while guard.aborted:
+            answers += self._wait_for_time(guard.aborted.popleft(), needed)
+        return answers, done
+
+    def subscribe(self, machine: Machine, slot: bytes, needed: NeededTime) -> bytes:
+        """Answer a subscription now if that takes no guard, or else queue it."""
+        if answer := machine.subscribe(slot, ReaderCheck(is_late=lambda: True)):
+            return answer
+        if len(self.subscriptions) >= SUBSCRIPTIONS_MAX:
+            return pack_refused(slot, slots.REFUSED_NOT_READY)
+        self.subscriptions.append(_Subscription(slot, needed, ReaderCheck()))
+        return b""
+
+    def work(self, machine: Machine) -> Iterator[bytes]:
+        """Give the subscriptions one slice, and resume the reads whose wait is over."""
+        end_ns = self.clock_ns() + SLICE_NS
+        while self.subscriptions and self.clock_ns() < end_ns:
+            yield self._continue(machine, self.subscriptions.popleft(), end_ns)
+        for slot, obstacle in self.timed.take_due(machine.state.time_ns, self.needed):
+            yield self._resume(machine, slot, obstacle)
+
+    def drain(self, machine: Machine) -> Iterator[bytes]:
+        """End all waits, since the replica is stopping."""
+        stopping = NeededTime(reason=slots.REFUSED_DRAINING)
+        for slot, obstacle in self.timed.take_due(machine.state.time_ns, stopping):
+            yield self._resume(machine, slot, obstacle)
+        while self.subscriptions:
+            yield pack_refused(self.subscriptions.popleft().slot, stopping.reason)
+
+    def _wait_for_time(self, slot: bytes, needed: NeededTime) -> bytes:
+        is_waiting = self.timed.add(slot, needed)
+        return b"" if is_waiting else pack_refused(slot, slots.REFUSED_NOT_READY)
+
+    def _continue(self, machine: Machine, subscription: _Subscription, end_ns: int) -> bytes:
+        slot, needed, check = subscription
+        check.may_read = partial(self.guard.may_read, machine)
+        check.is_late = lambda: self.clock_ns() >= end_ns
+        is_old = machine.state.time_ns < needed.time_ns
+        if is_old:
+            OLD_TIME.hide(machine.context, "")
+        try:
+            answer = machine.subscribe(slot, check)
+        except TimeHidden:
+            return self._wait_for_time(slot, needed)
+        finally:
+            if is_old:
+                OLD_TIME.show(machine.context)
+        if not answer:
+            self.subscriptions.append(subscription)
+        return answer
+
+    def _resume(self, machine: Machine, slot: bytes, obstacle: NeededTime | None) -> bytes:
+        is_query = slots.HEADER.unpack_from(slot)[1] == slots.QUERY
+        if obstacle is None:
+            return (
+                self._run(machine, slot)
+                if is_query
+                else self.subscribe(machine, slot, NeededTime())
+            )
+        if not is_query or obstacle.reason not in OBSTACLES:
+            return pack_refused(slot, obstacle.reason, obstacle.hint)
+        OLD_TIME.hide(machine.context, OBSTACLES[obstacle.reason], only_from_guards=True)
+        try:
+            return self._run(machine, slot)
+        finally:
+            OLD_TIME.show(machine.context)
+
+    def _run(self, machine: Machine, query: bytes) -> bytes:
+        run = memoryview(query.ljust(slots.padded(len(query)), b"\0"))
+        answer, _ = self.guard.answer(machine, run, self.part_bytes)
+        return answer

@@ -1,0 +1,67 @@
+"""The queries and subscriptions that wait for an entry, because they have asked for an old time.
+
+Guarantees: each leaves once the state has its time, once consensus has named an obstacle, or after
+WAIT_NS_MAX. They all share one entry.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from attrs import define, field
+
+from ..protocol import slots
+from ..protocol.read_time_slots import NeededTime
+
+BYTES_MAX = 8 * 1024 * 1024
+WAIT_NS_MAX = 3_000_000_000
+"""A leader without a quorum steps down sooner, so this is for a disk that hangs."""
+
+
+class _Waiting(NamedTuple):
+    slot: bytes
+    needed: NeededTime
+    due_ns: int
+
+
+@define(eq=False)
+class TimedReads:
+    """Oldest first."""
+
+    clock_ns: Callable[[], int]
+    waiting: list[_Waiting] = field(factory=list[_Waiting], init=False)
+    _bytes: int = field(default=0, init=False)
+    _requested_ns: int = field(default=0, init=False)
+
+    def add(self, slot: bytes, needed: NeededTime) -> bool:
+        """Let a read wait. Returns False if too many do."""
+        if self._bytes >= BYTES_MAX:
+            return False
+        self.waiting.append(_Waiting(slot, needed, self.clock_ns() + WAIT_NS_MAX))
+        self._bytes += len(slot)
+        return True
+
+    def take_due(self, time_ns: int, newest: NeededTime) -> list[tuple[bytes, NeededTime | None]]:
+        """Remove the reads whose wait is over, now that the state has this time. Each comes with the
+        obstacle that has ended its wait, if one has. `newest` is what consensus has said last."""
+        now_ns, waiting = self.clock_ns(), self.waiting
+        self.waiting = []
+        due: list[tuple[bytes, NeededTime | None]] = []
+        for read in waiting:
+            if time_ns >= read.needed.time_ns:
+                due.append((read.slot, None))
+            elif read.needed.reason or newest.reason:
+                due.append((read.slot, read.needed if read.needed.reason else newest))
+            elif now_ns >= read.due_ns:
+                due.append((read.slot, NeededTime(reason=slots.REFUSED_NOT_READY)))
+            else:
+                self.waiting.append(read)
+        self._bytes -= sum(len(slot) for slot, _ in due)
+        return due
+
+    def take_request(self) -> bytes:
+        """The slot that asks consensus for an entry, unless it has been asked."""
+        time_ns = max((read.needed.time_ns for read in self.waiting), default=self._requested_ns)
+        if time_ns == self._requested_ns:
+            return b""
+        self._requested_ns = time_ns
+        return NeededTime(time_ns).pack()
