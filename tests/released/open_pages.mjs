@@ -13,12 +13,27 @@ globalThis.WebSocket = class extends WebSocket {
   }
 };
 
+/** Ends the process unless the events come once and in order. Returns a function that waits for so many. */
+function follow(actor, name) {
+  let count = 0, wake = () => {};
+  const listener = ({ number }) => {
+    if (number !== count++) reportError(`${name} ${number} came in place of ${count - 1}`);
+    wake();
+  };
+  actor.on(name, listener, { last: 1000, gap: () => reportError(`${name} has a gap`) });
+  return async wanted => {
+    while (count < wanted) await new Promise(resolve => { wake = resolve; });
+  };
+}
+
 const pages = [];
 for (const script of scripts) {
   const { connect } = await import(script);
   for (const token of ["ann", ""]) {
     const key = `${token}:${pages.length}`;
-    pages.push({ key, book: connect({ url: url.split(","), token }).Logbook(key), replies: [] });
+    const app = connect({ url: url.split(","), token });
+    const streams = [follow(app.Logbook(key), "Written"), ...(token ? [follow(app.Diary(key), "Noted")] : [])];
+    pages.push({ key, book: app.Logbook(key), replies: [], streams });
   }
 }
 
@@ -30,6 +45,7 @@ const actions = {
     for (const socket of sockets.splice(0)) socket.onmessage = null;
   },
   awaitReplies: () => Promise.all(pages.flatMap(page => page.replies)),
+  awaitEvents: () => Promise.all(pages.flatMap(page => page.streams.map(wait => wait(page.replies.length)))),
 };
 for await (const line of createInterface({ input: process.stdin })) {
   await actions[line]();

@@ -1,4 +1,4 @@
-"""Pages stay open while their web servers and replicas are upgraded from 0.7.0."""
+"""Pages stay open while their web servers and replicas are upgraded from an earlier release."""
 
 import contextlib
 import json
@@ -74,6 +74,7 @@ class Site:
     def _check(self):
         sent = self._tell("awaitReplies")
         assert self._written(sent) == sent
+        self._tell("awaitEvents")
 
     def replace_web_server(self, release):
         """Each page arrives with a command that has run, one that may have, and one that has not."""
@@ -103,9 +104,10 @@ class Site:
 
 @pytest.mark.campaign
 @pytest.mark.long
-def test_open_pages_of_users_and_guests_lose_and_repeat_no_command(tmp_path):
+@pytest.mark.parametrize("release", ["09feb5d", "1a4afdb"])
+def test_open_pages_of_users_and_guests_lose_and_repeat_no_command_or_event(tmp_path, release):
     """Pages move between old and new web servers in both directions, under both cluster versions."""
-    old = unpack_code("09feb5d", tmp_path / "release")
+    old = unpack_code(release, tmp_path / "release")
     with contextlib.ExitStack() as cleanup:
         site = Site(tmp_path, old, cleanup)
         site.replace_web_server(None)
