@@ -19,6 +19,7 @@ VERDICTS = (
     *("subscription accepted", "subscription refused", "page logged out", "HTTP 401"),
     *("removed user left", "logged-out user left"),
     *("actor quota reached", "admitted on the way"),
+    *("read after a silence", "read on a full disk"),
     *("addressed event", "listed event", "current event", "public event"),
 )
 

@@ -11,6 +11,7 @@ apps.py          draws an app and its releases
 steps.py         what a history draws from: traffic, withdrawals, releases and faults
 departures.py    present users who are removed or logged out
 founders.py      callers who use up their quota of actors
+silences.py      access that ends by the clock, also on a full disk
 forgeries.py     frames that the script would never send
 histories.py     one seed
 stage.py         the replica, the web server and the operator
@@ -20,4 +21,30 @@ http_clients.py  clients of HTTP and of server-sent events
 wire.py          their connections
 subscribers.py   a client that subscribes at the replica
 planted.py       bugs that the histories must find
+
+A guard, an audience or a quota can depend on:
+
+its actor's fields      "members", also while the actor is missing or has been deleted
+its key                 "owner"
+other actors            "staff": by a field, a nested query or an index
+the caller              "caller" for a guard, and "others" for an audience, whose caller is the sender
+the clock               "shift", with silences, and with a replica that cannot write
+the build               releases, rollbacks and restores change the rules; settings are part of a build
+what it returns         a list, a set, a dict, a generator or None
+how long it runs        the guard of `Inbox`
+which actors exist      the actor quota, with what handlers create, and with outages
+the shared limits       the users' reserve, by the example of timers
+
+The classes have their own or inherited members, and one has neither commands nor queries. Functions have
+no class at all. These are left out:
+
+followers, failovers    One replica makes a history cheap. tests/simulated/test_read_time.py has the
+                        reads that depend on who leads, and on a wrong clock.
+a guard that raises     It refuses like one that names nobody, but as an audience it fails the command.
+`position`, `rng`       No model can predict them, and so no author can rely on them.
+int and UUID keys       A rule sees only their `str`, and so it does for such names.
+`creates=True`          It decides whether a missing actor is an error, after the guard has run.
+message classes, `was=` They give the same routes and guards, which is all that a check sees.
+the other quotas        Rates, connections and keys limit a request by itself, whatever the state.
+older cluster versions  Each rule has a test of both its sides.
 """

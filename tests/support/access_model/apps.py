@@ -10,19 +10,53 @@ from functools import cache
 from attrs import evolve
 from simulated_cluster import build_of
 
-from .model import Rules
+from .model import FUNCTIONS, Rules
 
 CLASSES = ("Club", "Team")
 METHODS = ("say", "leave", "read", "mine")
 MESSAGES = (*METHODS, "Said")
-RULES = (None, "anyone", "users", "owner", "members", "members", "staff")
+RULES = (
+    None,
+    "anyone",
+    "users",
+    "owner",
+    "members",
+    "members",
+    "staff",
+    "shift",
+    "shift",
+    "caller",
+)
+AUDIENCES = (*[None] * 4, *["current"] * 3, "members", "staff", "shift", "others", "others")
 BUILDS = 3
-LISTS = {"members": "self.members", "staff": "Desk.at(0).staff"}
+LISTS = {
+    "members": (
+        "self.members",
+        "set(self.members)",
+        "dict.fromkeys(self.members)",
+        "(name for name in self.members)",
+    ),
+    "staff": (
+        "Desk.at(0).staff",
+        "Desk.at(0).names()",
+        "[seat.key for seat in Seat.find(is_taken=True)]",
+    ),
+    "shift": (
+        "self.members if self.context.time_ns < Desk.at(0).night_ns else Desk.at(0).staff",
+        "self.members if Desk.at(0).is_day() else Desk.at(0).staff",
+    ),
+    "caller": ("self.context.caller if self.context.caller in self.members else None",),
+    "others": ("[name for name in self.members if name != self.context.caller]",),
+}
+"""The ways to write each function."""
+STYLES = 24
 
 HEAD = """
+from typing import Annotated
+
 from simulated_cluster.costs import spend
 
-from leftfold import Actor, App, audience, command, event, query, timer
+from leftfold import Actor, App, Context, Index, audience, command, event, query, timer
 
 
 class Ledger(Actor[int]):
@@ -50,13 +84,80 @@ class Clock(Actor[int]):
         self.context.delete()
 
 
+class Seat(Actor[str]):
+    is_taken: Annotated[bool, Index] = False
+
+    @command(internal=True)
+    def take(self, is_taken: bool) -> None:
+        self.is_taken = is_taken
+
+
 class Desk(Actor[int]):
     staff: list[str] = []
+    night_ns: int = 2**63 - 1
+    guard_ns: int = 0
+    last: str = "missing"
 
     @command
     def appoint(self, text: str, names: list[str]) -> None:
         Ledger.at(0).add(text, self.context.caller)
+        for name in (*self.staff, *names):
+            Seat.at(name).take(name in names)
         self.staff = names
+
+    @command
+    def schedule(self, text: str, ends_ns: int | None) -> None:
+        Ledger.at(0).add(text, self.context.caller)
+        self.night_ns = 2**63 - 1 if ends_ns is None else ends_ns
+
+    @command
+    def slow_down(self, text: str, guard_ns: int) -> None:
+        Ledger.at(0).add(text, self.context.caller)
+        self.guard_ns = guard_ns
+
+    @command
+    def deliver(self, text: str, key: str) -> None:
+        Ledger.at(0).add(text, self.context.caller)
+        Inbox.at(key).receive(text)
+
+    @command(internal=True)
+    def note(self, text: str) -> None:
+        self.last = text
+
+    @query
+    def names(self) -> list[str]:
+        return self.staff
+
+    @query
+    def is_day(self) -> bool:
+        return self.context.time_ns < self.night_ns
+
+
+@command(web=True, allow=lambda: Desk.at(0).staff)
+def say(context: Context, text: str) -> str:
+    Ledger.at(0).add(text, context.caller)
+    Desk.at(0).note(text)
+    return text
+
+
+@query(web=True, allow=lambda: Desk.at(0).staff)
+def read() -> str:
+    return Desk.at(0).last
+
+
+@event(web=True)
+class InboxSaid:
+    text: str
+
+
+def staff_after_a_while():
+    spend(Desk.at(0).guard_ns)
+    return Desk.at(0).staff
+
+
+class Inbox(Actor[str], emits=[InboxSaid], allow=staff_after_a_while):
+    def receive(self, text):
+        self.context.emit(InboxSaid(text))
 
 
 class Project(Actor[str], allow="anyone"):
@@ -86,15 +187,19 @@ class Project(Actor[str], allow="anyone"):
     def begin(self) -> None: ...
 """
 
-PROJECT = Rules(
-    allow="anyone",
-    methods={"found": "staff"},
-    audience=None,
-    needs_key=None,
-    leaves=False,
-    exposed=frozenset(("found", "start", "visit", "branch")),
-)
-"""No release changes this class, whose actors use up the quotas."""
+
+def _fixed(allow, exposed, **methods):
+    return Rules(
+        allow, methods, audience=None, needs_key=None, leaves=False, exposed=frozenset(exposed)
+    )
+
+
+FIXED = {
+    "Project": _fixed("anyone", ("found", "start", "visit", "branch"), found="staff"),
+    "Inbox": _fixed("staff", ("Said",)),
+    "App": _fixed(None, ("say", "read"), say="staff", read="staff"),
+}
+"""The rules of HEAD, which no release changes."""
 
 CLASS = """
 
@@ -103,7 +208,7 @@ class {cls}Said:
     text: str
 
 
-class {cls}(Actor[str], emits=[{cls}Said], {options}):
+class {name}(Actor[str], emits=[{cls}Said], {options}):
     members: list[str] = []
     last: str = ""
 
@@ -157,9 +262,14 @@ AUDIENCE = """
         return {}
 """
 
+SUBCLASS = """
+
+class {cls}({cls}Base): ...
+"""
+
 TAIL = """
 
-ACTORS = (Ledger, Clock, Desk, Project, Club, Team)
+ACTORS = (Ledger, Clock, Seat, Desk, Inbox, Project, Club, Team)
 app = alias = App(actors=ACTORS, strict_releases=True)
 listing = App(
     actors=ACTORS,
@@ -181,21 +291,20 @@ def draw_releases(seed):
         releases.append({cls: _changed(rng, rules) for cls, rules in releases[-1].items()})
     if rng.random() < 0.3:
         cls = rng.choice(CLASSES)
-        if releases[1][cls].for_events in LISTS:
+        if releases[1][cls].for_events in FUNCTIONS:
             releases[0][cls] = _before_launch(releases[1][cls])
-    return [{**release, "Project": PROJECT} for release in releases]
+    return [release | FIXED for release in releases]
 
 
 def _draw_rules(rng):
     return Rules(
         allow=rng.choice(RULES),
         methods={method: rng.choice(RULES) if rng.random() < 0.3 else None for method in METHODS},
-        audience=rng.choice(
-            (None, None, None, "current", "current", "current", "members", "staff")
-        ),
+        audience=rng.choice(AUDIENCES),
         needs_key=rng.choice((None, False, True)),
         leaves=rng.random() < 0.6,
         exposed=frozenset(name for name in MESSAGES if rng.random() < 0.9),
+        style=rng.randrange(STYLES),
     )
 
 
@@ -218,7 +327,7 @@ def _for_back_ends(rng, rules):
 
 def _before_launch(rules):
     """The events are not on the web yet, and have other readers."""
-    (audience,) = LISTS.keys() - {rules.for_events}
+    audience = "members" if rules.for_events == "staff" else "staff"
     return evolve(rules, audience=audience, exposed=rules.exposed - {"Said"})
 
 
@@ -236,18 +345,23 @@ def build(releases, number):
 def _class_source(cls, rules):
     options = {name: f"web={name in rules.exposed}" for name in MESSAGES}
     for method, rule in rules.methods.items():
-        options[method] += f", {_allow(rule)}"
+        options[method] += f", {_allow(rule, rules.style)}"
     options["leave"] += f", leaves={rules.leaves}"
     if rules.needs_key is not None:
         options["Said"] += f", needs_key={rules.needs_key}"
-    options["options"] = _allow(rules.allow)
+    options["options"] = _allow(rules.allow, rules.style)
     if rules.audience == "current":
         options["options"] += ', audience="current"'
-    source = CLASS.format(cls=cls, **options)
+    is_inherited = rules.style >= STYLES // 2
+    source = CLASS.format(cls=cls, name=f"{cls}Base" if is_inherited else cls, **options)
     if rules.audience in LISTS:
-        source += AUDIENCE.format(LISTS[rules.audience])
-    return source
+        source += AUDIENCE.format(_function(rules.audience, rules.style))
+    return source + SUBCLASS.format(cls=cls) if is_inherited else source
 
 
-def _allow(rule):
-    return f"allow=lambda self: {LISTS[rule]}" if rule in LISTS else f"allow={rule!r}"
+def _allow(rule, style):
+    return f"allow=lambda self: {_function(rule, style)}" if rule in LISTS else f"allow={rule!r}"
+
+
+def _function(rule, style):
+    return LISTS[rule][style % len(LISTS[rule])]

@@ -62,7 +62,7 @@ class Call(HttpClient):
         if self.key:
             headers["Idempotency-Key"] = self.key
         verb, body = ("ask", json.dumps(request.fields)) if request.text else ("query", "")
-        path = f"/{verb}/{request.room.cls}/{request.room.key}/{request.method}"
+        path = "/".join(filter(None, (f"/{verb}", *request.room, request.method)))
         self._connection = self.stage.site.idle_connection(self.visitor.peer)
         self._connection.send(path, headers, body, self._receive, holds_body=holds_body)
 

@@ -12,7 +12,7 @@ from math import inf
 from attrs import Factory, define, evolve, field
 from simulated_cluster import SECOND
 
-from .model import Event, Login, Room, World, may_run_after_restore
+from .model import RELEASE_S, Event, Login, Room, World, may_run_after_restore
 from .wire import EPOCH_S
 
 WILLS = ("will", "presence")
@@ -93,9 +93,11 @@ class Log:
     world: World
     ran: dict[str, Ran] = Factory(dict)
     last: dict[Room, str] = Factory(dict)
+    night_ns: float = inf
+    """When the night begins. `world` does not wait for that."""
 
     def copy(self):
-        return Log(self.world, dict(self.ran), dict(self.last))
+        return Log(self.world, dict(self.ran), dict(self.last), self.night_ns)
 
 
 def after(world, request):
@@ -103,6 +105,8 @@ def after(world, request):
     names = request.fields.get("names")
     if request.method == "appoint":
         return evolve(world, staff=frozenset(names))
+    if request.method == "schedule":
+        return world.at_night(request.fields["ends_ns"] is not None)
     members = dict(world.members)
     if request.method == "dissolve":
         members.pop(request.room, None)
@@ -124,7 +128,10 @@ class Judge:
         """How often each kind of verdict was checked."""
         self.calm_since_s = 0
         """The end of the last outage, release or overload."""
+        self.calms = []
+        """The beginning and the end of each earlier time without those."""
         self.restored_s = 0
+        self._writable_since_s = 0
         self._former = []
         """The earlier worlds, each with the time until which it was in force."""
 
@@ -145,6 +152,12 @@ class Judge:
         self.world = world
         yield
         former[1] = self.now_s
+
+    @contextlib.contextmanager
+    def unable_to_write(self):
+        self._writable_since_s = inf
+        yield
+        self._writable_since_s = self.now_s
 
     def worlds_since(self, since_s):
         return [self.world, *(world for world, until_s in self._former if until_s > since_s)]
@@ -168,11 +181,15 @@ class Judge:
         for text, caller, build, time_ns in entries[len(self.log.ran) :]:
             request = self.commands[text]
             world = evolve(self.log.world, rules=self.releases[build])
+            then = world.at_night(time_ns >= self.log.night_ns)
             require(text not in self.log.ran, "a command ran twice", request)
             if request.login is not None:
-                self._check_run(request, caller, world)
-            event = request.room and world.emit(request.room, request.fields.get("to"))
-            self.log.ran[text] = Ran(time_ns / SECOND - EPOCH_S, world, event)
+                self._check_run(request, caller, then)
+            event = request.room and then.emit(request.room, request.fields.get("to"), caller)
+            self.log.ran[text] = Ran(time_ns / SECOND - EPOCH_S, then, event)
+            if request.method == "schedule":
+                ends_ns = request.fields["ends_ns"]
+                self.log.night_ns = inf if ends_ns is None else ends_ns
             self.log.last[request.room] = MISSING if request.method == "dissolve" else text
             self.log.world = after(world, request)
 
@@ -186,6 +203,7 @@ class Judge:
             since = world, *self.worlds_since(request.sent_s)
             is_justified = any(each.justifies_will(caller, *call, world) for each in since)
             require(is_justified, "a will ran that no build has allowed", request)
+            require(world.offers_will(*call), "a will ran that its build has withdrawn", request)
             at_entry = self._worlds_of(request)
             of_this_actor = [each for each in at_entry if each.has_same_actor(world, request.room)]
             has_entered = any(each.may_run(caller, *call) for each in of_this_actor)
@@ -221,7 +239,8 @@ class Judge:
         is_marked = all(each.leaves for each in rules)
         was_present = request.kind == "presence" and has_entered and is_guarded and is_marked
         since = self.worlds_since(request.sent_s)
-        if any(each.may_cancel_will(room, request.method) for each in since):
+        is_kept = all(each.keeps_open_will(room, request.method) for each in since)
+        if not is_kept and any(each.may_cancel_will(room, request.method) for each in since):
             return False
         return all(
             room in world.members and world.may_run_will(*call, was_present=was_present)
@@ -239,13 +258,19 @@ class Judge:
             require(not has_run, "a command that ran is reported as refused", request)
             is_owed = all(_allows(world, request) for world in request.worlds)
             is_for_quota = request.is_under_quota and request.is_over_limit
-            require(is_for_quota or not is_owed, "an allowed request was refused", request)
+            is_excused = is_for_quota or self._may_lack_time(request)
+            require(is_excused or not is_owed, "an allowed request was refused", request)
         elif request.kind == "command":
             require(outcome == request.text, "a command got another's reply", request)
             is_known = has_run or not self.cluster[1].is_ready
             require(is_known, "a command that has not run got a reply", request)
         elif request.kind not in WILLS:
             self._check_answer(request)
+
+    def _may_lack_time(self, request):
+        call = request.room, request.method
+        needs_time = any(world.may_refuse_without_time(*call) for world in request.worlds)
+        return needs_time and request.sent_s < self._writable_since_s
 
     def turned_away(self, request):
         """A request got 401 or 503, which say that it has not run."""
@@ -319,12 +344,19 @@ class Judge:
             if text in subscription.received or not _is_about(subscription, ran.event):
                 continue
             worlds = self.worlds_since(max(subscription.created_s, ran.time_s))
-            # What the web server fetches after an outage is history, even for an open page.
-            is_live = max(subscription.confirmed_s, self.calm_since_s) < ran.time_s
-            if ran.event.kind == "listed" and is_live:
+            if ran.event.kind == "listed" and self._was_open(subscription, ran.time_s):
                 worlds = [ran.world]  # Even if the same command has removed the reader.
             if all(_delivers(world, subscription, ran.event) for world in worlds):
                 yield text, ran.event, subscription
+
+    def _was_open(self, subscription, time_s):
+        """Exception: an outage is noticed late, so one that begins just before it is new until it ends."""
+        since_s = subscription.confirmed_s
+        if max(since_s, self.calm_since_s) < time_s:
+            return True
+        return any(
+            max(since_s, begin_s) + RELEASE_S <= min(end_s, time_s) for begin_s, end_s in self.calms
+        )
 
 
 def _allows(world, request):

@@ -11,14 +11,20 @@ from attrs import define, evolve, frozen
 
 GUEST = ""
 OPEN_RULES = (None, "anyone", "users")
-FUNCTIONS = ("members", "staff")
-"""These rules list their callers, and so does "owner"."""
+FUNCTIONS = ("members", "staff", "shift", "caller", "others")
+"""These rules list their callers, and so does "owner". "shift" names the members by day, and the staff
+by night. "caller" and "others" admit the members too, but an event goes only to its sender, or to all
+the other members."""
 
 # How soon a change takes effect. A change of members does so at once.
 RECHECK_S = 0.4
 """A revoked login ends its open connections within this time, plus that of the check itself."""
 RELEASE_S = 0.3
 """A web server that reaches the cluster knows of a release, or of a shortage, within this time."""
+READ_LAG_S = 0.1
+"""A read sees a time that is at most this old."""
+STALL_S = 0.2
+"""No check of access delays a command by more, unless a single guard takes that long."""
 
 TIMERS_MAX, GUEST_TIMERS_MAX = 8, 4
 """The rest is the users' reserve."""
@@ -54,6 +60,12 @@ class Rules:
     """What a web server with an App of its own exposes, although the build does not."""
     closed_to_guests: frozenset[str] = frozenset()
     """Those of them for which that App needs a login."""
+    style: int = 0
+    """Chooses among equivalent ways to write the class, so no verdict depends on it."""
+
+    @property
+    def reads_time(self):
+        return "shift" in (self.allow, self.audience, *self.methods.values())
 
     def for_method(self, method):
         return self.methods.get(method) or self.allow
@@ -119,10 +131,17 @@ class World:
     """Whether only the users' reserve is left of a shared limit."""
     dissolved: tuple[Room, ...] = ()
     """A room appears once for each of its deletions."""
+    is_night: bool = False
+
+    def at_night(self, is_night=True):
+        return evolve(self, is_night=is_night)
 
     def _listed(self, rule, room):
-        members = self.members.get(room, frozenset())
-        return {"owner": frozenset([room.key]), "members": members, "staff": self.staff}[rule]
+        if rule == "owner":
+            return frozenset([room.key])
+        if rule == "staff" or (rule == "shift" and self.is_night):
+            return self.staff
+        return self.members.get(room, frozenset())
 
     def _admits(self, rule, room, caller):
         if rule in OPEN_RULES:
@@ -167,11 +186,28 @@ class World:
         """Exception: a command that has run repeats its outcome to a valid login of its sender."""
         return self.may_send(login, room, method) and self.may_run(login.caller, room, method)
 
+    def may_refuse_without_time(self, room, method):
+        """Exception: while no entry can be written, a guard that reads the time refuses everyone.
+        Events only wait."""
+        return self.rules[room.cls].for_message(method) == "shift"
+
     def may_run_will(self, caller, room, method, *, was_present):
         """Exception: a will outlives its login and its web server, so only the replica judges it.
         Exception: a user whom the guard once admitted to a presence may still leave."""
-        may_leave = was_present and method == "leave" and self.rules[room.cls].leaves
+        may_leave = was_present and self.is_for_leaving(room, method)
         return may_leave or self.may_run(caller, room, method)
+
+    def is_for_leaving(self, room, method):
+        return method == "leave" and self.rules[room.cls].leaves
+
+    def offers_will(self, room, method):
+        """A will runs only under a build that exposes its method, or declares it harmless."""
+        return method in self.rules[room.cls].exposed or self.is_for_leaving(room, method)
+
+    def keeps_open_will(self, room, method):
+        """No release cancels a will for which this is true before and after it."""
+        is_open = self.rules[room.cls].for_method(method) in OPEN_RULES
+        return is_open and self.is_for_leaving(room, method)
 
     def justifies_will(self, caller, room, method, later):
         """A will runs in a later world only if this has been true at some time since it was sent."""
@@ -191,7 +227,7 @@ class World:
 
     # Events
 
-    def emit(self, room, to):
+    def emit(self, room, to, sender):
         rules = self.rules[room.cls]
         if to is not None:
             return Event(room, "addressed", frozenset(to))
@@ -199,7 +235,9 @@ class World:
             return Event(room, "current", life=self.dissolved.count(room))
         if rules.for_events in OPEN_RULES:
             return Event(room, "public")
-        return Event(room, "listed", self._listed(rules.for_events, room))
+        names = self._listed(rules.for_events, room)
+        by_sender = {"caller": names & {sender}, "others": names - {sender}}
+        return Event(room, "listed", by_sender.get(rules.for_events, names))
 
     def may_subscribe(self, caller, room):
         """Where a rule lists the callers, anyone may subscribe, and wait to be listed."""

@@ -7,14 +7,19 @@ from attrs import evolve
 
 from leftfold.actors.access import Admits
 from leftfold.actors.machine import machine
+from leftfold.actors.machine.recording.old_time import OldTime
 from leftfold.actors.machine.requests import access_verdicts, system
 from leftfold.actors.machine.requests.access_verdicts import AccessRequests
 from leftfold.actors.machine.requests.tracked_queries import TrackedQueries
 from leftfold.actors.machine.requests.web_requests import WebRequests
 from leftfold.actors.machine_state.first_events import FirstEvents
 from leftfold.actors.machine_state.wills import Wills
+from leftfold.actors.protocol.rules import Rules
 from leftfold.actors.system_messages.access_requests import SessionOwner
 from leftfold.actors.system_messages.web_requests import Existence, FindActor
+from leftfold.runtime.consensus.read_times import ReadTimes
+from leftfold.runtime.logic import reads
+from leftfold.runtime.protocol.read_time_slots import NeededTime
 from leftfold.runtime.web import event_stream, logins, own_list, server_sent_events
 from leftfold.runtime.web.actor_quota import ActorQuota
 from leftfold.runtime.web.browser_connection import BrowserConnection
@@ -146,7 +151,54 @@ def http_command_outlasts_a_restore():
     return mock.patch.object(HttpApi, "abandon_requests")
 
 
+# Bugs of version 0.8.0
+
+
+@planted
+def reads_see_the_time_of_the_last_entry():
+    return mock.patch.object(ReadTimes, "_needed", return_value=NeededTime())
+
+
+@planted
+def open_subscription_loses_what_is_fetched_later():
+    return mock.patch.object(event_stream.EventStream, "note_contact")
+
+
+@planted
+def reader_counts_as_the_sender():
+    return mock.patch.object(access_verdicts, "_hears_others", return_value=False)
+
+
+@planted
+def audience_needs_a_command():
+    def lists(original, executor, guard, actor, *arguments):
+        has_command = any(each.actor is actor for each in executor.dispatch.sends.values())
+        return has_command and original(executor, guard, actor, *arguments)
+
+    return wrapped(access_verdicts, "_lists", lists)
+
+
+@planted
+def subscription_runs_all_guards_at_once():
+    return mock.patch.object(reads, "SLICE_NS", 10**12)
+
+
+@planted
+def withdrawn_open_will_runs():
+    return mock.patch.object(Rules, "open_wills_cancelled", False)
+
+
 # Bugs that let too much through
+
+
+@planted
+def guard_gets_an_old_time_on_a_full_disk():
+    return mock.patch.object(OldTime, "judge", lambda self, guard: guard())
+
+
+@planted
+def removed_member_hears_the_others():
+    return mock.patch.object(access_verdicts, "_hears_others", return_value=True)
 
 
 @planted

@@ -28,6 +28,9 @@ from .wire import HttpConnection
 USERS = ("ann", "anna", "bob")
 """One name contains another."""
 ROOMS = [Room(cls, key) for cls in apps.CLASSES for key in ("ann", "bob")]
+INBOXES = [Room("Inbox", key) for key in ("ann", "bob")]
+NO_ACTOR = Room("App", "")
+"""Where the app's functions are."""
 GRACE_S = 0.75
 SETTLE_S_MAX = 8
 LIMITS = WebLimits(
@@ -84,7 +87,10 @@ class Stage:
         request = self.judge.request("command", None, room, method, **fields)
         self.note(f"the back end calls {method} of {room} with {request.fields!s:.200}")
         cls, key = room or ("Desk", 0)
-        command = getattr(getattr(self.cluster.build, cls), method)(**request.fields)
+        fields = request.fields
+        if cls == "Inbox":  # It has no commands.
+            cls, key, fields = "Desk", 0, fields | {"key": key}
+        command = getattr(getattr(self.cluster.build, cls), method)(**fields)
         with self.judge.changing_to(after(self.judge.world, request)):
             self.cluster.complete(self._back_end.ask(key, command))
 
@@ -112,6 +118,7 @@ class Stage:
 
     @contextlib.contextmanager
     def disruption(self):
+        self.judge.calms.append((self.judge.calm_since_s, self.cluster.now_s))
         self.judge.calm_since_s = inf
         yield
         self.settle()
@@ -232,6 +239,6 @@ def _ids_of(build):
     ids = {actor.name: id for id, actor in build.app.actor_types.items()}
     for id, route in (build.app.commands | build.app.queries).items():
         ids[route.actor.name, route.method.name.rpartition(".")[2]] = id
-    for cls in apps.CLASSES:
+    for cls in (*apps.CLASSES, "Inbox"):
         ids[cls, "Said"], _ = build.app.encode(getattr(build, f"{cls}Said")(""))
     return ids

@@ -6,12 +6,21 @@ from math import inf
 from attrs import evolve
 from simulated_cluster import MS, SECOND
 
-from . import departures, forgeries, founders
+from . import departures, forgeries, founders, silences
 from .http_clients import Call, EventSource
 from .judge import WILLS, require
-from .model import FUNCTIONS, GUEST, GUEST_TIMERS_MAX, RECHECK_S, TIMERS_MAX, Room
+from .model import (
+    FUNCTIONS,
+    GUEST,
+    GUEST_TIMERS_MAX,
+    RECHECK_S,
+    RELEASE_S,
+    STALL_S,
+    TIMERS_MAX,
+    Room,
+)
 from .pages import TRANSIT_S, Page
-from .stage import ROOMS, USERS
+from .stage import INBOXES, NO_ACTOR, ROOMS, USERS
 from .subscribers import Subscriber
 
 TRAFFIC, CHANGES = {}, {}
@@ -79,7 +88,7 @@ def _room(stage):
 
 
 def _topic(stage):
-    room = _room(stage)
+    room = stage.rng.choice(INBOXES) if stage.rng.random() < 0.1 else _room(stage)
     return Room(room.cls, None) if stage.rng.random() < 0.3 else room
 
 
@@ -96,10 +105,10 @@ def _from_page(stage, kind, method, **fields):
     stage.note(f"{page!s:.9} sends {page.request(kind, _room(stage), method, **fields)}")
 
 
-def _call(stage, kind, method, **fields):
+def _call(stage, kind, method, room=None, **fields):
     """Users choose the same idempotency keys as each other, and guests unique ones."""
     visitor = _visitor(stage)
-    request = stage.judge.request(kind, visitor.login, _room(stage), method, **fields)
+    request = stage.judge.request(kind, visitor.login, room or _room(stage), method, **fields)
     key = None
     if kind == "command" and stage.rng.random() < 0.7:
         visitor.keys_used += 1
@@ -160,6 +169,17 @@ def http_query(stage):
     _call(stage, "query", stage.rng.choice(("read", "mine"))).send()
 
 
+@step(TRAFFIC, 1.5)
+def call_function(stage):
+    kind = stage.rng.choice(("command", "query", "live"))
+    method = "say" if kind == "command" else "read"
+    if kind != "live" and stage.rng.random() < 0.5:
+        _call(stage, kind, method, NO_ACTOR).send()
+    else:
+        page = _page(stage)
+        stage.note(f"{page!s:.9} sends {page.request(kind, NO_ACTOR, method)}")
+
+
 @step(TRAFFIC, 2)
 def repeat_http_commands(stage, count=1):
     """A guest's key is tied to its token."""
@@ -192,6 +212,7 @@ def announce(stage):
     """Give every open subscription and live query something to leak."""
     for room in ROOMS:
         stage.manage(room, "manage")
+    stage.manage(stage.rng.choice(INBOXES), "deliver")
 
 
 def _subscribe_users(stage, room):
@@ -248,6 +269,49 @@ def reuse_key(stage):
 @step(CHANGES, 6)
 def remove_present_user(stage):
     departures.remove_present_user(stage)
+
+
+@step(CHANGES, 3)
+def talk_and_catch_up(stage):
+    """The events come from users, whom an audience may treat differently from the back end."""
+    room = _room(stage)
+    stage.manage(room, "manage", names=list(USERS))
+    for _ in range(3):
+        _call(stage, "command", "say", room).send()
+    stage.settle()
+    stage.manage(room, "manage", names=some_users(stage))
+    _subscribe_users(stage, room)
+
+
+@step(CHANGES, 2)
+def resume_with_slow_guards(stage):
+    """A former member's subscription has to ask many actors, of which none admits them."""
+    user = stage.rng.choice(USERS)
+    stage.manage(None, "appoint", names=[user])
+    for number in range(10):
+        stage.manage(Room("Inbox", f"inbox-{number}"), "deliver")
+    stage.manage(None, "appoint", names=[other for other in some_users(stage) if other != user])
+    stage.settle()
+    stage.manage(None, "slow_down", guard_ns=int(STALL_S / 4 * SECOND))
+    stage.streams.append(Subscriber(stage, user, Room("Inbox", None)))
+    stage.cluster.run(TRANSIT_S)
+    began_s = stage.cluster.now_s
+    stage.manage(None, "slow_down", guard_ns=0)
+    waited_s = stage.cluster.now_s - began_s
+    require(waited_s < STALL_S, "a check of access has stalled a command", waited_s)
+
+
+# The clock
+
+
+@step(CHANGES, 10, when=silences.rooms_with_shifts)
+def change_shift_in_silence(stage):
+    silences.change_shift_in_silence(stage)
+
+
+@step(CHANGES, 4, when=silences.rooms_with_shifts)
+def change_shift_on_full_disk(stage):
+    silences.change_shift_on_full_disk(stage)
 
 
 # Logins
@@ -344,6 +408,28 @@ def break_link(stage):
             end.reset()
         change_members(stage)
         traffic(stage, 3)
+        stage.wait_for_web_server()
+
+
+@step(CHANGES, 3)
+def remove_during_outage(stage):
+    """The web server has to fetch the last event for its readers, some of whom subscribe too late."""
+    room, replica = _room(stage), stage.cluster[1]
+    stage.manage(room, "manage", names=list(USERS))
+    _subscribe_users(stage, room)
+    stage.cluster.run(RELEASE_S + TRANSIT_S)
+
+    def fail():
+        for end in [*replica.generation.gateway.clients.values()]:
+            end.reset()
+        replica.resume()
+
+    with stage.disruption():
+        replica.pause("journal")
+        stage.cluster.loop.call_later(TRANSIT_S, fail)
+        stage.manage(room, "manage", names=some_users(stage))
+        for _ in range(3):
+            subscribe(stage, room)
         stage.wait_for_web_server()
 
 
