@@ -465,6 +465,7 @@ class WebServer:
             request = ReadChanges(after, load, with_usage=self.reserve.percent > 0)
             joining = self.live.take_joining()
             index, changes = await self.calls.system_query(request)
+            self.feed.note_contact()
             welcome = self.welcome
             self._newest_index = max(self._newest_index, index)
             self.live.changed(index, changes)
