@@ -106,8 +106,7 @@ class ReaderCheck:
                     verdicts[actor] = self.may_read(caller, *actor)
                 verdict = verdicts[actor]
             if verdict is None:
-                if not readable:  # Otherwise the subscriber gets those first.
-                    self.undecided = position_of(slot)
+                self.undecided = position_of(slot)
                 return readable, False
             if verdict:
                 readable.append(slot)
@@ -191,6 +190,7 @@ class RetainedEvents:
         from_now = bool(flags & SUBSCRIBE_FROM_NOW)
         run, count, has_more = b"", 0, False
         floor, last_withheld, owned = self.floor, self.floor, None
+        undecided = floor
         if not from_now:
             if actors is not None and wanted is not None:
                 if self._unguarded is None or self._unguarded.actors is not actors:
@@ -207,18 +207,23 @@ class RetainedEvents:
                 if part is None:
                     return b""
                 run, count, has_more = part
-                last_withheld = max(last_withheld, check.undecided)
+                undecided = check.undecided
             else:
                 run, count, has_more = read(max(after, floor))
             if max(after, floor) < last_withheld:
                 # The subscriber will resume after that event, so it first gets the others.
                 if earlier := _slots_before(run, last_withheld):
                     run, count, has_more = b"".join(earlier), len(earlier), True
+                    undecided = floor
                 else:
                     floor = last_withheld
         head = SUBSCRIBED.pack(
             SUBSCRIBED.size, SUBSCRIBED_TYPE, has_more, session, request, index, len(run), count
         )
+        if undecided > floor:  # Ahead of SUBSCRIBED, a new subscriber would take it for its start.
+            run += EVENTS_LOST.pack(
+                EVENTS_LOST.size, EVENTS_LOST_TYPE, False, session, request, *undecided
+            )
         if from_now or after >= floor:
             return head + run
         is_withheld = after >= self.floor

@@ -50,7 +50,8 @@ class AdmittedReaders:
     first_events: tuple[tuple[int, int, int] | None, ...] = ()
     """For each actor, the position of its first event that stores no callers, if it has one."""
     undecided: tuple[int, ...] = ()
-    """The numbers of the actors whose audience needs a newer time than the leader can write."""
+    """The numbers of the actors whose audience needs a newer time than the leader can write. If there
+    are any, `is_outdated` is set only for older web servers."""
     obstacle: str = ""
     """Why it cannot."""
 

@@ -115,8 +115,9 @@ class QueryGuard:
             if not self.crashed and not OLD_TIME.is_for_guards_only:
                 room, refusals = ANSWERS_BYTES - len(answers), OLD_TIME.refusals
                 batch, done, error = machine.answer_queries(run[at:], watch, room, due_ns)
-                if OLD_TIME.refusals > refusals + isinstance(error, TimeHidden):
-                    batch, done, error = b"", 0, None  # One of them has caught the exception.
+                uncaught = 1 if isinstance(error, TimeHidden) else 0
+                if OLD_TIME.refusals - refusals > uncaught:  # Python finds out who has caught it.
+                    batch, done, error = b"", 0, None
             if isinstance(error, QueryInterrupted | TimeHidden):
                 length = slots.HEADER.unpack_from(run, at + done)[0]
                 batch += self._ended_by(error, run[at + done :][:length], machine.state.index)

@@ -2,14 +2,13 @@
 
 Consensus says when the last entry's time is too old (runtime/consensus/read_times.py). A read that asks
 for it then is aborted, waits for one new entry (timed_reads.py), and runs again. If this replica does
-not lead, or stops, the read is refused, and its client goes to the leader. If the leader cannot write,
-a query gets the old time, but a guard does not; a subscription is refused, and its client asks again.
+not lead, or stops, the read is sent back, and its client goes to the leader. If the leader cannot
+write, a query gets the old time, but a guard does not, and a subscription goes on waiting.
 
 A subscription may have to run the guards of many actors before it finds an event for its caller. It
 does so in slices, between which entries are applied, and it is answered as if it had arrived last.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple
@@ -23,22 +22,34 @@ from ..protocol import slots
 from ..protocol.read_time_slots import NeededTime, pack_refused
 from .long_polls import LongPolls
 from .query_guard import QueryGuard
-from .timed_reads import TimedReads
+from .timed_reads import ELSEWHERE, TimedReads
 
 SLICE_NS = 5_000_000
 SUBSCRIPTIONS_MAX = 4_096
 OBSTACLES = {
-    0: "",
     slots.REFUSED_DISK_FULL: "the leader's disk is full",
     slots.REFUSED_NOT_READY: "the leader cannot commit",
 }
-"""By the reason of a refusal. With any other, a read has to go to another replica."""
+"""What a guard's refusal says, by the reason that no entry can be written."""
 
 
 class _Subscription(NamedTuple):
-    slot: bytes
     needed: NeededTime
     check: ReaderCheck
+
+
+@define
+class _Slice:
+    """It begins when it is first asked, so that a guard runs however long finding its event takes."""
+
+    clock_ns: Callable[[], int]
+    _end_ns: int | None = field(default=None, init=False)
+
+    def is_over(self) -> bool:
+        if self._end_ns is None:
+            self._end_ns = self.clock_ns() + SLICE_NS
+            return False
+        return self.clock_ns() >= self._end_ns
 
 
 @define(eq=False)
@@ -52,8 +63,10 @@ class Reads:
     needed: NeededTime = field(default=NeededTime(), init=False)
     """For the reads that arrive now."""
     timed: TimedReads = field(init=False)
-    subscriptions: deque[_Subscription] = field(factory=deque[_Subscription], init=False)
-    """Those that need another slice, in the order of their turns."""
+    subscriptions: dict[bytes, _Subscription] = field(
+        factory=dict[bytes, _Subscription], init=False
+    )
+    """Those that need another slice, by their slots, in the order of their turns."""
 
     def __attrs_post_init__(self) -> None:
         self.timed = TimedReads(self.clock_ns)
@@ -84,14 +97,15 @@ class Reads:
             return answer
         if len(self.subscriptions) >= SUBSCRIPTIONS_MAX:
             return pack_refused(slot, slots.REFUSED_NOT_READY)
-        self.subscriptions.append(_Subscription(slot, needed, ReaderCheck()))
+        # A client that has reconnected sends the same slot again.
+        self.subscriptions.setdefault(slot, _Subscription(needed, ReaderCheck()))
         return b""
 
     def work(self, machine: Machine) -> Iterator[bytes]:
         """Give the subscriptions one slice, and resume the reads whose wait is over."""
-        end_ns = self.clock_ns() + SLICE_NS
-        while self.subscriptions and self.clock_ns() < end_ns:
-            yield self._continue(machine, self.subscriptions.popleft(), end_ns)
+        turn = _Slice(self.clock_ns)
+        while self.subscriptions and not turn.is_over():
+            yield self._continue(machine, next(iter(self.subscriptions)))
         for slot, obstacle in self.timed.take_due(machine.state.time_ns, self.needed):
             yield self._resume(machine, slot, obstacle)
 
@@ -100,17 +114,18 @@ class Reads:
         stopping = NeededTime(reason=slots.REFUSED_DRAINING)
         for slot, obstacle in self.timed.take_due(machine.state.time_ns, stopping):
             yield self._resume(machine, slot, obstacle)
-        while self.subscriptions:
-            yield pack_refused(self.subscriptions.popleft().slot, stopping.reason)
+        for slot in self.subscriptions:
+            yield pack_refused(slot, stopping.reason)
+        self.subscriptions.clear()
 
     def _wait_for_time(self, slot: bytes, needed: NeededTime) -> bytes:
         is_waiting = self.timed.add(slot, needed)
         return b"" if is_waiting else pack_refused(slot, slots.REFUSED_NOT_READY)
 
-    def _continue(self, machine: Machine, subscription: _Subscription, end_ns: int) -> bytes:
-        slot, needed, check = subscription
+    def _continue(self, machine: Machine, slot: bytes) -> bytes:
+        needed, check = subscription = self.subscriptions.pop(slot)
         check.may_read = partial(self.guard.may_read, machine)
-        check.is_late = lambda: self.clock_ns() >= end_ns
+        check.is_late = _Slice(self.clock_ns).is_over
         is_old = machine.state.time_ns < needed.time_ns
         if is_old:
             OLD_TIME.hide(machine.context, "")
@@ -122,19 +137,16 @@ class Reads:
             if is_old:
                 OLD_TIME.show(machine.context)
         if not answer:
-            self.subscriptions.append(subscription)
+            self.subscriptions[slot] = subscription
         return answer
 
     def _resume(self, machine: Machine, slot: bytes, obstacle: NeededTime | None) -> bytes:
-        is_query = slots.HEADER.unpack_from(slot)[1] == slots.QUERY
-        if obstacle is None:
-            return (
-                self._run(machine, slot)
-                if is_query
-                else self.subscribe(machine, slot, NeededTime())
-            )
-        if not is_query or obstacle.reason not in OBSTACLES:
+        if obstacle is not None and obstacle.reason in ELSEWHERE:
             return pack_refused(slot, obstacle.reason, obstacle.hint)
+        if slots.HEADER.unpack_from(slot)[1] == slots.SUBSCRIBE:
+            return self.subscribe(machine, slot, NeededTime())
+        if obstacle is None:
+            return self._run(machine, slot)
         OLD_TIME.hide(machine.context, OBSTACLES[obstacle.reason], only_from_guards=True)
         try:
             return self._run(machine, slot)

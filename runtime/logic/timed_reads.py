@@ -1,7 +1,7 @@
 """The queries and subscriptions that wait for an entry, because they have asked for an old time.
 
-Guarantees: each leaves once the state has its time, once consensus has named an obstacle, or after
-WAIT_NS_MAX. They all share one entry.
+Guarantees: each leaves once the state has its time, or once this replica no longer leads. A query also
+leaves if the disk is full, and after WAIT_NS_MAX. They all share one entry.
 """
 
 from collections.abc import Callable
@@ -13,14 +13,28 @@ from ..protocol import slots
 from ..protocol.read_time_slots import NeededTime
 
 BYTES_MAX = 8 * 1024 * 1024
-WAIT_NS_MAX = 3_000_000_000
+WAIT_NS_MAX = 5_000_000_000
 """A leader without a quorum steps down sooner, so this is for a disk that hangs."""
+ELSEWHERE = (slots.REFUSED_NOT_LEADER, slots.REFUSED_DRAINING)
+"""The obstacles that send a read to another replica."""
 
 
 class _Waiting(NamedTuple):
     slot: bytes
     needed: NeededTime
     due_ns: int
+
+    def obstacle(self, newest: NeededTime, now_ns: int) -> NeededTime | None:
+        """What ends its wait without an entry, if anything does."""
+        if self.needed.reason == slots.REFUSED_NOT_LEADER:
+            return self.needed
+        if newest.reason in ELSEWHERE:
+            return newest
+        if slots.HEADER.unpack_from(self.slot)[1] == slots.SUBSCRIBE:
+            return None  # A refusal would make its client pause all other requests too.
+        if newest.reason:
+            return newest
+        return NeededTime(reason=slots.REFUSED_NOT_READY) if now_ns >= self.due_ns else None
 
 
 @define(eq=False)
@@ -49,10 +63,8 @@ class TimedReads:
         for read in waiting:
             if time_ns >= read.needed.time_ns:
                 due.append((read.slot, None))
-            elif read.needed.reason or newest.reason:
-                due.append((read.slot, read.needed if read.needed.reason else newest))
-            elif now_ns >= read.due_ns:
-                due.append((read.slot, NeededTime(reason=slots.REFUSED_NOT_READY)))
+            elif obstacle := read.obstacle(newest, now_ns):
+                due.append((read.slot, obstacle))
             else:
                 self.waiting.append(read)
         self._bytes -= sum(len(slot) for slot, _ in due)

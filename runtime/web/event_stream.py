@@ -110,11 +110,11 @@ class Scan:
 
 @define(eq=False)
 class CatchUp:
-    """The events that a stream has fetched, and not received live, while some readers were new.
-    They may be older than those subscriptions, since an outage is noticed only after it has begun."""
+    """Shared by the readers who subscribe between two contacts with the cluster. If an outage has
+    begun by then, the events that are fetched after it may be older than their subscriptions."""
 
     end: int = 0
-    """The serial number after the last of them."""
+    """The serial number after the last of those events."""
 
 
 @define(eq=False)
@@ -189,8 +189,7 @@ class EventStream:
             self._trim()
 
     def note_contact(self) -> None:
-        """The cluster has answered on this stream's link. So whatever it has to fetch in the future is
-        newer than the present subscriptions."""
+        """The cluster has just answered, so the present readers have subscribed before any outage."""
         if self.live:
             self.catch_up = CatchUp()
 

@@ -57,7 +57,7 @@ class ReaderChecks:
         factory=OrderedDict[object, Question], init=False
     )
     _undecided: set[Actor] = field(factory=set[Actor], init=False)
-    """The actors of the current questions for which the leader has had no time."""
+    """The actors of the current questions whose audience needs a time that the leader cannot write."""
     _has_questions: asyncio.Event = field(factory=asyncio.Event, init=False)
 
     def ask(self, reader: object, question: Question) -> None:
@@ -101,7 +101,7 @@ class ReaderChecks:
             del self._waiting[reader]
             admitting = admitted[actor_type, caller]
             answer({key: admitting[key] for key in keys if key in admitting})
-        if self._undecided:
+        if self._undecided and questions.keys() <= self._waiting.keys():  # None was answered.
             await asyncio.sleep(RETRY_S)
 
     async def _admitted(self, readers: Readers) -> Admitted:
@@ -124,7 +124,7 @@ class ReaderChecks:
                 "The leader could not check who may read some events, so they are withheld. "
                 "Its leftfold is older than 0.8.0, or a guard has exceeded --query-budget-ms."
             )
-        elif answer.is_outdated:
+        elif answer.is_outdated and not answer.undecided:
             raise PolicyOutdated
         else:
             if answer.undecided:

@@ -156,7 +156,7 @@ def others_or_everyone(game):
 @pytest.mark.parametrize("readers", [all_others, next_player, others_or_everyone])
 def test_an_audience_that_depends_on_the_sender_admits_members_but_nobody_who_was_removed(readers):
     class Game(Actor[str]):
-        players: list[str] = ["cy", "ann", "bob"]  # noqa: RUF012
+        players: list[str] = ["cy", "ann", "bob", *map(str, range(20))]  # noqa: RUF012
 
         @audience
         def receivers(self) -> list[str]:

@@ -1,6 +1,7 @@
 """A read that asks for the time sees a recent one, and no check of access holds up commands."""
 
 import asyncio
+import itertools
 
 import pytest
 from simulated_cluster import MS, SECOND, Cluster
@@ -192,6 +193,7 @@ def test_a_subscription_waits_until_the_disk_has_room(alone):
     fill_disk(alone)
     reading = alone.spawn(first_key(bob, alone.build.Doc))
     alone.run(0.3)
+    assert alone.complete(first_answer(bob, alone.build.Doc.title())) == "a plan"
     assert not reading.done()
 
     alone[1].disk.is_nearly_full = False
@@ -262,14 +264,25 @@ def test_a_subscription_runs_its_guards_between_commands(alone):
     assert max(waits_s) < 0.1 and sum(waits_s) > 1
 
 
-def test_a_guard_beyond_the_budget_costs_a_subscriber_a_gap():
+def test_a_subscription_advances_however_short_its_slices_are(alone, monkeypatch):
+    monkeypatch.setattr(alone[1].logic.reads, "clock_ns", itertools.count(step=SECOND).__next__)
+    doc = alone.build.Doc
+    for key, readers in enumerate(([], [], ["bob"]), 1):
+        alone.ask(key, doc.save(readers, 0))
+
+    assert alone.complete(first_key(alone.open_client(caller="bob"), doc)) == 3
+
+
+@pytest.mark.parametrize("before", [[], [1]])
+def test_a_guard_beyond_the_budget_costs_a_subscriber_a_gap(before):
     with Cluster(APP, size=1, query_budget_ms=200) as cluster:
         doc, bob = cluster.build.Doc, cluster.open_client(caller="bob")
-        cluster.ask(1, doc.save(["bob"], 0))
+        for key in before:
+            cluster.ask(key, doc.save(["bob"], 0))
         keys = []
 
-        async def read(after):
-            async for event in bob.subscribe(actor=doc, after=after):
+        async def read(**start):
+            async for event in bob.subscribe(actor=doc, **start):
                 keys.append(event.key)
                 if event.key == 3:
                     return
@@ -277,7 +290,7 @@ def test_a_guard_beyond_the_budget_costs_a_subscriber_a_gap():
         cluster.ask(2, doc.save(["bob"], 300 * MS))
         cluster.ask(3, doc.save(["bob"], 0))
         with pytest.raises(EventsLost) as lost:
-            cluster.complete(read((0, 0, 0)))
-        cluster.complete(read(lost.value.floor))
+            cluster.complete(read())
+        cluster.complete(read(after=lost.value.floor))
 
-        assert keys == [1, 3]
+        assert keys == [*before, 3]

@@ -5,9 +5,9 @@ answer to a query, so it is not replicated state.
 """
 # pyright: reportPrivateUsage=false
 
+from collections import deque
 from collections.abc import Container, Generator
 from contextlib import contextmanager, suppress
-from itertools import islice
 from typing import Any
 
 import msgspec
@@ -30,8 +30,8 @@ from ..recording.read_log import ContextReads, noting_reads
 from ..withdrawn_methods import stamp_of
 from .web_rules import access_rules, build_checksum
 
-SENDERS_MAX = 8
-"""How many senders are tried for an @audience method that depends on who sends."""
+NAMES_MAX = 2_000
+"""No further sender is tried once an @audience method has returned this many names for the others."""
 STRANGER = "\0"
 """The name of no user."""
 
@@ -72,6 +72,7 @@ class AccessRequests:
         return requests.AdmittedReaders(
             callers,
             first_events=tuple(positions),
+            is_outdated=bool(undecided),  # This makes an older web server ask again.
             undecided=tuple(undecided),
             obstacle=OLD_TIME.obstacle,
         )
@@ -157,10 +158,13 @@ def _may_read(executor: Executor, actor: ActorType, key: bytes, caller: str) -> 
     if actor.audience is only_the_owner:
         return caller == str(actor.decode_key(key))
     guard = _audience_guard(executor, actor, key)
-    if guard is None or _lists(executor, guard, actor, key, caller):
+    if guard is None:
         return True
-    has_sender = has_audience_method(actor.cls) and not has_current_audience(actor.cls)
-    return has_sender and _hears_others(executor, guard, actor, key, caller)
+    if not has_audience_method(actor.cls) or has_current_audience(actor.cls):
+        return _lists(executor, guard, actor, key, caller)
+    with _noting_caller(executor.context) as has_read:
+        is_listed = _lists(executor, guard, actor, key, caller)
+    return is_listed or (has_read.caller and _hears_others(executor, guard, actor, key, caller))
 
 
 def _hears_others(
@@ -172,20 +176,22 @@ def _hears_others(
     method names itself, or else a stranger. It never runs without a caller, since an app may give the
     events of timers and back ends a wider audience.
     """
-    senders = [reader]
-    for sender in senders:
-        named, has_read_caller = _audience_of(executor, audience, actor, key, sender)
-        if reader in named or not has_read_caller:
-            return reader in named
-        others = (name for name in named or [STRANGER] if name not in senders)
-        senders += [*islice(others, SENDERS_MAX - len(senders))]
+    senders, tried, names_count = deque([reader]), {reader}, 0
+    while senders and names_count < NAMES_MAX:
+        named = _audience_of(executor, audience, actor, key, senders.popleft())
+        if reader in named:
+            return True
+        names_count += len(named)
+        others = [name for name in named or [STRANGER] if name not in tried]
+        senders += others
+        tried.update(others)
     return False
 
 
 def _audience_of(
     executor: Executor, audience: Guard, actor: ActorType, key: bytes, sender: str
-) -> tuple[list[str], bool]:
-    """Whom the method names for a sender's command, and whether it has read who that is."""
+) -> list[str]:
+    """Whom the method names for a sender's command."""
     named: list[str] = []
 
     def collect(instance: object) -> None:
@@ -195,9 +201,8 @@ def _audience_of(
             )
 
     refusals = OLD_TIME.refusals
-    with _noting_caller(executor.context) as has_read:
-        _lists(executor, Guard(collect, takes_actor=True), actor, key, sender)
-    return named if OLD_TIME.refusals == refusals else [], has_read.caller
+    _lists(executor, Guard(collect, takes_actor=True), actor, key, sender)
+    return named if OLD_TIME.refusals == refusals else []
 
 
 @contextmanager

@@ -82,4 +82,5 @@ def test_a_follower_accepts_no_subscribers_while_it_replays_its_log(tmp_path: Pa
     rings.end()
 
     replayed = [(slots.ENTRY, slots.REPLAY | slots.SILENT | slots.CATCH_UP)] * 3
-    assert fed == [*replayed, (slots.SUBSCRIBE, 0), (slots.ENTRY, slots.CATCH_UP)]
+    subscription = [(slots.READ_TIME, slots.REFUSED_NOT_LEADER), (slots.SUBSCRIBE, 0)]
+    assert fed == [*replayed, *subscription, (slots.ENTRY, slots.CATCH_UP)]

@@ -10,7 +10,6 @@ from leftfold import Folded
 from leftfold.actors.protocol.slot_layout import COMMAND, HEADER
 from leftfold.actors.schema.routes import encode_body
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web import reader_checks
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.event_feed import EventFeed
 from leftfold.runtime.web.event_stream import Cursor
@@ -98,9 +97,10 @@ def test_a_reader_whose_audience_has_no_time_waits_and_delays_no_other(monkeypat
     waiting.read(1 << 20), other.read(1 << 20)
 
     with monkeypatch.context() as patch:
-        patch.setattr(reader_checks, "RETRY_S", 0)
         patch.setattr(
-            Folded, "ask_system", lambda *args: evolve(ask(*args), undecided=(0,), obstacle="full")
+            Folded,
+            "ask_system",
+            lambda *args: evolve(ask(*args), is_outdated=True, undecided=(0,), obstacle="full"),
         )
         asyncio.run(web.checks._answer_oldest())
 

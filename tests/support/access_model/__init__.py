@@ -42,6 +42,8 @@ followers, failovers    One replica makes a history cheap. tests/simulated/test_
                         reads that depend on who leads, and on a wrong clock.
 a guard that raises     It refuses like one that names nobody, but as an audience it fails the command.
 `position`, `rng`       No model can predict them, and so no author can rely on them.
+`due`                   Outside of timers, which have no guards, it is `now`.
+quarantined actors      One replica cannot diverge.
 int and UUID keys       A rule sees only their `str`, and so it does for such names.
 `creates=True`          It decides whether a missing actor is an error, after the guard has run.
 message classes, `was=` They give the same routes and guards, which is all that a check sees.
