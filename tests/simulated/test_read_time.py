@@ -23,7 +23,8 @@ class Saved:
 
 
 def readers(doc):
-    spend(doc.guard_ns)
+    for _ in range(2):  # The simulator interrupts a query only between two costs.
+        spend(doc.guard_ns // 2)
     return doc.readers if not doc.ends_ns or doc.context.time_ns < doc.ends_ns else []
 
 
@@ -287,7 +288,7 @@ def test_a_guard_beyond_the_budget_costs_a_subscriber_a_gap(before):
                 if event.key == 3:
                     return
 
-        cluster.ask(2, doc.save(["bob"], 300 * MS))
+        cluster.ask(2, doc.save(["bob"], 500 * MS))
         cluster.ask(3, doc.save(["bob"], 0))
         with pytest.raises(EventsLost) as lost:
             cluster.complete(read())
