@@ -437,11 +437,27 @@ def ask_query(process):
     process.put("ingress", query(random.Random(1), 1))
 
 
+def announce_old_time(process):
+    """Otherwise the first query would leave C for that."""
+    process.shell.queries.times.before_reads(process.time.monotonic_ns())
+    process.shell.feed.give(leads=True)
+    assert given_to_logic(process) == [slots.READ_TIME]
+
+
+def test_logic_is_told_once_that_the_time_is_old_and_before_the_queries(processes):
+    python, native = processes(size=3)
+    for process in (python, native):
+        run_steps(process, ask_query, ask_query, lambda process: process.peer(2, 100))
+        assert given_to_logic(process) == [slots.READ_TIME, slots.QUERY, slots.QUERY]
+    assert_same(python, native)
+
+
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_query_waits_until_a_majority_has_answered_a_later_heartbeat(processes, size):
     python, native = processes(size=size)
     *others, last = range(2, size // 2 + 2)
     for process in (python, native):
+        announce_old_time(process)
         run_steps(process, ask_query, ask_query)
         for peer in others:
             run_steps(process, lambda process, peer=peer: process.peer(peer, 100))
@@ -469,6 +485,7 @@ def test_a_confirmed_query_waits_for_the_commands_before_it(processes):
 def test_the_queries_that_wait_in_c_are_refused_when_the_leader_steps_down(processes, count):
     python, native = processes(size=3)
     for process in (python, native):
+        announce_old_time(process)
         newer = HeartbeatReply(2, 1, process.shell.raft.term + 1, 1 << 20)
         run_steps(process, *[ask_query] * count, lambda p, newer=newer: p.receive(newer))
         assert [kind for kind, _, _ in process.take("send", 10_000)].count(slots.REFUSED) == count
