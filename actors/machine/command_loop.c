@@ -48,12 +48,11 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
     const struct command *command = execution->command;
     struct session *session = execution->session = sessions_find(&self->sessions->table, command->session);
     self->sessions->table.current = session;
-    uint32_t mark = self->checks_callers ? command->unanswered & WITHOUT_CALLER : 0;
-    if (!session || (mark && session->caller_bytes))
+    struct unanswered unanswered = unanswered_in(command, self->checks_callers, self->checks_stamps);
+    int is_without_caller = unanswered.has_flag;
+    if (!session || (is_without_caller && session->caller_bytes))
         return refuse(self, execution, STATUS_SESSION_EXPIRED);
-    uint32_t stamp = self->checks_stamps ? stamp_in(command) : 0;
-    enum verdict verdict = session_admit(session, command->request, command->unanswered - mark - stamp, self->window,
-                                         self->replies_bytes_max);
+    enum verdict verdict = session_admit(session, command->request, unanswered.number, self->window, self->replies_bytes_max);
     if (verdict == VERDICT_AGAIN) {
         const uint8_t *reply = session_reply(session, command->request);
         sessions_touch(&self->sessions->table, session, execution->clock_ns);
@@ -70,7 +69,7 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
         return answer_fixed(self, execution, STATUS_BAD_REQUEST);
     if (is_system_request)
         return run_system_request(self, execution, skips != Py_None);
-    int withdrawn = is_withdrawn(self, command->tag, stamp);
+    int withdrawn = is_withdrawn(self, command->tag, unanswered.stamp);
     if (withdrawn)
         return withdrawn < 0 ? 0 : answer_fixed(self, execution, STATUS_UNKNOWN_MESSAGE);
     execution->caller = (struct caller_name){session->caller, session->caller_bytes};

@@ -118,11 +118,6 @@ int apply_commands(struct command_loop *self, struct execution *execution, const
 /* `is_withdrawn` of withdrawn_methods.py; -1: an exception is set. */
 int is_withdrawn(const struct command_loop *self, uint16_t message_id, uint32_t stamp);
 
-static inline uint32_t stamp_in(const struct command *request)
-{
-    return request->unanswered & STAMPED ? request->unanswered & STAMP_BITS : 0;
-}
-
 /* entry_loop.c */
 PyObject *apply_entries(PyObject *self, PyObject *arguments);
 /* jobs/visit_loop.c */

@@ -578,11 +578,10 @@ PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t byt
     struct execution execution = {.command = &query, .index = index};
     if (bytes >= COMMAND_BYTES)
         memcpy(&query, slot, sizeof query);
-    uint32_t stamp = stamp_in(&query);
-    int withdrawn = is_withdrawn(self, query.tag, stamp);
+    int withdrawn = is_withdrawn(self, query.tag, stamp_in(&query));
     if (withdrawn)
         return withdrawn < 0 ? NULL : Py_NewRef(Py_None);
-    size_t caller_bytes = query.unanswered >= CALLER_FOLLOWS ? query.unanswered - CALLER_FOLLOWS - stamp : 0;
+    size_t caller_bytes = caller_bytes_in(&query);
     size_t other_bytes = COMMAND_BYTES + query.key_length + caller_bytes;
     if (query.length > bytes || other_bytes > query.length)
         Py_RETURN_NONE;

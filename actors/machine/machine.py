@@ -407,8 +407,9 @@ class Machine:
             return native
         slot = bytes(slot)
         length, _, tag, session, request, asks, key_length, version = COMMAND.unpack_from(slot)
+        # As `stamp_in` and `caller_bytes_in` in slot_layout.h.
         stamp = asks & STAMP_BITS if asks & STAMPED else 0
-        caller_length = asks - CALLER_FOLLOWS - stamp if asks >= CALLER_FOLLOWS else 0
+        caller_length = asks & ~(CALLER_FOLLOWS | stamp) if asks & CALLER_FOLLOWS else 0
         body_at, end = COMMAND.size + key_length, length - caller_length
         if not body_at <= end <= length <= len(slot):
             status, id, body = Status.BAD_REQUEST, 0, REFUSALS[Status.BAD_REQUEST]

@@ -20,11 +20,6 @@ enum {
     TYPE_EVENT = 19,
 };
 
-#define CALLER_FOLLOWS 0x80000000u
-#define WITHOUT_CALLER 0x80000000u
-#define STAMPED 0x40000000u
-#define STAMP_BITS 0x7FFF0000u
-
 enum status {
     STATUS_OK = 0,
     STATUS_REJECTED = 1,
@@ -48,6 +43,46 @@ struct command {
     uint32_t unanswered;
     uint16_t key_length, version;
 };
+
+/* The field `unanswered` of a COMMAND or a QUERY:
+ *
+ *      31    30   29        16 15             0
+ *   +------+----+-------------+----------------+
+ *   | flag |  1 |    hash     |     number     |   with a stamp, which is bits 30 to 16
+ *   +------+----+-------------+----------------+
+ *   | flag |  0 |            number            |   without one
+ *   +------+----+------------------------------+
+ *
+ *            flag             number
+ *   COMMAND  WITHOUT_CALLER   how many of the session's commands are unanswered, including this one
+ *   QUERY    CALLER_FOLLOWS   the length of the caller, who follows the body
+ */
+#define FLAG_BIT 0x80000000u
+#define CALLER_FOLLOWS FLAG_BIT
+#define STAMPED 0x40000000u
+#define STAMP_BITS 0x7FFF0000u
+
+struct unanswered {
+    int has_flag;
+    uint32_t stamp, number;
+};
+
+/* A cluster version that does not know the flag or the stamp takes their bits for a part of the number. */
+static inline struct unanswered unanswered_in(const struct command *request, int knows_flag, int knows_stamp)
+{
+    uint32_t bits = request->unanswered;
+    uint32_t flag = knows_flag ? bits & FLAG_BIT : 0;
+    uint32_t stamp = knows_stamp && (bits & STAMPED) ? bits & STAMP_BITS : 0;
+    return (struct unanswered){.has_flag = flag != 0, .stamp = stamp, .number = bits & ~(flag | stamp)};
+}
+
+static inline uint32_t stamp_in(const struct command *query) { return unanswered_in(query, 1, 1).stamp; }
+
+static inline uint32_t caller_bytes_in(const struct command *query)
+{
+    struct unanswered field = unanswered_in(query, 1, 1);
+    return field.has_flag ? field.number : 0;
+}
 
 struct reply {
     uint32_t length;

@@ -144,6 +144,7 @@ SUBSCRIBE_ALL_PRIVATE: Final = 2
 """The subscriber wants every private event, not only those addressed to its caller."""
 AUDIENCE_SHIFT: Final = 16
 
+# slot_layout.h draws the bits of `unanswered`.
 # The gateway adds this to the `unanswered` of a COMMAND whose token may not name callers. Before cluster
 # version 13, such a command just confirms no answers.
 WITHOUT_CALLER = 1 << 31
