@@ -7,7 +7,7 @@
 #include "tracked.h"
 
 enum { UUID_BYTES = 16 };
-enum { ACTOR, CALLER, CHECK_CREATION, NOTE_CREATION, NAMES };
+enum { ACTOR, CALLER, CHECK_CREATION, NOTE_CREATION, SESSIONS, SESSION_TABLE, CREATIONS, TARGETS, APPEND, NAMES };
 static PyObject *names[NAMES];
 
 static int64_t count_actors(const struct transaction *self) { return read_counter(self->lifetimes.state, self->lifetimes.count_at); }
@@ -39,9 +39,54 @@ static int adopt_defaults(struct transaction *self, const struct actors *actors,
 
 static int note_creation(struct transaction *self, const struct actors *actors, PyObject *key)
 {
+    self->has_new_target |= !self->touched.count;
     PyObject *new_caller = self->touched.count ? PyObject_GetAttr(self->context, names[CALLER]) : Py_NewRef(Py_None);
     int done = new_caller && ((new_caller == Py_None && !actors->posts && !actors->is_inspected) ||
                               tell_context(self, names[NOTE_CREATION], actors->actor, key, new_caller));
+    Py_XDECREF(new_caller);
+    return done;
+}
+
+/* The attribute `second` of the attribute `first`. */
+static PyObject *nested_attribute(PyObject *object, int first, int second)
+{
+    PyObject *new_first = PyObject_GetAttr(object, names[first]);
+    PyObject *new_second = new_first ? PyObject_GetAttr(new_first, names[second]) : NULL;
+    Py_XDECREF(new_first);
+    return new_second;
+}
+
+/* `Context.caller`, which is called only for a command that no client has sent. */
+static PyObject *running_caller(const struct transaction *self)
+{
+    PyObject *cause = *context_slot(self, self->timers.cause_at);
+    if (PyUnicode_CheckExact(cause))
+        return Py_NewRef(PyUnicode_GetLength(cause) ? cause : Py_None);
+    if (cause != Py_None)
+        return PyObject_GetAttr(self->context, names[CALLER]);
+    PyObject *new_table = nested_attribute(self->lifetimes.state, SESSIONS, SESSION_TABLE);
+    PyObject *new_caller = new_table ? PyObject_GetAttr(new_table, names[CALLER]) : NULL;
+    Py_XDECREF(new_table);
+    return new_caller;
+}
+
+static int append_target(const struct transaction *self, PyObject *caller)
+{
+    const uint64_t *position = self->timers.position.buf;
+    unsigned long long ordinal = position[1], message_id = position[2];
+    PyObject *new_target = Py_BuildValue("((OK)OK)", *context_slot(self, self->timers.index_at), ordinal, caller, message_id);
+    PyObject *new_targets = new_target ? nested_attribute(self->context, CREATIONS, TARGETS) : NULL;
+    PyObject *new_none = new_targets ? PyObject_CallMethodObjArgs(new_targets, names[APPEND], new_target, NULL) : NULL;
+    Py_XDECREF(new_target);
+    Py_XDECREF(new_targets);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
+int note_new_target(const struct transaction *self)
+{
+    PyObject *new_caller = running_caller(self);
+    int done = new_caller && (new_caller == Py_None || append_target(self, new_caller));
     Py_XDECREF(new_caller);
     return done;
 }
@@ -171,7 +216,8 @@ PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t
 
 int read_lifetime_calls(struct lifetime_calls *self, PyObject *described, PyTypeObject *context_type)
 {
-    static const char *strings[NAMES] = {"actor", "caller", "_check_creation", "_note_creation"};
+    static const char *strings[NAMES] = {"actor", "caller",     "_check_creation", "_note_creation", "sessions",
+                                         "table", "_creations", "targets",         "append"};
     static char *parameters[] = {"state", "creation", "unset", "lifetime", "actors_max", "sample", NULL};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))

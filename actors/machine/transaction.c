@@ -146,7 +146,7 @@ int begin_transaction(struct transaction *self, int is_query)
     active_log = &self->log;
     self->times = is_query ? self->query_times : self->command_times;
     self->is_query = is_query;
-    self->call_depth = self->send_depth = self->inspects = self->has_rolled_back = 0;
+    self->call_depth = self->send_depth = self->inspects = self->has_rolled_back = self->has_new_target = 0;
     self->delivering = NULL;
     if (self->is_read_only != is_query)
         set_read_only(self, is_query);
@@ -315,6 +315,8 @@ int commit_transaction(struct transaction *self)
     int done = keep_changes(self);
     if (done && noted_copies)
         done = report_copies(self);
+    if (done && self->has_new_target)
+        done = note_new_target(self);
     end_transaction(self);
     PyObject *on_change = *context_slot(self, self->on_change_at);
     if (done && on_change != Py_None) {

@@ -135,6 +135,7 @@ struct transaction {
     PyObject *marks; /* a reference, or NULL: see mark_touched */
     int has_indexes;
     int has_rolled_back; /* to a savepoint, in this transaction */
+    int has_new_target; /* it has created the actor that its message is addressed to */
     int is_broken; /* a rollback has failed */
     int is_query, is_read_only, call_depth, send_depth, inspects;
     struct actors *current;
@@ -290,6 +291,9 @@ PyObject *set_witnessed(PyObject *self, PyObject *is_witnessed);
 
 int read_lifetime_calls(struct lifetime_calls *self, PyObject *described, PyTypeObject *context_type);
 int create_actor(struct transaction *self, const struct actors *actors, PyObject *key);
+/* After a commit with `has_new_target`. Unlike a record in the undo log, this adds nothing to the number of changes, which is
+ * replicated state. */
+int note_new_target(const struct transaction *self);
 /* Whether `refusal_for` in answers.py would neither refuse nor warn of a new actor with this key. It may say no to any. */
 int can_surely_create(const struct transaction *self, const struct actors *actors, PyObject *key);
 PyObject *create_from_python(PyObject *module, PyObject *arguments);

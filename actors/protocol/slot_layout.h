@@ -48,7 +48,7 @@ struct command {
  *
  *      31    30   29        16 15             0
  *   +------+----+-------------+----------------+
- *   | flag |  1 |    hash     |     number     |   with a stamp, which is bits 30 to 16
+ *   | flag |  1 | which build |     number     |   with a stamp (withdrawn_methods.py), which is bits 30 to 16
  *   +------+----+-------------+----------------+
  *   | flag |  0 |            number            |   without one
  *   +------+----+------------------------------+

@@ -174,7 +174,7 @@ class Changes:
     """A checksum of the active build's record."""
     has_wills: bool
     created_index: int
-    """The last log index at which a handler created an actor for a caller, or deleted any."""
+    """The last log index at which a command created an actor for a caller, or any was deleted."""
     entries: tuple[tuple[int, list[bytes] | None], ...] = ()
     """For each changed index that a query has read: its number, and the entries that were added or
     removed, or None if they are too many."""
@@ -248,10 +248,16 @@ class Creations:
     """The position at which to continue, if the answer is incomplete."""
     deleted: tuple[int, ...] | None = ()
     """The hashes of the actors that handlers may have deleted; None if they are too many."""
+    targets: tuple[tuple[str, int, int], ...] = ()
+    """As `counts`, for the new actors that the commands were addressed to. Replicas before 0.9.0
+    report none."""
+    more_targets_after: tuple[int, int] | None = None
 
 
 @system_message(45, since=6, role="gateway")
 class ReadCreations(Command[Creations]):
-    """A query: the actors that handlers have created or deleted after this (index, ordinal)."""
+    """A query: the actors that were created or deleted after this (index, ordinal)."""
 
     after: tuple[Count, Uint32]
+    targets_after: tuple[Count, Uint32] | None = None
+    """The same for `targets`; None if they are of no interest."""

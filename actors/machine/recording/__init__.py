@@ -2,7 +2,7 @@
 
 observers.py     the metrics, the failures and the tools that are attached to a machine
 change_log.py    which actors recent entries have changed
-creation_log.py  how many actors recent handlers have created, by caller, and which they have deleted
+creation_log.py  how many actors recent commands have created, by caller, and which they have deleted
 read_log.py      what the running live query has read
 old_time.py      keeps an outdated log time from reads
 witness.py       tells tools about timers, results and commands inside system requests

@@ -1,12 +1,14 @@
-"""How many actors the handlers of recent commands have created, for the quotas of web servers.
+"""How many actors recent commands have created, for the quotas of web servers.
 
-A web server sees only the actor that a command addresses, so the others are recorded here, by caller.
-So are deletions, since a web server remembers which actors exist.
+A web server sees only the actor that a command addresses, its *target*, and cannot always tell
+beforehand whether that is new. So all creations are recorded here, by caller. So are deletions, since a
+web server remembers which actors exist.
 This is not replicated state, but every replica records it, so a failover loses nothing.
 """
 
 from bisect import bisect_right
 from collections import Counter, deque
+from collections.abc import Iterable
 from itertools import islice
 
 from attrs import define, field
@@ -19,10 +21,14 @@ REPORTED_MAX = 128
 DELETIONS_MAX = 2_048
 """They have to fit into the same answer."""
 
+Position = tuple[int, int]
+Total = tuple[str, int, int]
+"""A caller, a message id, and a number of actors."""
+
 
 @define
 class Record:
-    """The actors that one command has created."""
+    """The actors that one command's handlers have created."""
 
     position: tuple[int, int]
     caller: str
@@ -35,6 +41,11 @@ class CreationLog:
     """The most recent records, in log order."""
 
     _records: deque[Record] = field(factory=lambda: deque(maxlen=RECORDS_MAX), init=False)
+    targets: deque[tuple[Position, str, int]] = field(
+        factory=lambda: deque(maxlen=RECORDS_MAX), init=False
+    )
+    """The position, the caller and the message id of each command whose target was new.
+    lifetime_calls.c appends them."""
     deletions: deque[tuple[int, tuple[int, bytes]]] = field(
         factory=lambda: deque(maxlen=DELETIONS_MAX), init=False
     )
@@ -42,10 +53,11 @@ class CreationLog:
 
     @property
     def last_index(self) -> int:
-        """The log index of the newest record or deletion, or 0."""
+        """The log index of the newest record, target or deletion, or 0."""
+        target_index = self.targets[-1][0][0] if self.targets else 0
         created_index = self._records[-1].position[0] if self._records else 0
         deleted_index = self.deletions[-1][0] if self.deletions else 0
-        return max(created_index, deleted_index)
+        return max(target_index, created_index, deleted_index)
 
     def add(self, position: tuple[int, int], caller: str, message_id: int) -> None:
         """Count an actor that the running command has created."""
@@ -60,22 +72,38 @@ class CreationLog:
         if not self._records[-1].count:
             self._records.pop()
 
-    def after(self, position: tuple[int, int]) -> Creations:
-        """The totals of the records after a position, as many as fit into one answer."""
+    def after(self, position: Position, targets_after: Position | None = None) -> Creations:
+        """The totals after these positions, as many as fit into one answer. Targets are far more
+        common, so they get only the room that the records leave."""
         first = bisect_right(self._records, position, key=lambda record: record.position)
+        records = islice(self._records, first, None)
+        rows = ((each.position, (each.caller, each.message_id, each.count)) for each in records)
+        counts, more_after = _totals(rows, position, REPORTED_MAX)
         deleted = self._deleted_after(position[0])
-        more_after = None
-        counts = Counter[tuple[str, int]]()
-        for record in islice(self._records, first, None):
-            if len(counts) == REPORTED_MAX:
-                more_after = position
-                break
-            counts[record.caller, record.message_id] += record.count
-            position = record.position
-        return Creations([(*name, count) for name, count in counts.items()], more_after, deleted)
+        if targets_after is None:
+            return Creations(counts, more_after, deleted)
+        first = bisect_right(self.targets, targets_after, key=lambda target: target[0])
+        rows = ((at, (caller, id, 1)) for at, caller, id in islice(self.targets, first, None))
+        targets, more_targets_after = _totals(rows, targets_after, REPORTED_MAX - len(counts))
+        return Creations(counts, more_after, deleted, tuple(targets), more_targets_after)
 
     def _deleted_after(self, index: int) -> tuple[int, ...] | None:
         deleted = [actor for at, actor in self.deletions if at > index]
         if len(deleted) >= DELETIONS_MAX:
             return None
         return tuple(actor_hash(*actor) for actor in deleted)
+
+
+def _totals(
+    rows: Iterable[tuple[Position, Total]], after: Position, count_max: int
+) -> tuple[list[Total], Position | None]:
+    """Add rows up by caller and message id. Also returns the position at which to continue, if any."""
+    totals = Counter[tuple[str, int]]()
+    more_after = None
+    for position, (caller, message_id, count) in rows:
+        if len(totals) == count_max:
+            more_after = after
+            break
+        totals[caller, message_id] += count
+        after = position
+    return [(*name, count) for name, count in totals.items()], more_after

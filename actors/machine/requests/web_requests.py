@@ -211,8 +211,8 @@ class WebRequests:
         )
 
     def read_creations(self, request: requests.ReadCreations) -> requests.Creations:
-        """The actors that handlers have created."""
-        return self._creations.after(request.after)
+        """The actors that commands have created."""
+        return self._creations.after(request.after, request.targets_after)
 
     @property
     def _creations(self) -> CreationLog:

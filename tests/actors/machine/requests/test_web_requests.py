@@ -224,8 +224,8 @@ def test_the_actors_that_handlers_create_are_counted_by_caller() -> None:
     fold.at(tips.Jar, "a", caller="ann").share(["a", "b", "c"])
     after = fold.machine.state.index
     fold.at(tips.Jar, "d", caller="bob").share(["c", "e"])
-    last = fold.machine.state.index
     fold.at(tips.Jar, "f", caller="bob").tip()
+    last = fold.machine.state.index
     fold.at(tips.Jar, "g").share(["h"])
     with pytest.raises(Rejected):
         fold.at(tips.Jar, "i", caller="bob").share(["j", "k", ""])
@@ -237,6 +237,23 @@ def test_the_actors_that_handlers_create_are_counted_by_caller() -> None:
     assert counts(0) == [("ann", 2), ("bob", 1)]
     assert counts(after) == [("bob", 1)]
     assert fold.ask_system(requests.ReadChanges(None)).created_index == last
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_new_targets_are_counted_apart_once_they_are_committed(strict) -> None:
+    fold = Folded(tips.app, strict=strict)
+    for key in ("a", "b", "a"):
+        fold.at(tips.Jar, key, caller="ann").tip()
+    fold.at(tips.Jar, "c", caller="bob").share(["d", "e"])
+    fold.at(tips.Jar, "f").tip()
+    with pytest.raises(Rejected):
+        fold.at(tips.Jar, "g", caller="eve").share([""])
+
+    answer = fold.ask_system(requests.ReadCreations((0, 0), targets_after=(0, 0)))
+
+    assert not fold.ask_system(requests.ReadCreations((0, 0))).targets
+    assert [(caller, count) for caller, _, count in answer.targets] == [("ann", 2), ("bob", 1)]
+    assert [(caller, count) for caller, _, count in answer.counts] == [("bob", 2)]
 
 
 def test_deletions_are_reported_even_after_c_has_taken_over() -> None:
@@ -254,16 +271,19 @@ def test_creations_of_many_callers_are_paginated() -> None:
     log, callers = CreationLog(), [f"{number:256}" for number in range(300)]
     for ordinal, caller in enumerate(callers):
         log.add((7, ordinal), caller, 1)
+        log.targets.append(((7, ordinal), caller, 1))
     for _ in range(DELETIONS_MAX - 1):
         log.deletions.append((8, (1, b"a key")))
 
-    reported, after = [], (0, 0)
-    while after is not None:
-        answer = log.after(after)
+    reported, targets, after, targets_after, end = [], [], (0, 0), (0, 0), (9, 0)
+    while (after, targets_after) != (end, end):
+        answer = log.after(after, targets_after)
         assert len(encode_body(answer)) < OUTSIDE_BYTES_MAX
-        reported, after = reported + answer.counts, answer.more_after
+        reported += answer.counts
+        targets += answer.targets
+        after, targets_after = answer.more_after or end, answer.more_targets_after or end
 
-    assert reported == [(caller, 1, 1) for caller in callers]
+    assert reported == targets == [(caller, 1, 1) for caller in callers]
 
 
 def test_guests_have_quotas_of_their_own_and_leave_half_of_the_keys_to_users(monkeypatch) -> None:
