@@ -1,7 +1,9 @@
 """The web server, which connects browsers to a cluster. It is a separate process on any machine, and
 a regular client of the replicas.
 
-process.py             the process, and what all browsers share
+process.py             the process, which builds the parts
+gate.py                judges every request; gate_requests.py is what protocols give it
+client.py              a page, a stream or an HTTP request that has logged in
 config.py              its options and limits
 ports.py               its listening sockets
 open_sockets.py        closes idle connections when file descriptors are scarce
@@ -9,7 +11,10 @@ http_connection.py     one HTTP connection; request_reader.py parses its request
 http_messages.py       requests, responses and problems
 proxies.py             a client's address behind trusted proxies
 routes.py              which request goes where; CORS
-browser_connection.py  one WebSocket: what the browser may send, and how fast
+browser_connection.py  one WebSocket: its greeting, its session and its pace
+open_pages.py          all of them, and what they hear of the cluster
+page_calls.py          takes their frames through the gate
+page_subscriptions.py  what one page follows
 browser_protocol.py    what browser and web server send each other
 websocket.py           writes to a WebSocket without waiting, and notices its silence
 short_pauses.py        collects garbage in small steps
@@ -18,6 +23,8 @@ page_failures.py       the errors of the commands that were not passed on
 page_events.py         its subscriptions to events
 page_spans.py          OpenTelemetry spans for its commands and queries
 http_api.py            commands, queries and events as JSON; json_requests.py validates them
+http_call.py           takes one of them through the gate; http_access.py finds its credentials
+replies.py             what clients may see of a failure
 dense_bodies.py        reads requests with very many values, without stalling other clients
 server_sent_events.py  the streams of that API
 extreme_numbers.py     NaN and other numbers that a stranger may not send

@@ -159,6 +159,10 @@ class ClusterLink:
     """Whether to withhold the reasons for an outage, which name the replicas' addresses."""
     disconnect_reason: str = field(default="it has not been reached yet", init=False)
     """For visitors: why there is no connection, or why its replica refuses requests."""
+    cluster: str = field(default="", init=False)
+    """The cluster's id; empty until a replica has answered."""
+    window: int = field(default=0, init=False)
+    """How many commands a session may have in flight."""
     _connection: _Connection | None = field(default=None, init=False)
     _liveness: Liveness = field(factory=Liveness, init=False)
     _watcher: Watcher = field(init=False)
@@ -246,6 +250,7 @@ class ClusterLink:
                         connection.leave(failover.on_error(decoded))
                     elif isinstance(decoded, frames.Welcome) and self._connection is None:
                         self._connection = connection
+                        self.cluster, self.window = decoded.cluster_id.hex(), decoded.window
                         set_done(connection.greeted)
                         self._lookout.greeted(decoded, now_s)
                         self.listener.cluster_connected(decoded)

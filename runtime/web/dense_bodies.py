@@ -21,8 +21,6 @@ from ...actors.limits import MESSAGE_BYTES_MAX
 from .cluster_calls import TurnedAway
 from .http_connection import BODIES_BYTES_MAX, SMALL_BODY_BYTES
 from .http_messages import too_large
-from .principal import Principal
-from .user_reserve import UserReserve
 from .waiting_room import WaitingRoom
 
 T = TypeVar("T")
@@ -84,16 +82,16 @@ def _count_values(body: bytes) -> int:
 class DenseBodies:
     """The line for the thread. A page has at most one place in it, and HTTP limits `http_count`."""
 
-    reserve: UserReserve
     http_count: int = field(default=0, init=False)
     _http_bytes: int = field(default=0, init=False)
     _room: WaitingRoom = field(factory=lambda: WaitingRoom(is_limited=True, ceiling=1), init=False)
 
     @contextmanager
-    def http_place(self, principal: Principal, size_bytes: int) -> Generator[None]:
-        """Count an HTTP request while it waits. Raises TurnedAway if only the reserve is left."""
+    def http_place(self, size_bytes: int, has_room: Callable[[int, int], bool]) -> Generator[None]:
+        """Count an HTTP request while it waits. Raises TurnedAway unless `has_room` accepts the
+        bytes in use and their limit."""
         size_bytes = max(size_bytes, SMALL_BODY_BYTES)  # This limits the number of small ones.
-        if self.reserve.refuses_another(principal, self._http_bytes + size_bytes, BODIES_BYTES_MAX):
+        if not has_room(self._http_bytes + size_bytes, BODIES_BYTES_MAX):
             raise TurnedAway
         self._http_bytes += size_bytes
         self.http_count += 1

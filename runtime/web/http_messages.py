@@ -146,6 +146,11 @@ def busy(detail: str) -> Problem:
     return Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", detail, {"Retry-After": "1"})
 
 
+def no_cluster(reason: str) -> Problem:
+    """The Problem of a request for which the web server has not been ready in time."""
+    return busy(f"There is no connection to the cluster: {reason}.")
+
+
 def no_room_for_body() -> Problem:
     """The Problem of a large body, while others take up the memory that they all share."""
     return busy("Too many large requests are in progress.")

@@ -37,15 +37,19 @@ class IdempotencyKeys:
     _batch: "tuple[list[bytes], asyncio.Task[list[bool]]] | None" = field(default=None, init=False)
     """The keys of the next lookup, and the task that will send it."""
 
-    async def run_once(self, request: RunOnce, caller: bytes, user: str) -> Response | None:
+    async def needs_probe(self, key: bytes, account: bytes) -> bool:
+        """Whether this key is new, although the caller or guest had none left."""
+        return account in self._probe_at_s and not await self.may_be_used(key)
+
+    async def run_once(
+        self, request: RunOnce, caller: bytes, user: str, *, is_probe: bool
+    ) -> Response | None:
         """The cluster's reply; None if the caller has no keys left. Raises TooLarge and NoRoom."""
-        is_probe = False
         account = request.guest or caller
-        if account in self._probe_at_s and not await self.may_be_used(request.key):
+        if is_probe:
             if asyncio.get_running_loop().time() < self._probe_at_s.get(account, 0):
                 return None
             self._postpone_probe(account)
-            is_probe = True
         reply = await self._run_or_recall(request, caller, user)
         outcome = system_reply(RunOnce, reply)
         if outcome is not None and outcome.status == NO_KEYS_LEFT:

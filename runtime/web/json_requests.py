@@ -8,7 +8,6 @@ import re
 import zlib
 from collections.abc import Callable, Collection
 from functools import lru_cache
-from http import HTTPStatus
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
@@ -28,11 +27,9 @@ from ...actors.codec.unknown_fields import unknown_field
 from ...actors.errors import Rejected
 from ...actors.fields.arguments import built_from_json, built_from_plain
 from ...actors.fields.constructors import needs_constructors
-from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import encode_key
 from ..protocol.client_frames import KEY_BYTES_MAX
 from .http_messages import Problem, Request, bad_request, body_too_large, no_room_for_body
-from .policy import Refusal
 
 NESTED = (
     inspect.DictType,
@@ -47,13 +44,6 @@ LONE_SURROGATE = re.compile(
 )
 PLAIN_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,17}")
 ZLIB_OR_GZIP, BARE_DEFLATE = 32 + zlib.MAX_WBITS, -zlib.MAX_WBITS
-
-
-def refused(refusal: Refusal) -> Problem:
-    """The problem for a request that the policy does not let pass."""
-    if refusal.status == Status.FORBIDDEN:
-        return Problem(HTTPStatus.FORBIDDEN, "Forbidden", refusal.reason)
-    return Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", refusal.reason)
 
 
 def body_of(request: Request, bytes_max: int) -> bytes:

@@ -168,7 +168,6 @@ class Overload:
 
     def closed(self, page: "BrowserConnection") -> None:
         """A page is gone."""
-        page.requests.leave()
         self._late_s.pop(page, None)
 
     def reconnected(self) -> None:

@@ -33,7 +33,8 @@ REASON_BYTES_MAX = Limits().reason_bytes_max
 TOO_LARGE = "the request is too large"
 UTC_OFFSET = re.compile(rb":\d\d(\.\d+)?[+-]\d\d")
 """A page sends a datetime as text, and a replica's decoder would keep its offset."""
-CheckedFrames = dict[tuple[Route, Frame], Frame | Outcome]
+Checked = tuple[Route, Frame | Outcome]
+"""A result of `checked_frame`, with the route for which it holds."""
 
 
 def needs_check(route: Route) -> bool:
@@ -42,9 +43,9 @@ def needs_check(route: Route) -> bool:
     return needs_constructors(cls) or may_be_extreme(cls) or _holds_datetimes(cls)
 
 
-def checked_frames(requests: list[tuple[Route, Frame]], bytes_max: int) -> CheckedFrames:
+def checked_frames(requests: list[tuple[Route, Frame]], bytes_max: int) -> dict[Frame, Checked]:
     """The result of `checked_frame` for each. It may run in a thread."""
-    return {request: checked_frame(*request, bytes_max) for request in requests}
+    return {frame: (route, checked_frame(route, frame, bytes_max)) for route, frame in requests}
 
 
 def checked_frame(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:

@@ -49,15 +49,33 @@ class PageEvents:
         """Whether any subscription has events to scan."""
         return any(cursor.has_more for cursor in self.cursors.values())
 
-    async def subscribe(
+    async def first_event(
         self, message: Subscribe, stream: EventStream, key: bytes | None, caller: bytes
+    ) -> Position | None:
+        """Where the events of the key's current actor begin, if `subscribe` needs that."""
+        wants_last = message.after is None and message.last > 0
+        if not (wants_last and stream.has_current_audience and caller and key is not None):
+            return None
+        answers = asyncio.Queue[Admitting](1)
+        question = Question(caller.decode(), stream.actor_type, {key}, answers.put_nowait)
+        self.checks.ask(self, question)
+        try:
+            admitting = await answers.get()
+            return admitting.get(key)
+        finally:
+            self.checks.withdraw(self)
+
+    def subscribe(
+        self,
+        message: Subscribe,
+        stream: EventStream,
+        key: bytes | None,
+        caller: bytes,
+        first_event: Position | None,
     ) -> int:
         """Start a subscription that is permitted. Returns how many retained events it has to scan."""
         topic, after = (message.message, key), message.after
         if after is None:
-            first_event = None
-            if message.last > 0 and stream.has_current_audience and caller and key is not None:
-                first_event = await self._first_event(caller.decode(), stream.actor_type, key)
             serial = stream.serial_of_last(max(0, message.last), topic, caller, first_event)
             cursor = Cursor(stream, topic, serial, caller=caller, checks=self.checks)
         else:
@@ -70,15 +88,6 @@ class PageEvents:
         self.send_text(Subscribed(message.number, after, gap))
         self.flush_soon()
         return stream.end - cursor.serial
-
-    async def _first_event(self, caller: str, actor_type: int, key: bytes) -> Position | None:
-        answers = asyncio.Queue[Admitting](1)
-        self.checks.ask(self, Question(caller, actor_type, {key}, answers.put_nowait))
-        try:
-            admitting = await answers.get()
-            return admitting.get(key)
-        finally:
-            self.checks.withdraw(self)
 
     def stop(self, number: int) -> None:
         """End a subscription."""

@@ -3,11 +3,14 @@
 They pass straight through, unless the leader is overloaded. Then they take turns with those of other
 users (waiting_room.py). They keep their order and are never turned away, since a page has no deadline.
 The page is still read meanwhile, so that its pings are answered.
+
+A request that is held back has not been judged yet. That happens when it leaves the queue.
 """
 
 import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable
+from typing import NamedTuple
 
 from attrs import define, field
 
@@ -17,44 +20,45 @@ HELD_BYTES_MAX = 512 * 1024
 """A page is not read while this much of it waits. That is more than a full window of small commands."""
 
 
+class Held(NamedTuple):
+    """A request that waits for its turn."""
+
+    ticket: Ticket
+    size_bytes: int
+    judge: Callable[[], bytes]
+    """Returns the frame for the cluster, which may be empty."""
+
+
 @define(eq=False)
 class PageRequests:
     """The frames that are held back, and how many of those that had a turn are unanswered."""
 
     room: WaitingRoom
     send: Callable[[bytes], None]
-    _held: deque[tuple[Ticket, bytes]] | None = field(default=None, init=False)
+    _held: deque[Held] | None = field(default=None, init=False)
     """None until it is needed, since most pages never wait."""
     _held_bytes: int = field(default=0, init=False)
     _in_flight: int = field(default=0, init=False)
     _unanswered_since_s: float = field(default=0.0, init=False)
     _shrunk: asyncio.Event | None = field(default=None, init=False)
 
-    @property
-    def are_held(self) -> bool:
-        """Whether any frame waits for its turn."""
-        return bool(self._held)
-
     def are_late(self, before_s: float) -> bool:
         """Whether a frame has been held back since before this time, or is in for a long wait."""
         if not self._held:
             return False
-        oldest, _ = self._held[0]
+        oldest = self._held[0].ticket
         return oldest.since_s < before_s or self.room.is_crowded_for(oldest.user)
 
-    async def forward(self, frames: list[bytes], user: Hashable) -> None:
-        """Send those frames that are not empty, now or later. Returns once there is room for more."""
-        if not self.room.is_limited:
-            if joined := b"".join(frames):  # After a ping, the link must not expect an answer.
-                self.send(joined)
-            return
+    def hold(self, judge: Callable[[], bytes], size_bytes: int, user: Hashable) -> None:
+        """Judge and send a request in its turn, which may be now."""
+        ticket = Ticket(user, asyncio.get_running_loop().time(), self._send_oldest)
         self._held = self._held or deque()
-        now_s = asyncio.get_running_loop().time()
-        for frame in filter(None, frames):
-            ticket = Ticket(user, now_s, self._send_oldest)
-            self._held.append((ticket, frame))
-            self._held_bytes += len(frame)
-            self.room.enter(ticket)
+        self._held.append(Held(ticket, size_bytes, judge))
+        self._held_bytes += size_bytes
+        self.room.enter(ticket)
+
+    async def wait_for_room(self) -> None:
+        """Wait until more may be held back."""
         while self._held_bytes > HELD_BYTES_MAX:
             self._shrunk = asyncio.Event()
             await self._shrunk.wait()
@@ -72,19 +76,19 @@ class PageRequests:
         if self._unanswered_since_s < before_s:
             self._free_places()
 
-    def withdraw(self) -> bytes:
-        """Take the frames that are held back out of the room, and return them."""
-        frames: list[bytes] = []
+    def withdraw(self) -> None:
+        """Drop the requests that are held back."""
         while self._held:
-            self.room.withdraw(self._held[0][0])
-            frames.append(self._take_oldest())
-        return b"".join(frames)
+            self.room.withdraw(self._take_oldest().ticket)
 
     def leave(self) -> None:
         """No more answers will come. What is held back is sent, as it would have been without an
         overload: a user may click, and then close the tab."""
-        if rest := self.withdraw():
-            self.send(rest)
+        while self._held:
+            ticket, _, judge = self._take_oldest()
+            self.room.withdraw(ticket)
+            if frame := judge():
+                self.send(frame)
         self._free_places()
 
     def _free_places(self) -> None:
@@ -93,15 +97,19 @@ class PageRequests:
             self.room.finish(None)
 
     def _send_oldest(self) -> None:
+        frame = self._take_oldest().judge()
+        if not frame:
+            self.room.pass_turn()
+            return
         if not self._in_flight:
             self._unanswered_since_s = asyncio.get_running_loop().time()
         self._in_flight += 1
-        self.send(self._take_oldest())
+        self.send(frame)
 
-    def _take_oldest(self) -> bytes:
+    def _take_oldest(self) -> Held:
         assert self._held
-        _, frame = self._held.popleft()
-        self._held_bytes -= len(frame)
+        held = self._held.popleft()
+        self._held_bytes -= held.size_bytes
         if self._shrunk is not None:
             self._shrunk.set()
-        return frame
+        return held

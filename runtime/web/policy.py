@@ -1,4 +1,4 @@
-"""What a principal may call and receive under one build. WebSockets, HTTP and server-sent events all ask here.
+"""What a principal may call and receive under one build. The gate (gate.py) asks here.
 
 Guarantees: the rules are those of the cluster's active build, even if this web server cannot import
 it. Equal policies give equal verdicts, so whatever was admitted under one policy must be given up
@@ -43,8 +43,11 @@ class Verdict(Enum):
 class Refusal(NamedTuple):
     """Why a request is not passed on."""
 
-    status: Status
+    status: int
+    """A Status, or 429 for a limit of the web server."""
     reason: str
+    retry_s: int = 0
+    """After a 429, how long an HTTP client should wait."""
 
 
 @frozen

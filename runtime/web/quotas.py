@@ -1,6 +1,7 @@
 """What each caller has used of one web server's limits. No I/O."""
 
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
+from math import inf
 
 from attrs import define, field
 
@@ -27,12 +28,12 @@ class Quota:
     connections: int = 0
     live_queries: int = 0
     creating_commands: set[int] = field(factory=set[int], init=False)
-    """The message ids of the commands whose handlers have created actors for this caller."""
+    """The message ids of the commands whose actors this caller has been charged for afterwards."""
+    unpaid_targets: Counter[int] = field(factory=Counter[int], init=False)
+    """By message id: how many commands have passed for free, although their target may be new."""
+    prepaid_targets: Counter[int] = field(factory=Counter[int], init=False)
+    """By message id: how many targets have been charged, but not yet reported as created."""
     _recent: deque[bytes] = field(factory=lambda: deque(maxlen=RECENT_SESSIONS_MAX), init=False)
-
-    def charge_bytes(self, size: int, now_s: float) -> float:
-        """Count a large request or answer against the rate. Returns the seconds until it is paid for."""
-        return self.requests.borrow(size // BYTES_PER_REQUEST, now_s)
 
     def take_session(self, session: bytes, now_s: float) -> bool:
         """Whether a page may use this session. One that reconnects does not count again."""
@@ -41,6 +42,10 @@ class Quota:
                 return False
             self._recent.append(session)
         return True
+
+
+UNLIMITED = Quota(Bucket(inf, 1), Bucket(inf, 1), Bucket(inf, 1), Bucket(inf, 1))
+"""For HTTP clients that cannot be told apart."""
 
 
 @define(eq=False)
@@ -56,7 +61,7 @@ class Quotas:
         return self._connected.get(caller) or self._idle.get(caller)
 
     def of(self, caller: str) -> Quota:
-        """A caller's quota. Each anonymous client gets a new one."""
+        """A caller's quota. Each anonymous page gets a new one."""
         quota = self.find(caller)
         if quota is None:
             limits = self.limits
@@ -74,16 +79,14 @@ class Quotas:
             self._remember(caller, quota)
         return quota
 
-    def connect(self, caller: str) -> Quota | None:
-        """Count a connection until `disconnect`; None if the caller has too many."""
-        quota = self.of(caller)
+    def connect(self, caller: str, quota: Quota) -> bool:
+        """Count a connection until `disconnect`. Returns False if the caller has too many."""
         if quota.connections >= self.limits.caller_connections_max:
-            return None
+            return False
         quota.connections += 1
-        if caller:
-            self._connected[caller] = quota
-            self._idle.pop(caller, None)
-        return quota
+        self._connected[caller] = quota
+        self._idle.pop(caller, None)
+        return True
 
     def disconnect(self, caller: str, quota: Quota) -> None:
         """Release a connection that `connect` counted."""

@@ -16,13 +16,17 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
-from typing import TYPE_CHECKING
 
 from . import script
 from .browser_connection import BrowserConnection
 from .browser_protocol import PATH
-from .http_api import OVERLOADED, Client, HttpApi, login_request
+from .cluster_link import ClusterLink
+from .config import WebConfig
+from .gate import Gate
+from .http_access import login_request
+from .http_api import OVERLOADED, HttpApi
 from .http_messages import TEXT, Problem, Request, Response, header_lines
+from .logins import LoginRequest
 from .origins import (
     is_embedded_by_other_site,
     is_own_host,
@@ -30,13 +34,11 @@ from .origins import (
     normal_origin,
     proxy_advice,
 )
+from .overload import Overload
 from .refusal_log import RefusalLog
-from .server_sent_events import ServerSentEvents
+from .server_sent_events import Permitted, ServerSentEvents
 from .static_files import Page, StaticFiles, not_found
 from .websocket import WebSocket
-
-if TYPE_CHECKING:
-    from .process import WebServer
 
 SCRIPTS = frozenset(f"/{file.name}" for file in script.FOLDER.glob("leftfold*.js"))
 READING = ("GET", "HEAD")
@@ -59,10 +61,20 @@ FULL = "The web server has too many connections."
 class Routes:
     """The handler of all requests."""
 
-    def __init__(self, server: "WebServer") -> None:
+    def __init__(
+        self,
+        config: WebConfig,
+        gate: Gate,
+        link: ClusterLink,
+        overload: Overload,
+        api: HttpApi,
+        streams: ServerSentEvents,
+        new_page: Callable[[WebSocket, LoginRequest], BrowserConnection],
+        warn: Callable[[str], None],
+    ) -> None:
         """Raises OperatorError."""
-        config = server.config
-        self._server, self._api = server, HttpApi(server)
+        self._config, self._gate, self._link, self._overload = config, gate, link, overload
+        self._api, self._streams, self._new_page, self._warn = api, streams, new_page, warn
         self._origins = frozenset(map(normal_origin, config.origins))
         self._prefix = config.prefix.rstrip("/")
         bytes_max = config.limits.file_bytes_max
@@ -73,14 +85,14 @@ class Routes:
         that refuses it."""
         self._cors_headers = {origin: _cors_headers(origin) for origin in self._origins}
         self._security_headers = header_lines(SECURITY_HEADERS) if config.security_headers else b""
-        self._refusals = RefusalLog("a request", server.warn)
+        self._refusals = RefusalLog("a request", warn)
         self._may_need_proxy_advice = not config.trusted_proxies
         self.api_port: int | None = None
         """A second port, which serves neither pages nor WebSockets."""
 
     def early_refusal(self, request: Request) -> Response | None:
         """The response to a command or a query that can be turned away before its login is checked."""
-        overload = self._server.overload
+        overload = self._overload
         if not overload.http.is_limited:
             return None
         _, verb, *names = self._path_of(request).split("/")
@@ -98,7 +110,7 @@ class Routes:
         """The response; None once a stream or a WebSocket has ended."""
         if self._may_need_proxy_advice and "X-Forwarded-For" in request.headers:
             self._may_need_proxy_advice = False
-            self._server.warn(UNTRUSTED_PROXY)
+            self._warn(UNTRUSTED_PROXY)
         try:
             return await self._route(request)
         except Problem as problem:
@@ -106,20 +118,16 @@ class Routes:
         except ConnectionError:
             return None
         except Exception:  # noqa: BLE001 (one request must not stop the others)
-            self._server.warn(traceback.format_exc())
+            self._warn(traceback.format_exc())
             detail = "The web server failed; its log has the details."
             return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, "InternalError", detail).response()
-
-    def cluster_replaced(self) -> None:
-        """Keep the HTTP requests that were meant for the former cluster from reaching this one."""
-        self._api.abandon_requests()
 
     def _path_of(self, request: Request) -> str:
         has_prefix = self._prefix and request.path.startswith(f"{self._prefix}/")
         return request.path.removeprefix(self._prefix) if has_prefix else request.path
 
     def _names_actor(self, names: list[str]) -> bool:
-        return bool(names) and names[0] in self._server.exposure.actors
+        return bool(names) and names[0] in self._gate.exposure.actors
 
     async def _route(self, request: Request) -> Response | None:
         if request.path == self._prefix:
@@ -141,7 +149,7 @@ class Routes:
             return await self._connect(request)
         if path == "/healthz":
             return self._health()
-        if path == "/openapi.json" and self._server.config.private_openapi:
+        if path == "/openapi.json" and self._config.private_openapi:
             self._check_embedding(request)
             await self._api.check_user(request)
         page = await self._page(request, path)
@@ -163,7 +171,7 @@ class Routes:
     def _check_origin(self, request: Request) -> None:
         """A foreign page either sends its origin, or points its own host name here, in which case
         it has neither a token nor a cookie."""
-        config = self._server.config
+        config = self._config
         origin, host = request.headers.get("Origin"), request.headers.get("Host")
         if origin is not None:
             if not may_connect(origin, host, self._origins):
@@ -212,22 +220,22 @@ class Routes:
         return self._api.call(request, verb, names)
 
     async def _stream_events(self, request: Request, names: list[str]) -> Response | None:
-        client = await self._log_in_stream(request)
-        if client is None:
+        permitted = await self._admit_stream(request, names)
+        if permitted is None:
             raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", FULL, {"Retry-After": "5"})
-        return await ServerSentEvents(self._server).serve(request, names, client)
+        return await self._streams.serve(request, permitted)
 
-    async def _log_in_stream(self, request: Request) -> Client | None:
-        """The client; None if it finds no place, or has to give way. Raises Problem."""
+    async def _admit_stream(self, request: Request, names: list[str]) -> Permitted | None:
+        """The subscription; None if it finds no place, or has to give way. Raises Problem."""
         if not self._make_room():
             return None
         with suppress(TimeoutError):
             async with asyncio.timeout(None) as login:
                 self._newcomers[login] = partial(login.reschedule, 0)
                 try:
-                    client = await self._api.stream_client(request)
+                    permitted = await self._streams.admit(request, names)
                     # The timeout takes effect only in the next loop iteration.
-                    return client if login in self._newcomers else None
+                    return permitted if login in self._newcomers else None
                 finally:
                     self._forget_newcomer(login)
         return None
@@ -235,8 +243,7 @@ class Routes:
     def _make_room(self) -> bool:
         """Find a place for another WebSocket or stream, and return whether there is one. Newcomers
         give way, or silent and slow ones could occupy the reserve for users."""
-        server = self._server
-        free_places = server.limits.connections_max - len(server.browsers) - len(server.streams)
+        free_places = self._gate.free_connections
         if free_places <= 0:
             return False
         while len(self._newcomers) >= free_places:
@@ -251,9 +258,8 @@ class Routes:
         if "Upgrade" not in request.headers:
             text, headers = b"This path accepts only WebSockets.", {"Upgrade": "websocket"}
             return Response(HTTPStatus.UPGRADE_REQUIRED, text, TEXT, headers)
-        server = self._server
-        socket = await WebSocket.accept(request, server.limits)
-        connection = BrowserConnection(server, socket, login_request(request))
+        socket = await WebSocket.accept(request, self._config.limits)
+        connection = self._new_page(socket, login_request(request))
         # A page learns nothing of a refused handshake, so the reason goes over the WebSocket.
         origin, host = request.headers.get("Origin"), request.headers.get("Host")
         if not may_connect(origin, host, self._origins):
@@ -272,7 +278,7 @@ class Routes:
         return None
 
     def _health(self) -> Response:
-        link = self._server.link
+        link = self._link
         if link.connected:
             return Response(HTTPStatus.OK, b"The cluster is connected.\n", TEXT)
         text = f"There is no connection to the cluster: {link.disconnect_reason}.\n"
@@ -284,11 +290,7 @@ class Routes:
             return not_found("There are no pages here: start the web server with --static DIR.")
         page = await asyncio.to_thread(files.read, path)
         is_navigation = "text/html" in request.headers.get("Accept", "")
-        if (
-            page.status == HTTPStatus.NOT_FOUND
-            and is_navigation
-            and self._server.config.single_page
-        ):
+        if page.status == HTTPStatus.NOT_FOUND and is_navigation and self._config.single_page:
             return await asyncio.to_thread(files.read, "/")
         return page
 

@@ -7,8 +7,10 @@ login, and with the policy that admitted it.
 import asyncio
 import contextlib
 import re
+from collections.abc import Callable
+from functools import cached_property
 from http import HTTPStatus
-from typing import TYPE_CHECKING
+from typing import NamedTuple
 from urllib.parse import unquote
 
 from attrs import define, field
@@ -18,18 +20,22 @@ from ...actors.protocol.failure import describe_error
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 from ..protocol.restore_point import last_shared_index
+from .client import Client
+from .cluster_calls import ANSWER_S_MAX
+from .cluster_link import ClusterLink
+from .event_feed import EventFeed
 from .event_stream import Cursor
 from .exposure import Unreadable
-from .http_messages import Problem, Request, Response, too_many
-from .json_requests import key_of, refused
+from .gate import Gate
+from .gate_requests import GateRequest
+from .http_access import log_in, refused
+from .http_messages import Problem, Request, Response, no_cluster
+from .json_requests import key_of
 from .logins import LoginWatch
 from .page_events import RUN_BYTES_MAX
-from .principal import Principal
-from .user_reserve import NO_ROOM_FOR_GUESTS
-
-if TYPE_CHECKING:
-    from .http_api import Client
-    from .process import WebServer
+from .policy import Policy
+from .reader_checks import ReaderChecks
+from .time_limit import TimeLimit
 
 QUIET_S = 15.0
 """After this long without an event, a comment is sent so that proxies keep the connection open."""
@@ -49,61 +55,104 @@ class Wakeup:
         self.arrived.set()
 
 
+class Permitted(NamedTuple):
+    """A subscription that the gate has let pass."""
+
+    client: Client
+    actor_type: int
+    message_id: int
+    key: bytes | None
+
+
+class StreamRequest(GateRequest[Permitted]):
+    """A request for server-sent events."""
+
+    needs_leader = False
+
+    def __init__(self, gate: Gate, client: Client, request: Request, names: list[str]) -> None:
+        super().__init__(client)
+        self._gate, self._request, self._names = gate, request, names
+        self._has_waited = not gate.is_ready(self.needs_leader)
+
+    async def read(self, policy: Policy) -> None:
+        """The login may have ended during a wait, and the stream would begin with the history."""
+        if self._has_waited:
+            self.client = await log_in(self._gate, self._request, is_charged=False)
+        self._has_waited = True  # Only a wait leads to another pass.
+
+    def send(self) -> Permitted:
+        """Raises Problem."""
+        exposure, names = self._gate.exposure, self._names
+        actor, event = exposure.current_names(unquote(names[0]), unquote(names[-1]))
+        if len(names) not in (2, 3) or (actor, event) not in exposure.events:
+            detail = f"{actor} has no event {event}: see /openapi.json."
+            raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
+        actor_type, id = exposure.events[actor, event]
+        kind = exposure.app.actor_types[actor_type].key
+        key = key_of(kind, names[1]) if len(names) == 3 else None
+        if refusal := self._gate.judge_subscription(self.client, actor_type, id, key):
+            raise refused(refusal)
+        return Permitted(self.client, actor_type, id, key)
+
+
+@define(eq=False, slots=False)
 class ServerSentEvents:
     """Serves the streams of all clients."""
 
-    def __init__(self, server: "WebServer") -> None:
-        self._server = server
+    gate: Gate
+    link: ClusterLink
+    feed: EventFeed
+    reader_checks: ReaderChecks
+    warn: Callable[[str], None]
+    open: dict[Callable[[], None], Wakeup] = field(factory=dict, init=False)
+    """The streams, by the function that closes each."""
 
-    async def serve(self, request: Request, names: list[str], client: "Client") -> Response | None:
+    @cached_property
+    def _time_limit(self) -> TimeLimit:
+        return TimeLimit(ANSWER_S_MAX)
+
+    async def admit(self, request: Request, names: list[str]) -> Permitted:
+        """Take a request through the gate. `serve` must follow without a wait. Raises Problem."""
+        client = await log_in(self.gate, request)
+        try:
+            with self._time_limit:
+                return await self.gate.admit(StreamRequest(self.gate, client, request, names))
+        except TimeoutError:
+            raise no_cluster(self.link.disconnect_reason) from None
+
+    async def serve(self, request: Request, permitted: Permitted) -> Response | None:
         """Send the events from now on, or after the last one that the client has. Raises Problem."""
-        server = self._server
-        principal, account = client.principal, client.account
-        cursor, after, has_gap = self._cursor(request, names, principal)
+        gate, client = self.gate, permitted.client
         response = Response(HTTPStatus.OK, b"", "text/event-stream", {"X-Accel-Buffering": "no"})
         if request.method == "HEAD":
             return response
-        if not server.has_connection_for(principal):
-            raise too_many(NO_ROOM_FOR_GUESTS, 5)
-        quota = server.quotas.connect(account)
-        if quota is None:
-            raise too_many("This caller has too many connections.", 5)
+        cursor, after, has_gap = self._cursor(request, permitted)
+        if refusal := gate.connect(client):
+            raise refused(refusal)
         with contextlib.suppress(TimeoutError, ConnectionError), contextlib.ExitStack() as cleanup:
-            cleanup.callback(server.quotas.disconnect, account, quota)
+            cleanup.callback(gate.disconnect, client)
             async with asyncio.timeout(None) as streaming:
 
                 def end(_why: str = "") -> None:
                     if not streaming.expired():
                         streaming.reschedule(0)
 
-                watch = LoginWatch(server.logins, client.token, client.request, principal, end)
+                watch = LoginWatch(gate.logins, client.token, client.request, client.principal, end)
                 watch.start()
                 cleanup.callback(watch.stop)
-                wakeup = Wakeup()
-                server.streams[end] = wakeup.report_progress
-                cleanup.callback(server.streams.pop, end)
+                wakeup = self.open[end] = Wakeup()
+                cleanup.callback(self.open.pop, end)
                 request.connection.start_stream(request, response)
                 await self._stream(request, cursor, wakeup, after, has_gap)
         return None
 
-    def _cursor(
-        self, request: Request, names: list[str], principal: Principal
-    ) -> tuple[Cursor, Position, bool]:
-        server = self._server
-        actor, event = server.exposure.current_names(unquote(names[0]), unquote(names[-1]))
-        if len(names) not in (2, 3) or (actor, event) not in server.exposure.events:
-            detail = f"{actor} has no event {event}: see /openapi.json."
-            raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
-        actor_type, id = server.exposure.events[actor, event]
-        kind = server.exposure.app.actor_types[actor_type].key
-        key = key_of(kind, names[1]) if len(names) == 3 else None
-        if refusal := server.policy.check_subscription(principal, actor_type, id, key):
-            raise refused(refusal)
-        stream = server.feed.streams[actor_type]
-        after, has_gap = _resumption(request.headers.get("Last-Event-ID", ""), server.cluster)
+    def _cursor(self, request: Request, permitted: Permitted) -> tuple[Cursor, Position, bool]:
+        client, actor_type, id, key = permitted
+        stream = self.feed.streams[actor_type]
+        after, has_gap = _resumption(request.headers.get("Last-Event-ID", ""), self.link.cluster)
         after = after or stream.position
-        caller = principal.caller.encode()
-        return Cursor.after(stream, (id, key), after, caller, server.reader_checks), after, has_gap
+        caller = client.principal.caller.encode()
+        return Cursor.after(stream, (id, key), after, caller, self.reader_checks), after, has_gap
 
     async def _stream(
         self,
@@ -128,7 +177,7 @@ class ServerSentEvents:
                 wakeup.is_progress_due = False
                 if text:
                     # Under Python 3.11, `wait_for` could swallow the cancellation that ends a stream.
-                    async with asyncio.timeout(self._server.limits.slow_s_max):
+                    async with asyncio.timeout(self.gate.limits.slow_s_max):
                         await request.connection.stream(text)
                     text = b""
                 elif cursor.has_more:
@@ -143,17 +192,17 @@ class ServerSentEvents:
             cursor.close()
 
     def _id(self, position: Position) -> bytes:
-        return b"id: %s:%d.%d.%d\n" % (self._server.cluster[:8].encode(), *position)
+        return b"id: %s:%d.%d.%d\n" % (self.link.cluster[:8].encode(), *position)
 
     def _texts(self, run: bytes) -> bytes:
-        exposure, chunks = self._server.exposure, list[bytes]()
+        exposure, chunks = self.gate.exposure, list[bytes]()
         for event in frames.Decoder().receive(run):
             assert isinstance(event, frames.EventFrame)
             key = exposure.app.decode_key(event.actor_type, event.key)
             try:
                 message = exposure.json_of(event.message_id, event.version, event.body)
             except Unreadable as error:
-                self._server.warn(
+                self.warn(
                     f"An event {error} of entry {event.position[0]} does not fit its class, so "
                     f"server-sent events have a gap there: {describe_error(error.__cause__ or error)}"
                 )

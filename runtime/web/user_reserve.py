@@ -15,11 +15,6 @@ from attrs import asdict, define, field
 from ...actors.system_messages.web_requests import SharedUsage
 from .principal import Principal
 
-NO_ROOM_FOR_GUESTS = "There is no room for guests at the moment: log in, or try again later."
-UNMARKED_WILL = (
-    "The web server has --user-reserve-percent, so a guest's leave command needs `leaves=True`: "
-    "mark the command if it creates no data, or log in."
-)
 UNANSWERED_MAX = 4
 """A guest's window while memory is short. A session keeps each unconfirmed reply, even a refusal."""
 NAMES = {"timers": "timers and effects", "wills": "commands for leaving"}
@@ -27,15 +22,15 @@ NAMES = {"timers": "timers and effects", "wills": "commands for leaving"}
 
 @define(eq=False)
 class UserReserve:
-    """Says what guests may not do now. With a `percent` of 0, it refuses nothing."""
+    """Says what is scarce now. The gate asks only for the clients to whom it applies."""
 
     percent: int
     warn: Callable[[str], None]
     _scarce: set[str] = field(factory=set[str], init=False)
     """The fields of SharedUsage of which only the reserve is left."""
 
-    def follow(self, usage: SharedUsage | None) -> bool:
-        """Take the leader's report. Returns whether another resource has become scarce."""
+    def follow(self, usage: SharedUsage | None) -> None:
+        """Take the leader's report."""
         before = self._scarce
         used = asdict(usage) if usage else {}
         self._scarce = {name for name in used if used[name] >= 100 - self.percent}
@@ -46,29 +41,25 @@ class UserReserve:
             )
         if before and not self._scarce:
             self.warn("There is room for guests again.")
-        return not self._scarce <= before
 
     def applies_to(self, principal: Principal) -> bool:
         """Whether the principal is kept out of a reserve."""
         return self.percent > 0 and not principal.caller
 
-    def refuses_command(self, principal: Principal, *, is_leaving: bool) -> bool:
-        """Any command might use what is scarce. But a guest who is present must be able to leave."""
-        return self.applies_to(principal) and not is_leaving and bool(self._scarce - {"sessions"})
+    @property
+    def refuses_commands(self) -> bool:
+        """Any command might use what is scarce."""
+        return bool(self._scarce - {"sessions"})
 
-    def refuses_will(self, principal: Principal, *, is_marked: bool) -> bool:
-        """A will runs later, whatever is scarce then. Only `leaves=True` says that it needs no room."""
-        return self.applies_to(principal) and not is_marked
+    @property
+    def refuses_lasting_sessions(self) -> bool:
+        """Other sessions can be evicted."""
+        return "sessions" in self._scarce
 
-    def refuses_lasting_session(self, principal: Principal) -> bool:
-        """Only older scripts ask for a session that cannot be evicted."""
-        return self.applies_to(principal) and "sessions" in self._scarce
-
-    def needs_confirmation(self, principal: Principal, unanswered: int) -> bool:
+    def refuses_window(self, unanswered: int) -> bool:
         """Whether a page has to confirm earlier replies before its next command."""
-        is_limited = "memory" in self._scarce and self.applies_to(principal)
-        return is_limited and unanswered > UNANSWERED_MAX
+        return "memory" in self._scarce and unanswered > UNANSWERED_MAX
 
-    def refuses_another(self, principal: Principal, count: int, count_max: int) -> bool:
-        """For a limit of the web server itself, of which `count` are in use."""
-        return self.applies_to(principal) and 100 * count >= (100 - self.percent) * count_max
+    def is_reached(self, used: int, limit: int) -> bool:
+        """Whether only the reserve is left of a limit of the web server itself."""
+        return 100 * used >= (100 - self.percent) * limit

@@ -154,6 +154,10 @@ class WaitingRoom:
         if self._lines:
             self._start_next()
 
+    def pass_turn(self) -> None:
+        """For a ticket's `start` that has nothing to send. The next ticket starts when it returns."""
+        self.in_flight -= 1
+
     def turn_away(self, before_s: float) -> None:
         """Remove the requests that have waited since before this time."""
         for line in [*self._lines.values()]:

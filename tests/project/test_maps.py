@@ -1,5 +1,5 @@
-"""The maps for a newcomer match the code: the index of actors/machine/, and the two paths through
-the core in ARCHITECTURE.md."""
+"""The maps for a newcomer match the code: the index of actors/machine/, and the paths through
+the code in ARCHITECTURE.md."""
 
 import ast
 import re
@@ -22,7 +22,8 @@ def definitions(file: Path) -> dict[str, int]:
     text = file.read_text()
     if file.suffix != ".py":
         return {each["name"]: each[0].count("\n") + 1 for each in BRACED_FUNCTION.finditer(text)}
-    nodes = [n for n in ast.walk(ast.parse(text)) if isinstance(n, ast.FunctionDef | ast.ClassDef)]
+    kinds = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
+    nodes = [node for node in ast.walk(ast.parse(text)) if isinstance(node, kinds)]
     return {node.name: node.end_lineno - node.lineno + 1 for node in nodes}
 
 
@@ -70,5 +71,6 @@ def test_the_first_reading_has_about_two_thousand_lines():
     assert 1_700 <= lines_named("\n".join(steps)) <= 2_300
 
 
-def test_the_life_of_a_command_names_functions_that_exist():
-    assert lines_named(section("The life of a command"))
+@pytest.mark.parametrize("title", ["The life of a command", "The life of a web request"])
+def test_the_life_of_a_request_names_functions_that_exist(title):
+    assert lines_named(section(title))

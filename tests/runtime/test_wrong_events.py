@@ -53,9 +53,8 @@ def test_a_subscriber_is_told_how(run):
 
 def test_server_sent_events_have_a_gap(run):
     warnings = []
-    api = ServerSentEvents(
-        SimpleNamespace(exposure=Exposure(app), cluster="0" * 32, warn=warnings.append)
-    )
+    gate, link = SimpleNamespace(exposure=Exposure(app)), SimpleNamespace(cluster="0" * 32)
+    api = ServerSentEvents(gate, link, feed=None, reader_checks=None, warn=warnings.append)
 
     gap, later = api._texts(as_frames(run)).split(GAP)
 

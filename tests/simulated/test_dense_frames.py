@@ -10,7 +10,13 @@ from attrs import evolve
 from simulated_cluster import Cluster
 from simulated_cluster.web import web_server
 
-from leftfold.runtime.web import browser_connection, dense_bodies, http_api, page_arguments
+from leftfold.runtime.web import (
+    browser_connection,
+    dense_bodies,
+    http_call,
+    page_arguments,
+    page_calls,
+)
 from leftfold.runtime.web.dense_bodies import DENSE_VALUES, DenseBodies
 from leftfold.runtime.web.http_messages import bad_request
 
@@ -73,11 +79,11 @@ def test_long_text_does_not_wait_and_nothing_overtakes_a_dense_command(site):
 def test_access_that_ends_during_the_wait_stops_the_command(site, ended):
     site.plot(DENSE_VALUES)
     assert site.sizes() == []
-    (connection,) = site.server.browsers.values()
+    (connection,) = site.server.pages.by_address.values()
     if ended == "login":
         site.loop.call_soon(connection._login.end, "")
     else:
-        site.server.policy = evolve(site.server.policy, commands={})
+        site.server.gate.policy = evolve(site.server.gate.policy, commands={})
 
     site.is_free.set()
     assert site.sizes() == []
@@ -85,7 +91,7 @@ def test_access_that_ends_during_the_wait_stops_the_command(site, ended):
 
 @pytest.mark.parametrize("moment", ["wait", "check"])
 def test_the_new_build_checks_a_command_after_a_release(site, monkeypatch, moment):
-    exposure = site.server.exposure
+    exposure = site.server.gate.exposure
     ((id, old),) = exposure.commands.items()
     new = copy(old)
     checks = []
@@ -100,7 +106,7 @@ def test_the_new_build_checks_a_command_after_a_release(site, monkeypatch, momen
         return frame
 
     monkeypatch.setattr(page_arguments, "checked_frame", check_in_thread)
-    monkeypatch.setattr(browser_connection, "checked_frame", check_in_loop)
+    monkeypatch.setattr(page_calls, "checked_frame", check_in_loop)
     site.plot(DENSE_VALUES)
     assert site.sizes() == []
     if moment == "wait":
@@ -134,7 +140,7 @@ def test_a_failing_retry_is_parsed_in_the_thread_and_waits_without_its_values(
     site, monkeypatch, is_invalid, key
 ):
     monkeypatch.setattr(dense_bodies, "DENSE_VALUES", 10)
-    web, parse = site.web, http_api.fields_of_body
+    web, parse = site.web, http_call.fields_of_body
     steps, alive = [], weakref.WeakValueDictionary()
 
     def plot(key):
@@ -157,10 +163,10 @@ def test_a_failing_retry_is_parsed_in_the_thread_and_waits_without_its_values(
     site.is_free.set()
     assert plot("used") == 200
     monkeypatch.setattr(DenseBodies, "read", read)
-    monkeypatch.setattr(http_api, "fields_of_body", fields_of_body)
-    monkeypatch.setattr(http_api, "message_of_body", message_of_body)
+    monkeypatch.setattr(http_call, "fields_of_body", fields_of_body)
+    monkeypatch.setattr(http_call, "message_of_body", message_of_body)
     if not is_invalid:
-        site.server.policy = evolve(site.server.policy, commands={})
+        site.server.gate.policy = evolve(site.server.gate.policy, commands={})
 
     assert plot(key) == (200 if key == "used" else 400 if is_invalid else 404)
     assert steps == ["thread", "check"] * is_invalid + ["thread", "fingerprint"] * (key == "used")
@@ -186,7 +192,7 @@ def test_a_dense_http_request_is_judged_at_its_second_turn(
     web.cluster.run_until(lambda: room.waiting)
 
     if event == "policy":
-        site.server.policy = evolve(site.server.policy, commands={}, queries={})
+        site.server.gate.policy = evolve(site.server.gate.policy, commands={}, queries={})
     elif event == "turned away":
         room.turn_away(site.loop.time() + 1)
     elif event == "hangup":
@@ -206,7 +212,7 @@ def test_others_run_between_buffered_messages_that_are_almost_dense(site, monkey
         asyncio.get_running_loop().call_soon(steps.append, "other")
         return frame
 
-    monkeypatch.setattr(browser_connection, "checked_frame", check)
+    monkeypatch.setattr(page_calls, "checked_frame", check)
     for _ in range(2):
         site.plot(DENSE_VALUES // 2, "x" * browser_connection.BYTES_PER_TURN)
 

@@ -73,16 +73,16 @@ def web():
 
 
 @pytest.fixture
-def after_check(monkeypatch):
+def after_check(web, monkeypatch):
     """The frames that reach the cluster between a guest's next check and its requests."""
-    check, racing = BrowserConnection._check_session, []
+    check, racing = BrowserConnection.check_session, []
 
     async def check_and_race(connection):
         await check(connection)
         while racing:
-            connection.server.link.send(racing.pop(0))
+            web.server.link.send(racing.pop(0))
 
-    monkeypatch.setattr(BrowserConnection, "_check_session", check_and_race)
+    monkeypatch.setattr(BrowserConnection, "check_session", check_and_race)
     return racing
 
 

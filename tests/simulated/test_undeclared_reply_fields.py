@@ -71,7 +71,7 @@ class WatchingPage(Page):
 def serving_eve(cluster):
     """A web server that keeps the types of the build that is active now."""
     with web_server(cluster, cluster.build.app) as web:
-        web.server.logins.check = mock.AsyncMock(return_value=Principal("eve"))
+        web.server.gate.logins.check = mock.AsyncMock(return_value=Principal("eve"))
         web.server._load_build = mock.AsyncMock()
         yield web
 

@@ -1,164 +1,33 @@
 """Guests who fill a shared limit lock users out, unless the web server keeps a reserve."""
 
 import asyncio
-import json
-from contextlib import contextmanager
 
-import msgspec
 import pytest
-from access_model.pages import split
-from access_model.wire import Site, WebSocket
-from simulated_cluster import MS, Cluster, build_of
-from simulated_cluster.builds import Loader
+from access_model.wire import WebSocket
+from simulated_cluster import MS
+from simulated_cluster.shop import (
+    GUEST,
+    SLOW_GUEST,
+    SLOW_LOGIN_S,
+    Page,
+    Stream,
+    open_shop,
+    start_with_new_code,
+)
 
-from leftfold import Guest
 from leftfold.actors.machine.jobs import starting
 from leftfold.actors.machine.recording import creation_log
 from leftfold.actors.machine.requests import web_requests
 from leftfold.actors.machine_state import receipts, wills
-from leftfold.actors.protocol.guest_sessions import PAGE_MARK
-from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, SessionKind, SlotType, Status
-from leftfold.runtime.protocol import client_frames as frames
+from leftfold.actors.protocol.slot_layout import SessionKind, Status
 from leftfold.runtime.web import browser_protocol as protocol
 from leftfold.runtime.web import dense_bodies, guest_window, http_api
-from leftfold.runtime.web.config import WebConfig, WebLimits
+from leftfold.runtime.web.gate import Gate
 from leftfold.runtime.web.http_connection import SMALL_BODY_BYTES
 from leftfold.runtime.web.process import POLL_IDLE_S, WebServer
 
-APP = """
-from simulated_cluster.costs import spend
-
-from leftfold import Actor, App, command, event, query, timer
-
-
-@event(web=True, needs_key=False)
-class Held: ...
-
-
-class Cart(Actor[str], allow="anyone"):
-    @command(web=True)
-    def hold(self, cost_ns: int = 0) -> None:
-        spend(cost_ns)
-        self.context.set_timer(Cart.expire(), after_ns=600 * 10**9)
-        self.context.emit(Held())
-
-    @timer
-    def expire(self) -> None: ...
-
-    @command(web=True)
-    def audit(self, will_fail: bool = False) -> None:
-        for key in range(1 if will_fail else 100):
-            Cart.at(str(key)).leave()
-        self.context.for_each(Cart.inspect(will_fail))
-
-    @command
-    def inspect(self, will_fail: bool) -> None:
-        assert not will_fail
-        spend(10**7)
-
-    @command(web=True, leaves=True)
-    def leave(self) -> None: ...
-
-    @command(web=True)
-    def remove(self) -> None:
-        self.context.delete()
-
-    @query(web=True)
-    def look(self) -> int:
-        return 1
-
-
-app = App(actors=[Cart])
-"""
 LIMIT = 20
-GUEST = ""
-SLOW_GUEST, SLOW_LOGIN_S = "slow", 2
 with_and_without = pytest.mark.parametrize("percent", [0, 25])
-
-
-async def who(token):
-    if token == SLOW_GUEST:
-        await asyncio.sleep(SLOW_LOGIN_S)
-        return Guest()
-    return token or Guest()
-
-
-class Shop(Site):
-    @property
-    def state(self):
-        return self.cluster[1].machine.state
-
-    def http(self, caller, path, *, key="", peer="127.0.0.1", **fields):
-        """The status of the response."""
-        statuses = []
-        headers = {"Authorization": f"Bearer {caller}", "Idempotency-Key": key}
-        body = json.dumps(fields) if path.startswith("/ask") else ""
-        self.idle_connection(peer).send(path, headers, body, lambda got, _: statuses.append(got))
-        self.cluster.run_until(lambda: statuses)
-        self.cluster.run(0.01)
-        return statuses[0]
-
-
-class Page:
-    def __init__(self, shop, caller, kind=SessionKind.EVICTABLE):
-        self._cluster = shop.cluster
-        self.session = PAGE_MARK + shop.cluster.rng.randbytes(12)
-        self.statuses = {}
-        self.refusal = None
-        self.socket = WebSocket(shop, "127.0.0.1", {}, self._take)
-        hello = {"version": protocol.VERSION, "session": self.session.hex(), "token": caller}
-        self.socket.send(json.dumps({"type": "hello", **hello}))
-        self.socket.send(json.dumps({"type": "page", "id": self.session.hex()}))
-        self.socket.send(frames.open_session(self.session, b"", kind, shop.state.index))
-        self._cluster.run(0.02)
-
-    def _take(self, message):
-        if isinstance(message, bytes):
-            for _, frame in split(message):
-                *_, number, _, _, status, _ = REPLY.unpack_from(frame)
-                self.statuses[number] = status
-        elif message and json.loads(message)["type"] == "refused":
-            self.refusal = json.loads(message)
-
-    def _frame(self, number, method, kind=SlotType.COMMAND, *, key=b"a", confirmed=0, **fields):
-        build = self._cluster.build
-        id, _ = build.app.encode(getattr(build.Cart, method)())
-        rest = key + msgspec.msgpack.encode(fields)
-        unanswered = 0 if kind == protocol.LIVE else number - confirmed
-        head = COMMAND.size + len(rest), kind, id, self.session, number, unanswered, len(key), 0
-        return COMMAND.pack(*head) + rest
-
-    def post(self, *arguments, **options):
-        self.socket.send(self._frame(*arguments, **options))
-
-    def post_to_carts(self, count):
-        """Send one message with a command for each of `count` carts."""
-        numbers = range(1, count + 1)
-        commands = (self._frame(number, "hold", key=b"%d" % number) for number in numbers)
-        self.socket.send(b"".join(commands))
-
-    def send(self, number, *arguments, **options):
-        """The status of the reply, if that comes at once."""
-        self.post(number, *arguments, **options)
-        self._cluster.run(0.02)
-        return self.statuses.pop(number, None)
-
-
-@contextmanager
-def open_shop(percent, replicated=None, **limits):
-    with Cluster(APP, size=1, peer_address="", replicated=replicated) as cluster:
-        build, shop = cluster.build, Shop(cluster)
-        config = WebConfig(
-            app=build.name,
-            app_build=Loader(build, cluster[1].config.limits.entry_bytes_max, {}).offered.names,
-            app_directory=build.directory,
-            caller_of=who,
-            limits=WebLimits(**({"user_reserve_percent": percent} if percent else {}), **limits),
-        )
-        with shop.installed():
-            shop.start(config, build.app)
-            cluster.run(1)
-            yield shop
 
 
 @with_and_without
@@ -248,21 +117,6 @@ def test_connections_without_a_login_give_way_to_users(headers):
         assert [page.refusal is None for page in users] == [True] * LIMIT + [False]
 
 
-class Stream:
-    def __init__(self, shop, caller):
-        self.status = None
-        self.socket = shop.idle_connection("127.0.0.1")
-        self.socket.send("/events/Cart/Held", {"Authorization": f"Bearer {caller}"}, "", self._take)
-        shop.cluster.run(0.02)
-
-    def _take(self, status, _):
-        self.status = status
-
-    @property
-    def refusal(self):
-        return None if self.status == 200 else self.status
-
-
 @pytest.mark.parametrize("connect_guest", [Page, Stream])
 @pytest.mark.parametrize("connect_user", [Page, Stream])
 def test_a_slow_login_gives_way_only_when_all_places_are_taken(connect_guest, connect_user):
@@ -330,8 +184,10 @@ def test_a_stalled_leader_lets_a_page_create_at_most_twice_its_quota(caller, sta
 
         statuses = [page.send(number, "hold", key=b"%d" % number) for number in range(1, 9)]
 
-        assert statuses == [Status.OK] * 4 + [429] * 4
-        assert shop.state.actors_count == 4
+        created = shop.state.actors_count
+        assert statuses == [Status.OK] * created + [429] * (8 - created)
+        # A user is charged for the first two as soon as they are reported.
+        assert created in ((2, 3, 4) if caller else (4,))
 
 
 def test_a_command_that_has_waited_for_its_quota_needs_a_current_policy(monkeypatch):
@@ -344,18 +200,12 @@ def test_a_command_that_has_waited_for_its_quota_needs_a_current_policy(monkeypa
         shop.cluster.run(1)
 
         with monkeypatch.context() as patch:
-            patch.setattr(WebServer, "_checked", lambda server, index: None)
+            patch.setattr(Gate, "confirm_policy", lambda gate: None)
             shop.cluster[1].start()
             shop.cluster.run(5)
             assert shop.state.actors_count == 0
 
         shop.cluster.run_until(lambda: shop.state.actors_count == 1)
-
-
-def start_with_new_code(cluster):
-    """The schema and the policy stay the same, so pages stay connected."""
-    cluster.build = cluster[1].build = build_of(APP.replace("return 1", "return 2"))
-    cluster[1].start()
 
 
 @pytest.mark.parametrize("caller", ["ann", GUEST])
@@ -376,7 +226,7 @@ def test_commands_that_wait_across_a_release_stay_within_the_actor_quota(caller)
 
 
 def test_guests_who_wait_for_a_slow_import_stay_within_their_window(monkeypatch):
-    load_build, admit_command = WebServer._load_build, WebServer.admit_command
+    load_build, judge = WebServer._load_build, Gate.judge
     reported = guest_window.GuestWindow.reported
     commands_per_report = [0]
 
@@ -386,7 +236,7 @@ def test_guests_who_wait_for_a_slow_import_stay_within_their_window(monkeypatch)
 
     def count_command(*arguments, **options):
         commands_per_report[-1] += 1
-        return admit_command(*arguments, **options)
+        return judge(*arguments, **options)
 
     def count_report(*arguments):
         commands_per_report.append(0)
@@ -401,7 +251,7 @@ def test_guests_who_wait_for_a_slow_import_stay_within_their_window(monkeypatch)
             page.post_to_carts(2)
         shop.cluster.run(3)
         monkeypatch.setattr(WebServer, "_load_build", load_slowly)
-        monkeypatch.setattr(WebServer, "admit_command", count_command)
+        monkeypatch.setattr(Gate, "judge", count_command)
         monkeypatch.setattr(guest_window.GuestWindow, "reported", count_report)
 
         start_with_new_code(shop.cluster)
@@ -519,7 +369,7 @@ def test_commands_that_an_overload_holds_back_do_not_use_up_the_reserve():
             page.send(number, "hold", cost_ns=100 * MS)
         shop.cluster.run(30)
 
-        assert page.refusal["again"] == "later"
+        assert (page.refusal, page.statuses[299]) == (None, 429)
         assert 100 <= len(shop.state.timers.by_id) < 120
 
 

@@ -238,7 +238,7 @@ def test_the_commands_of_a_page_that_is_closed_while_they_wait_still_run(web):
 def test_requests_that_are_never_answered_do_not_block_the_other_pages(web):
     unlucky, *pages = web.pages(11)
     click(web, pages, 10)
-    next(iter(web.server.browsers.values())).requests.send = lambda frames: None
+    next(iter(web.server.pages.by_address.values())).requests.send = lambda frames: None
     click(web, [unlucky], 60)
     click(web, pages, 30)
     web.cluster.run_until(lambda: not any(page.unanswered for page in pages), within_s=20)
@@ -270,7 +270,7 @@ def test_a_page_whose_live_queries_are_late_is_behind(web):
 def test_requests_that_wait_during_a_release_use_the_new_build(web):
     visits = crowd(web, 1000, 200)
     web.cluster.run_until(lambda: web.server.overload.http.waiting > 10)
-    web.server.policy = Policy.of(Exposure(build_of(SOURCE + "IS_FIXED = True").app))
+    web.server.gate.policy = Policy.of(Exposure(build_of(SOURCE + "IS_FIXED = True").app))
     assert len(served(web.cluster.complete(visits))) == 200
 
 

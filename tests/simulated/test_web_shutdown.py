@@ -37,7 +37,7 @@ def test_a_web_server_that_stops_answers_its_last_requests(monkeypatch):
     with Cluster(APP, size=1) as cluster:
         web = Web(cluster, APP.app)
         serving = cluster.loop.create_task(web.server.run(lambda *_: None))
-        cluster.complete(web.server.check_build(1))
+        cluster.complete(web.server.replies.check_build(1))
         call = cluster.spawn(web.http("ask", "Show.hold"))
         cluster.run(0.005)
         assert not call.done()

@@ -71,7 +71,7 @@ class Chat(Site):
         with mock.patch.object(process.WebServer, "run", autospec=True, side_effect=run) as spy:
             self.start(config, build.app)
         self.server = spy.call_args.args[0]
-        self.cluster.run_until(self.server.caught_up.is_set)
+        self.cluster.run_until(lambda: self.server.gate.is_open)
 
     def switch_build(self):
         leader = self.cluster.leader()
@@ -124,7 +124,7 @@ def chat_between(first, second, *, is_rollback=False):
 
 
 def over_websocket(chat, caller, key, receive):
-    actor, message = chat.server.exposure.events["Room", "Said"]
+    actor, message = chat.server.gate.exposure.events["Room", "Said"]
     session = chat.cluster.rng.randbytes(16).hex()
     hello = {"version": protocol.VERSION, "session": session, "token": caller}
     topic = {"actor": actor, "message": message, "key": key and key.encode().hex()}
@@ -135,7 +135,7 @@ def over_websocket(chat, caller, key, receive):
 
 def over_http(chat, caller, key, receive):
     path = f"/events/Room/{key}/Said" if key else "/events/Room/Said"
-    start = f"{chat.server.cluster[:8]}:0.0.0"
+    start = f"{chat.server.link.cluster[:8]}:0.0.0"
     headers = {"Authorization": f"Bearer {caller}", "Last-Event-ID": start}
     chat.idle_connection(PEER).send(path, headers, "", lambda _, part: receive(part))
 

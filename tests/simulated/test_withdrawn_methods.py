@@ -67,7 +67,7 @@ def served(attribute, *, is_late, source=FOR_STAFF):
         Cluster(source, size=3) as cluster,
         web_server(cluster, getattr(cluster.build, attribute)) as web,
     ):
-        web.server.logins.check = mock.AsyncMock(return_value=Principal("eve"))
+        web.server.gate.logins.check = mock.AsyncMock(return_value=Principal("eve"))
         if is_late:
             web.server._load_build = mock.AsyncMock()
         assert status_of(web, "ask", "knock") == 200
@@ -205,7 +205,7 @@ def test_a_rollback_may_keep_the_stamp(monkeypatch):
     with Cluster(FOR_BACK_ENDS, size=3) as cluster:
         build = cluster.upgrade(FOR_USERS)
         with web_server(cluster, build.app) as web:
-            web.server.logins.check = mock.AsyncMock(return_value=Principal("eve"))
+            web.server.gate.logins.check = mock.AsyncMock(return_value=Principal("eve"))
             web.server._load_build = mock.AsyncMock()
             assert status_of(web, "ask", "open") == 200
 
@@ -233,7 +233,7 @@ def test_web_true_counts_only_while_the_active_build_has_it(release, is_open):
 def test_newer_files_expose_nothing_before_their_guard_is_active(attribute):
     app = getattr(build_of(FOR_STAFF), attribute)
     with Cluster(FOR_BACK_ENDS, size=1) as cluster, web_server(cluster, app) as web:
-        web.server.logins.check = mock.AsyncMock(return_value=Principal("eve"))
+        web.server.gate.logins.check = mock.AsyncMock(return_value=Principal("eve"))
 
         assert status_of(web, "ask", "knock") == 200
         assert statuses(web) == {404}
@@ -277,7 +277,7 @@ def test_a_listed_method_keeps_needing_a_login():
         web.cluster.upgrade(FOR_BACK_ENDS)
         assert statuses(web) == {200}
 
-        web.server.logins.check.return_value = Principal("")
+        web.server.gate.logins.check.return_value = Principal("")
 
         assert statuses(web) == {403}
 

@@ -230,7 +230,7 @@ def web(
         url = f"{'https' if tls_certificate else 'http'}://{address_text((host, port))}"
         plain = f", with plain HTTP on port {http_port}" if http_port else ""
         message = f"Ready on {url}, for {connect}{plain}."
-        for notice, fields in _notices(server.policy, options):
+        for notice, fields in _notices(server.gate.policy, options):
             report("notice", notice, sentence=notice, **fields)
         where = {"url": url, "address": [host, port], "http_port": http_port or None}
         report("ready", message, **where, has_pages=options.static is not None)
@@ -239,7 +239,7 @@ def web(
         run_until_sigterm(with_heartbeat(server.run(ready)), fastest_loop())
     except KeyboardInterrupt:
         report("stopped", "Stopped.")
-    if not server.logins.close():
+    if not server.gate.logins.close():
         os._exit(0)  # Python would wait forever for the thread of a caller function that hangs.
     return 0
 

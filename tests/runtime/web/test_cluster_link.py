@@ -91,7 +91,7 @@ def test_a_page_gets_a_refusal_without_the_text_for_operators() -> None:
         port = asyncio.get_running_loop().create_future()
         running = asyncio.create_task(server.run(lambda _, at, __: port.set_result(at)))
         async with asyncio.timeout(30), ClientSession() as http:
-            await server.caught_up.wait()
+            await asyncio.to_thread(wait_until, lambda: server.gate.is_open, "the gate is open")
             page = await http.ws_connect(f"http://127.0.0.1:{await port}/leftfold")
             await page.send_json({"type": "hello", "version": 1, "session": session.hex()})
             assert (await page.receive_json())["type"] == "welcome"
@@ -145,7 +145,7 @@ def test_pages_hear_of_a_failover_once_and_wait_for_the_new_leader(count: int) -
         port = asyncio.get_running_loop().create_future()
         running = asyncio.create_task(server.run(lambda _, at, __: port.set_result(at)))
         async with asyncio.timeout(30), ClientSession() as http:
-            await server.caught_up.wait()
+            await asyncio.to_thread(wait_until, lambda: server.gate.is_open, "the gate is open")
             early = await open_page(http, await port, "1")
             assert await heard(early) == "welcome"
 
@@ -174,7 +174,7 @@ def test_one_connection_cannot_fill_the_cluster_with_sessions() -> None:
         port = asyncio.get_running_loop().create_future()
         running = asyncio.create_task(server.run(lambda _, at, __: port.set_result(at)))
         async with asyncio.timeout(30), ClientSession() as http:
-            await server.caught_up.wait()
+            await asyncio.to_thread(wait_until, lambda: server.gate.is_open, "the gate is open")
             page = await http.ws_connect(f"http://127.0.0.1:{await port}/leftfold")
             await page.send_json({"type": "hello", "version": 1, "session": "f" * 32})
             assert (await page.receive_json())["type"] == "welcome"

@@ -21,7 +21,6 @@ from leftfold.runtime.web.dense_bodies import (
     is_dense,
     is_dense_query,
 )
-from leftfold.runtime.web.user_reserve import UserReserve
 
 APP = """
 import time
@@ -70,7 +69,7 @@ def test_the_values_of_a_query_string_are_counted_even_after_a_quote(value):
 
 def test_a_client_that_hangs_up_keeps_its_turn_until_the_thread_is_free():
     async def main():
-        bodies, go_on = DenseBodies(UserReserve(0, print)), threading.Event()
+        bodies, go_on = DenseBodies(), threading.Event()
         *gone, last = (asyncio.create_task(bodies.read(go_on.wait, "")) for _ in range(3))
         await asyncio.sleep(0)
         for task in gone:
@@ -85,7 +84,7 @@ def test_a_client_that_hangs_up_keeps_its_turn_until_the_thread_is_free():
 
 def test_callers_take_turns():
     async def main():
-        bodies, order = DenseBodies(UserReserve(0, print)), []
+        bodies, order = DenseBodies(), []
         callers = ["", "", "", "", "ann", "ann", "bob"]
         await asyncio.gather(*(bodies.read(partial(order.append, each), each) for each in callers))
         assert order == ["", "", "ann", "bob", "", "ann", ""]

@@ -11,7 +11,6 @@ from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.ports import listening
 from leftfold.runtime.web.process import WebServer
 from leftfold.runtime.web.refusal_log import LINES_MAX
-from leftfold.runtime.web.routes import Routes
 
 QUERY = "GET /query/Room/hall/CountOf"
 UPGRADE = "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13"
@@ -20,7 +19,7 @@ UPGRADE = "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 1
 def responses(*requests, **options):
     async def run():
         config = WebConfig(app="whispers:app", port=0, **options)
-        async with listening(Routes(WebServer(config, app)), config, None, lambda: None) as port:
+        async with listening(WebServer(config, app).routes, config, None, lambda: None) as port:
             client = Connection(*await asyncio.open_connection("127.0.0.1", port))
             with closing(client.writer):
                 return [await client.response(sent) for sent in requests]

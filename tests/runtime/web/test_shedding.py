@@ -47,7 +47,7 @@ async def overloaded(talk, *, waiting=100, tls=(None, None), **options):
     server.overload.http.limit(0)
     for _ in range(waiting):
         server.overload.http.enter(Ticket("127.0.0.1", 0, lambda: None))
-    async with listening(Routes(server), config, tls[0], server.overload.swamped) as port:
+    async with listening(server.routes, config, tls[0], server.overload.swamped) as port:
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls[1])
         with closing(writer):
             await talk(Connection(reader, writer))
@@ -136,7 +136,7 @@ def test_one_users_flood_does_not_shut_out_the_others_behind_its_proxy(header):
     server = WebServer(WebConfig(app="whispers:app", caller_of=lambda token: token), app)
     server.overload._overloaded_periods = overload.SUSTAINED_PERIODS
     server.overload.http.limit(0)
-    routes = Routes(server)
+    routes = server.routes
 
     def is_refused(user):
         headers = CIMultiDict([(header + user).split(": ")])

@@ -296,6 +296,8 @@ class ActorQuota:
     charged_max: int = 0
     """A command that was lost in an outage may or may not have been charged."""
     addressed: int = 0
+    addressed_min: int = 0
+    """Those of them that have certainly been charged."""
     has_nested: bool = False
     """Whether the web server must know that a handler creates actors for this caller."""
 
@@ -306,10 +308,12 @@ class ActorQuota:
 
     def allows(self, burst):
         left = max(0, ACTORS_MAX - self.charged_min)
-        if burst.is_admitted_on_the_way:  # Exception: the lookup has found them forbidden.
+        if burst.addressed and self.addressed_min > ACTORS_MAX:  # Their method has overdrawn it.
+            return False
+        if burst.is_admitted_on_the_way:  # Exception: they are charged afterwards.
             return True
         if burst.is_during_outage and burst.has_page:  # Exception: a page cannot wait long.
-            return self.addressed + burst.addressed <= 2 * ACTORS_MAX
+            return burst.addressed <= max(0, 2 * ACTORS_MAX - self.addressed)
         if burst.nested and self.has_nested and not left:
             return False
         return burst.addressed <= left  # Exception: what handlers create is charged afterwards.
@@ -317,10 +321,9 @@ class ActorQuota:
     def add(self, burst):
         nested = 0 if self.is_guest else burst.nested  # Exception: the cluster knows no guests.
         self.charged_max += burst.sent if burst.is_during_outage else burst.addressed + nested
-        if burst.is_admitted_on_the_way:  # Exception: these are not charged afterwards either.
-            return
         self.addressed += burst.addressed
         if not (burst.is_during_outage and burst.has_page):
+            self.addressed_min += burst.addressed
             self.charged_min += burst.addressed + nested
             self.has_nested |= nested > 0
 

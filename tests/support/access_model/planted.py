@@ -25,7 +25,9 @@ from leftfold.runtime.web.actor_quota import ActorQuota
 from leftfold.runtime.web.browser_connection import BrowserConnection
 from leftfold.runtime.web.browser_protocol import ABSENT, PRESENT
 from leftfold.runtime.web.cluster_calls import ClusterCalls
+from leftfold.runtime.web.gate import UNMARKED_WILL, Gate
 from leftfold.runtime.web.http_api import HttpApi
+from leftfold.runtime.web.http_call import HttpCall
 from leftfold.runtime.web.policy import Policy, Verdict
 from leftfold.runtime.web.presence import Presence
 from leftfold.runtime.web.principal import Principal
@@ -57,7 +59,7 @@ async def _trust_the_guest(connection):
 
 @planted
 def guest_continues_a_users_session():
-    return mock.patch.object(BrowserConnection, "_check_session", _trust_the_guest)
+    return mock.patch.object(BrowserConnection, "check_session", _trust_the_guest)
 
 
 @planted
@@ -118,7 +120,11 @@ def guests_take_all_timers():
 
 @planted
 def guests_leave_with_any_command():
-    return mock.patch.object(UserReserve, "refuses_will", return_value=False)
+    def screen(original, *arguments):
+        refusal = original(*arguments)
+        return None if refusal is UNMARKED_WILL else refusal
+
+    return wrapped(Gate, "screen", screen)
 
 
 @planted
@@ -184,6 +190,11 @@ def subscription_runs_all_guards_at_once():
 
 
 @planted
+def actor_admitted_on_the_way_is_free():
+    return mock.patch.object(ActorQuota, "_charge_for_targets")
+
+
+@planted
 def withdrawn_open_will_runs():
     return mock.patch.object(Rules, "open_wills_cancelled", False)
 
@@ -238,7 +249,7 @@ def only_the_first_session_is_checked():
         else:
             await _trust_the_guest(connection)
 
-    return wrapped(BrowserConnection, "_check_session", check_once)
+    return wrapped(BrowserConnection, "check_session", check_once)
 
 
 @planted
@@ -315,7 +326,10 @@ def every_peer_is_a_trusted_proxy():
 
 @planted
 def pages_have_no_actor_quota():
-    return mock.patch.object(ActorQuota, "charge_page", mock.AsyncMock(return_value=set()))
+    def charge(original, quota, client, *arguments):
+        return client.is_page or original(quota, client, *arguments)
+
+    return wrapped(ActorQuota, "charge", charge)
 
 
 @planted
@@ -356,7 +370,7 @@ def ended_presence_waits_for_its_page():
 def logged_out_user_stays_present():
     def revoke(original, connection, reason):
         if reason == logins.EXPIRED:
-            connection._page = None
+            connection.presence_owners = None
         original(connection, reason)
 
     return wrapped(BrowserConnection, "revoke", revoke)
@@ -369,7 +383,7 @@ def users_share_idempotency_keys():
 
 @planted
 def refusal_hides_a_stored_reply():
-    return mock.patch.object(HttpApi, "_recall", mock.AsyncMock(return_value=None))
+    return mock.patch.object(HttpCall, "_recall", mock.AsyncMock(return_value=None))
 
 
 @planted

@@ -22,6 +22,7 @@ replica.py     one replica and its faults; stands in for the supervisor
 processes.py   consensus, journal and logic as steps, with their threads and forks
 costs.py       the time that an app's code takes
 crowd.py       buyers who do not wait for each other
+shop.py        an app behind a real web server, with its pages and HTTP clients
 rings.py       delays what a busy process writes
 gateway.py     stands in for the gateway
 builds.py      an app's successive builds

@@ -14,10 +14,9 @@ from leftfold.actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotTyp
 from leftfold.actors.schema.routes import encode_key
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web import cluster_calls
-from leftfold.runtime.web.browser_connection import BrowserConnection
 from leftfold.runtime.web.browser_protocol import LIVE, VERSION
 from leftfold.runtime.web.config import WebConfig
-from leftfold.runtime.web.http_api import OVERLOADED, HttpApi
+from leftfold.runtime.web.http_api import OVERLOADED
 from leftfold.runtime.web.http_messages import Problem, Request
 from leftfold.runtime.web.logins import LoginRequest
 from leftfold.runtime.web.process import WebServer
@@ -31,7 +30,6 @@ class Web:
         self.cluster = cluster
         self.server = WebServer(WebConfig(app="own:app", app_build="own", connect=addresses), app)
         self.server.link.addresses.rng.seed(cluster.rng.random())
-        self._api = HttpApi(self.server)
 
     async def http(self, verb, method, *, remote="crowd", key="", query="", **fields):
         """The response to a request for a method such as "Show.hold"."""
@@ -43,7 +41,7 @@ class Web:
             return OVERLOADED
         actor, name = method.split(".")
         try:
-            return await self._api.call(request, verb, [actor, "0", name])
+            return await self.server.api.call(request, verb, [actor, "0", name])
         except Problem as problem:
             return problem.response()
 
@@ -71,7 +69,7 @@ class Page:
         self.welcome_indexes = []
         hello = {"type": "hello", "version": VERSION, "session": self._session.hex()}
         self._messages.put_nowait(json.dumps(hello))
-        web.cluster.spawn(BrowserConnection(web.server, self, LoginRequest({}, {})).serve())
+        web.cluster.spawn(web.server.new_page(self, LoginRequest({}, {})).serve())
 
     def ask(self, command):
         number = self._last_number = self._last_number + 1
@@ -85,7 +83,7 @@ class Page:
         self._messages.put_nowait(None)
 
     def _frame(self, kind, number, unanswered, message):
-        id, body = self._server.exposure.app.encode(message)
+        id, body = self._server.gate.exposure.app.encode(message)
         key = encode_key(int, 0)
         size = COMMAND.size + len(key) + len(body)
         head = COMMAND.pack(size, kind, id, self._session, number, unanswered, len(key), 0)
@@ -130,5 +128,5 @@ def web_server(cluster, app):
         web = Web(cluster, app)
         cluster.spawn(web.server.link.run())
         cluster.spawn(web.server._follow_changes())
-        cluster.complete(web.server.check_build(1))
+        cluster.complete(web.server.replies.check_build(1))
         yield web

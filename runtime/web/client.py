@@ -1,0 +1,25 @@
+"""A page, a stream or an HTTP request that has logged in. Only the gate (gate.py) creates one.
+
+Its quota and its standing with the reserve are chosen once, at the login.
+"""
+
+from attrs import define, field
+
+from .logins import LoginRequest
+from .principal import Principal
+from .quotas import Quota
+
+
+@define(eq=False)
+class Client:
+    """The sender of a request."""
+
+    token: str = field(repr=False)
+    request: LoginRequest
+    principal: Principal
+    account: str
+    """Whose limits it uses; empty if it has no lasting ones."""
+    quota: Quota
+    is_restricted: bool
+    """Whether it is kept out of the reserve for users."""
+    is_page: bool
