@@ -5,7 +5,7 @@ and `allow=`, a request could pass the old build's first check and the new build
 each build refuses it. So a request carries a *stamp*, which says what the web server has relied on:
 
 - the stamp of a build: that this build exposes the method;
-- WHILE_GUARDED: that the method admits only particular users (runtime/web/own_list.py);
+- WHILE_GUARDED: that the method admits only particular users (runtime/web/access/own_list.py);
 - 0: nothing.
 
 A request whose stamp identifies the active build is not checked again. Two Apps of one module are the

@@ -2,7 +2,7 @@
 
 They are retained without an audience, and must not stay public. With "owner" they go to the owner. A
 function cannot say whom it would have allowed then, so they count as no longer retained. The web
-server, which subscribes to all private events, applies the same rule (runtime/web/policy.py).
+server, which subscribes to all private events, applies the same rule (runtime/web/access/policy.py).
 """
 
 from contextlib import suppress

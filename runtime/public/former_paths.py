@@ -59,6 +59,24 @@ GROUPED = {
     ),
     f"{RUNTIME}.consensus.compaction": "forgetting_schedule log_compaction snapshot_schedule",
     f"{RUNTIME}.consensus.admin": "admin_replies admin_requests skips",
+    f"{RUNTIME}.web.access": (
+        "actor_quota guest_window logins origins own_list policy principal quotas refusal_log "
+        "user_reserve"
+    ),
+    f"{RUNTIME}.web.http": (
+        "http_api http_connection http_messages idempotency_keys json_requests open_sockets "
+        "openapi openapi_constraints openapi_requests ports proxies request_reader routes "
+        "server_sent_events static_files"
+    ),
+    f"{RUNTIME}.web.pages": (
+        "browser_connection browser_protocol page_arguments page_events page_failures "
+        "page_requests page_spans presence websocket"
+    ),
+    f"{RUNTIME}.web.events": "event_feed event_stream reader_checks",
+    f"{RUNTIME}.web.live": "live_answers live_costs live_queries live_results patches",
+    f"{RUNTIME}.web.messages": "dense_bodies exposure extreme_numbers web_schema",
+    f"{RUNTIME}.web.load": "overload waiting_room",
+    f"{RUNTIME}.web.cluster": "active_build cluster_calls cluster_link session_pool",
     f"{TOOLS}.commands.parts": (
         "demo_cluster demo_fx demo_web dev_check dev_files dev_ports dev_processes dev_replica "
         "run_display run_membership upgrade_report upgrade_wait"

@@ -25,32 +25,32 @@ from ..errors import OperatorError
 from ..protocol import client_frames as frames
 from ..serving.certificate import Certificate
 from ..serving.token_bucket import Bucket
-from .active_build import ActiveBuild
-from .browser_connection import BrowserConnection
-from .cluster_calls import ClusterCalls
-from .cluster_link import ClusterLink
+from .access.gate import Gate
+from .access.policy import Policy
+from .cluster.active_build import ActiveBuild
+from .cluster.cluster_calls import ClusterCalls
+from .cluster.cluster_link import ClusterLink
 from .config import WebConfig
-from .dense_bodies import DenseBodies
-from .event_feed import EventFeed
-from .exposure import Exposure
-from .gate import Gate
-from .http_api import HttpApi
-from .http_call import CallParts
-from .idempotency_keys import IdempotencyKeys
-from .live_queries import INTERVAL_S, LiveQueries
-from .open_pages import OpenPages
-from .overload import Overload
-from .page_calls import PageCalls
-from .page_subscriptions import Sources
-from .policy import Policy
-from .ports import listening
-from .presence import Presence
-from .reader_checks import ReaderChecks
-from .replies import Replies
-from .routes import Routes
-from .server_sent_events import ServerSentEvents
+from .events.event_feed import EventFeed
+from .events.reader_checks import ReaderChecks
+from .http.http_api import HttpApi
+from .http.http_call import CallParts
+from .http.idempotency_keys import IdempotencyKeys
+from .http.ports import listening
+from .http.routes import Routes
+from .http.server_sent_events import ServerSentEvents
+from .live.live_queries import INTERVAL_S, LiveQueries
+from .load.overload import Overload
+from .messages.dense_bodies import DenseBodies
+from .messages.exposure import Exposure
+from .messages.replies import Replies
+from .pages.browser_connection import BrowserConnection
+from .pages.open_pages import OpenPages
+from .pages.page_calls import PageCalls
+from .pages.page_subscriptions import Sources
+from .pages.presence import Presence
+from .pages.websocket import SilenceWatch
 from .short_pauses import collect_in_steps
-from .websocket import SilenceWatch
 
 SESSION = slice(8, 24)
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25

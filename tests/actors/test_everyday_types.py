@@ -48,11 +48,11 @@ from leftfold.actors.codec.json_input import decode_json
 from leftfold.actors.codec.json_values import encode_json, to_plain
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 from leftfold.actors.schema.field_compatibility import FieldComparison
-from leftfold.runtime.web import web_schema
 from leftfold.runtime.web.config import WebConfig
-from leftfold.runtime.web.exposure import Exposure
-from leftfold.runtime.web.json_requests import message_of_body, message_of_parameters
-from leftfold.runtime.web.openapi import openapi
+from leftfold.runtime.web.http.json_requests import message_of_body, message_of_parameters
+from leftfold.runtime.web.http.openapi import openapi
+from leftfold.runtime.web.messages import web_schema
+from leftfold.runtime.web.messages.exposure import Exposure
 from leftfold.runtime.web.script import FOLDER
 from leftfold.testing import simulate
 from leftfold.tools.commands.types import Declarations

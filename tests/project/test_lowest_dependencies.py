@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1_800)]
 
 SAMPLE = (
     "tests/actors/test_everyday_types.py",
-    "tests/runtime/web/test_declared_values.py",
+    "tests/runtime/web/messages/test_declared_values.py",
     "tests/system/test_roles.py",
     "tests/system/web/test_http_api.py",
     "tests/system/web/test_jwt_example.py",

@@ -11,8 +11,8 @@ from leftfold.runtime.client.codec import EventFilter
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.streams.records import EventRecords
-from leftfold.runtime.web.exposure import Exposure
-from leftfold.runtime.web.server_sent_events import GAP, ServerSentEvents
+from leftfold.runtime.web.http.server_sent_events import GAP, ServerSentEvents
+from leftfold.runtime.web.messages.exposure import Exposure
 
 
 @event(id=1, web=True)

@@ -10,15 +10,11 @@ from attrs import evolve
 from simulated_cluster import Cluster
 from simulated_cluster.web import web_server
 
-from leftfold.runtime.web import (
-    browser_connection,
-    dense_bodies,
-    http_call,
-    page_arguments,
-    page_calls,
-)
-from leftfold.runtime.web.dense_bodies import DENSE_VALUES, DenseBodies
-from leftfold.runtime.web.http_messages import bad_request
+from leftfold.runtime.web.http import http_call
+from leftfold.runtime.web.http.http_messages import bad_request
+from leftfold.runtime.web.messages import dense_bodies
+from leftfold.runtime.web.messages.dense_bodies import DENSE_VALUES, DenseBodies
+from leftfold.runtime.web.pages import browser_connection, page_arguments, page_calls
 
 APP = """
 from leftfold import Actor, App, command, query

@@ -9,10 +9,10 @@ from simulated_cluster.shop import APP, GUEST, Page, Stream, open_shop, start_wi
 
 from leftfold.actors.machine.recording import creation_log
 from leftfold.actors.protocol.slot_layout import SlotType, Status
-from leftfold.runtime.web import browser_protocol as protocol
-from leftfold.runtime.web.gate import Gate
-from leftfold.runtime.web.logins import Logins
-from leftfold.runtime.web.presence import Presence
+from leftfold.runtime.web.access.gate import Gate
+from leftfold.runtime.web.access.logins import Logins
+from leftfold.runtime.web.pages import browser_protocol as protocol
+from leftfold.runtime.web.pages.presence import Presence
 from leftfold.runtime.web.process import POLL_IDLE_S
 
 QUOTA = 3

@@ -11,8 +11,8 @@ from leftfold.actors.protocol.guest_sessions import alias_of
 from leftfold.actors.protocol.slot_layout import EntryKind, SlotType, padded
 from leftfold.actors.system_messages.access_requests import FindSession
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.browser_connection import BrowserConnection
-from leftfold.runtime.web.cluster_link import ClusterLink
+from leftfold.runtime.web.cluster.cluster_link import ClusterLink
+from leftfold.runtime.web.pages.browser_connection import BrowserConnection
 
 APP = """
 from leftfold import Actor, App, command, query

@@ -15,7 +15,7 @@ from leftfold.runtime.client.reconnecting.reconnect import Addresses, parse
 from leftfold.runtime.client.service_client import ServiceClient
 from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.cluster_link import ClusterLink
+from leftfold.runtime.web.cluster.cluster_link import ClusterLink
 
 ELECTION_S = 0.24
 FAULTS = {

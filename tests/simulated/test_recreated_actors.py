@@ -8,9 +8,9 @@ from access_model.wire import Site, WebSocket
 from simulated_cluster import Cluster
 from simulated_cluster.builds import Loader
 
-from leftfold.runtime.web import browser_protocol as protocol
 from leftfold.runtime.web.config import WebConfig
-from leftfold.runtime.web.exposure import Exposure
+from leftfold.runtime.web.messages.exposure import Exposure
+from leftfold.runtime.web.pages import browser_protocol as protocol
 
 APP = """
 from leftfold import Actor, App, command, event

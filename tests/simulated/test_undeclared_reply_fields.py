@@ -7,8 +7,8 @@ import pytest
 from simulated_cluster import Cluster
 from simulated_cluster.web import Page, web_server
 
-from leftfold.runtime.web.browser_protocol import LIVE
-from leftfold.runtime.web.principal import Principal
+from leftfold.runtime.web.access.principal import Principal
+from leftfold.runtime.web.pages.browser_protocol import LIVE
 
 APP = """
 from dataclasses import dataclass

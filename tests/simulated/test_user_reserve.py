@@ -20,10 +20,12 @@ from leftfold.actors.machine.recording import creation_log
 from leftfold.actors.machine.requests import web_requests
 from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.protocol.slot_layout import SessionKind, Status
-from leftfold.runtime.web import browser_protocol as protocol
-from leftfold.runtime.web import dense_bodies, guest_window, http_api
-from leftfold.runtime.web.gate import Gate
-from leftfold.runtime.web.http_connection import SMALL_BODY_BYTES
+from leftfold.runtime.web.access import guest_window
+from leftfold.runtime.web.access.gate import Gate
+from leftfold.runtime.web.http import http_api
+from leftfold.runtime.web.http.http_connection import SMALL_BODY_BYTES
+from leftfold.runtime.web.messages import dense_bodies
+from leftfold.runtime.web.pages import browser_protocol as protocol
 from leftfold.runtime.web.process import POLL_IDLE_S, WebServer
 
 LIMIT = 20

@@ -10,8 +10,8 @@ from simulated_cluster import MS, Cluster, build_of
 from simulated_cluster.web import web_server
 
 from leftfold.runtime.logic import query_guard
-from leftfold.runtime.web.exposure import Exposure
-from leftfold.runtime.web.policy import Policy
+from leftfold.runtime.web.access.policy import Policy
+from leftfold.runtime.web.messages.exposure import Exposure
 
 pytestmark = pytest.mark.campaign
 SOURCE = """

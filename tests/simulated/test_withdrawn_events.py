@@ -15,10 +15,10 @@ from leftfold.actors.system_messages.access_requests import ReadAccessRules
 from leftfold.actors.system_messages.web_requests import ReadBuild, ReadChanges
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web import browser_protocol as protocol
 from leftfold.runtime.web import process
-from leftfold.runtime.web.active_build import ActiveBuild
+from leftfold.runtime.web.cluster.active_build import ActiveBuild
 from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.pages import browser_protocol as protocol
 
 APP = """
 from leftfold import Actor, App, command, event

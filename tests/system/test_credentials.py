@@ -36,7 +36,7 @@ from leftfold.runtime.gateway.tls import TlsFiles, client_context
 from leftfold.runtime.gateway.tls_renewal import expiry_warning
 from leftfold.runtime.protocol.slots import CONTROL_STATUS
 from leftfold.runtime.replica.token_file import read_token_file
-from leftfold.runtime.web import cluster_link
+from leftfold.runtime.web.cluster import cluster_link
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.process import WebServer
 from leftfold.tools.cli import call

@@ -1,7 +1,7 @@
 """`leftfold types`: TypeScript types for what browsers may send to an app and receive from it.
 
 They give editors completion and error checking, even in plain JavaScript. The types follow the
-schema that the web server sends to the script (runtime/web/web_schema.py).
+schema that the web server sends to the script (runtime/web/messages/web_schema.py).
 """
 
 import json
@@ -17,8 +17,8 @@ from cyclopts import Parameter
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.web import script
+from ...runtime.web.messages.web_schema import web_schema
 from ...runtime.web.script.npm_package import write_package
-from ...runtime.web.web_schema import web_schema
 
 PLAIN = {"None": "null", "bool": "boolean", "float": "number", "bytes": "Uint8Array"}
 """Every other scalar type except int is a string."""

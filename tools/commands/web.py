@@ -19,8 +19,8 @@ from ...runtime.errors import OperatorError
 from ...runtime.missing_packages import how_to_install
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.reporting import reporting
+from ...runtime.web.access.policy import Policy
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
-from ...runtime.web.policy import Policy
 from ...shm import die_with_parent
 from ..replicas.find_cluster import find_cluster
 from ..replicas.replica_tokens import find_tokens

@@ -1,4 +1,4 @@
-"""Summarizes an app's rules of access for web servers (runtime/web/policy.py)."""
+"""Summarizes an app's rules of access for web servers (runtime/web/access/policy.py)."""
 
 from functools import lru_cache
 from zlib import crc32

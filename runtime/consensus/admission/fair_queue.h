@@ -9,7 +9,7 @@
  *   *express turn* ahead of the others. Such turns have a small share of the time, so they starve nobody.
  * - leftfold's own requests, such as those of workers and operators, get up to half of that time.
  * - Live queries count among those, since one session has them for all pages of a web server. They leave
- *   together, because a page is shown only answers that agree on one index (runtime/web/live_queries.py).
+ *   together, because a page is shown only answers that agree on one index (runtime/web/live/live_queries.py).
  * - Each request leaves once: it is either given out or refused. So a refused one is in no log.
  * - The queue takes nothing more once it holds `bytes_max` (I10).
  */

@@ -9,8 +9,8 @@ from leftfold import DefinitionError, Folded
 from leftfold.actors.codec.json_input import decode_json
 from leftfold.actors.codec.unknown_fields import unknown_field
 from leftfold.actors.machine.machine import Machine
-from leftfold.runtime.web.exposure import Exposure
-from leftfold.runtime.web.json_requests import message_of_parameters
+from leftfold.runtime.web.http.json_requests import message_of_parameters
+from leftfold.runtime.web.messages.exposure import Exposure
 
 # ruff: noqa: F811 (tests take that fixture)
 SHOP = """

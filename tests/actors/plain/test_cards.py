@@ -9,7 +9,7 @@ import pytest
 from leftfold import Folded, Forbidden, NoSuchActor, Rejected
 from leftfold.actors import cards
 from leftfold.actors.cards import CardTable, Wallet, Won, app, chips, leaderboard, lobby, strength
-from leftfold.runtime.web.exposure import Exposure
+from leftfold.runtime.web.messages.exposure import Exposure
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from services.external_services import FoldedCluster
 from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.json_lines import JsonLines
 from leftfold.runtime.streams.records import EventRecords
-from leftfold.runtime.web.exposure import Exposure
+from leftfold.runtime.web.messages.exposure import Exposure
 
 # ruff: noqa: F811 (tests take that fixture)
 pytestmark = pytest.mark.filterwarnings("ignore:W103")

@@ -20,20 +20,22 @@ from leftfold.actors.system_messages.web_requests import Existence, FindActor
 from leftfold.runtime.consensus.read_times import ReadTimes
 from leftfold.runtime.logic import reads
 from leftfold.runtime.protocol.read_time_slots import NeededTime
-from leftfold.runtime.web import event_stream, logins, own_list, server_sent_events
-from leftfold.runtime.web.actor_quota import ActorQuota
-from leftfold.runtime.web.browser_connection import BrowserConnection
-from leftfold.runtime.web.browser_protocol import ABSENT, PRESENT
-from leftfold.runtime.web.cluster_calls import ClusterCalls
-from leftfold.runtime.web.gate import UNMARKED_WILL, Gate
-from leftfold.runtime.web.http_api import HttpApi
-from leftfold.runtime.web.http_call import HttpCall
-from leftfold.runtime.web.policy import Policy, Verdict
-from leftfold.runtime.web.presence import Presence
-from leftfold.runtime.web.principal import Principal
+from leftfold.runtime.web.access import logins, own_list
+from leftfold.runtime.web.access.actor_quota import ActorQuota
+from leftfold.runtime.web.access.gate import UNMARKED_WILL, Gate
+from leftfold.runtime.web.access.policy import Policy, Verdict
+from leftfold.runtime.web.access.principal import Principal
+from leftfold.runtime.web.access.user_reserve import UserReserve
+from leftfold.runtime.web.cluster.cluster_calls import ClusterCalls
+from leftfold.runtime.web.events import event_stream
+from leftfold.runtime.web.http import server_sent_events
+from leftfold.runtime.web.http.http_api import HttpApi
+from leftfold.runtime.web.http.http_call import HttpCall
+from leftfold.runtime.web.http.proxies import TrustedProxies
+from leftfold.runtime.web.pages.browser_connection import BrowserConnection
+from leftfold.runtime.web.pages.browser_protocol import ABSENT, PRESENT
+from leftfold.runtime.web.pages.presence import Presence
 from leftfold.runtime.web.process import WebServer
-from leftfold.runtime.web.proxies import TrustedProxies
-from leftfold.runtime.web.user_reserve import UserReserve
 
 PLANTED = {}
 

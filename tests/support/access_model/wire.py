@@ -23,7 +23,8 @@ from websockets.frames import Frame, Opcode
 from websockets.protocol import State
 from websockets.uri import parse_uri
 
-from leftfold.runtime.web import ports, process
+from leftfold.runtime.web import process
+from leftfold.runtime.web.http import ports
 
 HOST, PORT = "127.0.0.1", 8080
 EPOCH_S = EPOCH_NS / SECOND

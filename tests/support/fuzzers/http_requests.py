@@ -3,7 +3,7 @@
 from contextlib import nullcontext
 from types import SimpleNamespace
 
-from leftfold.runtime.web.request_reader import HEAD_BYTES_MAX, RequestReader
+from leftfold.runtime.web.http.request_reader import HEAD_BYTES_MAX, RequestReader
 
 BODY_BYTES_MAX = 64
 CONNECTION = SimpleNamespace(client_address=lambda headers: "127.0.0.1")

@@ -27,7 +27,7 @@ from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.web_requests import TrackQuery
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.cluster_calls import system_reply
+from leftfold.runtime.web.cluster.cluster_calls import system_reply
 
 
 def _exists(cls, key):

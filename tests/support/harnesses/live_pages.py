@@ -6,8 +6,8 @@ from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.web_requests import ReadChanges
 from leftfold.runtime.client.refusals import ANSWERS_UNREAD
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.cluster_calls import system_reply
-from leftfold.runtime.web.live_queries import INTERVAL_S, LiveQueries, Request
+from leftfold.runtime.web.cluster.cluster_calls import system_reply
+from leftfold.runtime.web.live.live_queries import INTERVAL_S, LiveQueries, Request
 
 SESSION = b"w" * 16
 

@@ -13,12 +13,12 @@ from leftfold.actors.protocol.guest_sessions import PAGE_MARK
 from leftfold.actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType
 from leftfold.actors.schema.routes import encode_key
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web import cluster_calls
-from leftfold.runtime.web.browser_protocol import LIVE, VERSION
+from leftfold.runtime.web.access.logins import LoginRequest
+from leftfold.runtime.web.cluster import cluster_calls
 from leftfold.runtime.web.config import WebConfig
-from leftfold.runtime.web.http_api import OVERLOADED
-from leftfold.runtime.web.http_messages import Problem, Request
-from leftfold.runtime.web.logins import LoginRequest
+from leftfold.runtime.web.http.http_api import OVERLOADED
+from leftfold.runtime.web.http.http_messages import Problem, Request
+from leftfold.runtime.web.pages.browser_protocol import LIVE, VERSION
 from leftfold.runtime.web.process import WebServer
 
 

@@ -22,7 +22,7 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.host_address import address_text
 from leftfold.runtime.replica.identity import load_identity
-from leftfold.runtime.web.cluster_link import ClusterLink
+from leftfold.runtime.web.cluster.cluster_link import ClusterLink
 from leftfold.tools.cli import call
 from leftfold.tools.commands.members import wait_settled
 from leftfold.tools.replicas import find_leader

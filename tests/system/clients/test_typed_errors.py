@@ -18,8 +18,8 @@ from leftfold import BlockingClient, Client, Folded, Rejected
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.system_messages.web_requests import RunOnce, TrackQuery
 from leftfold.runtime.protocol import client_frames
+from leftfold.runtime.web.messages.web_schema import web_schema
 from leftfold.runtime.web.script import FOLDER
-from leftfold.runtime.web.web_schema import web_schema
 from leftfold.tools.commands.types import Declarations
 
 OVER_BUDGET = {

@@ -12,7 +12,7 @@ from leftfold.tools.terminal.sigterm import run_until_sigterm, sigterm_as_interr
 
 SIGNAL_IN_A_TASK = """
 import asyncio, signal
-from leftfold.runtime.web.cluster_link import ClusterLink
+from leftfold.runtime.web.cluster.cluster_link import ClusterLink
 from leftfold.tools.commands.web import web
 
 async def run(self):

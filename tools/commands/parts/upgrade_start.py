@@ -15,7 +15,7 @@ from ....runtime.errors import OperatorError
 from ....runtime.missing_packages import how_to_install, require_package
 from ....runtime.replica.environment import clean_environment
 from ....runtime.replica.settings_file import SettingsFile
-from ....runtime.web.web_schema import web_schema
+from ....runtime.web.messages.web_schema import web_schema
 from ...history.comparing.worker import command_for
 from ...history.log_reader import History
 from ...replicas.configured_app import configured_app

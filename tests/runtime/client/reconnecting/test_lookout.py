@@ -24,7 +24,7 @@ from leftfold.runtime.client.reconnecting.reconnect import Addresses
 from leftfold.runtime.client.transport.blocking_socket import ScoutThreads
 from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.cluster_link import ClusterLink
+from leftfold.runtime.web.cluster.cluster_link import ClusterLink
 
 ROSTER = frames.Roster(7, 2, 240, {1: "", 2: "[::1]:7700", 3: "bank-3:7700"})
 OTHER_CLUSTER = bytes(reversed(CLUSTER))

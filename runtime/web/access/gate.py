@@ -1,0 +1,323 @@
+"""Where every request of the web is judged, whether it comes by HTTP, from a page or for a stream.
+
+`admit` does all the waiting first, and starts over if the policy has changed meanwhile. A request is
+then judged and sent within one step of the event loop: at once, or when it leaves a page's queue.
+Guarantee: no verdict is older than the request's last wait here. Only the login is checked earlier: once
+for an HTTP call, and at intervals for a page or a stream, which ends with it.
+
+A new check of access goes here, and never into a connection. It returns a Refusal, whose status and
+reason every protocol passes on:
+
+    a command or a query       `screen`, which also answers pages that ask about their access
+    the same, if it charges    `judge`
+    a subscription to events   `judge_subscription`
+    a page or a stream         `connect`
+
+None of these can wait, and `screen` is also asked before `_prepare`. So a check that needs an answer
+from elsewhere fetches it in `_prepare`, keeps it on the Client, and reads it in `judge`. Whatever depends
+on the actors' state is no check of the web server at all: replicas run the guards.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import cached_property
+from http import HTTPStatus
+from typing import TypeVar
+
+from ....actors.protocol.slot_layout import Status
+from ....actors.system_messages.web_requests import Changes
+from ..cluster.cluster_calls import ClusterCalls
+from ..cluster.cluster_link import ClusterLink
+from ..config import WebConfig
+from ..messages.exposure import Exposure
+from .actor_quota import ActorQuota, Findings
+from .client import Client
+from .gate_requests import Call, GateRequest, Permit, Purpose
+from .guest_window import GuestWindow
+from .logins import LoginRequest, Logins
+from .policy import Policy, Refusal, Verdict
+from .quotas import UNLIMITED, Quotas
+from .user_reserve import UserReserve
+
+T = TypeVar("T")
+OVER_LIMIT = HTTPStatus.TOO_MANY_REQUESTS
+NO_ROOM_FOR_GUESTS = Refusal(
+    OVER_LIMIT, "There is no room for guests at the moment: log in, or try again later.", retry_s=10
+)
+NO_CONNECTION_FOR_GUESTS = NO_ROOM_FOR_GUESTS._replace(retry_s=5)
+UNMARKED_WILL = Refusal(
+    Status.FORBIDDEN,
+    "The web server has --user-reserve-percent, so a guest's leave command needs `leaves=True`: "
+    "mark the command if it creates no data, or log in.",
+)
+UNCONFIRMED_REPLIES = Refusal(Status.WINDOW_EXCEEDED, "")
+TOO_MANY_ACTORS = Refusal(
+    OVER_LIMIT, "this user has created too many actors: try again later", retry_s=60
+)
+TOO_MANY_CONNECTIONS = Refusal(OVER_LIMIT, "This user has too many connections.", retry_s=5)
+TOO_MANY_PAGES = Refusal(OVER_LIMIT, "This user has opened too many pages within an hour.")
+CREATING = Purpose.COMMAND, Purpose.WILL
+"""The calls that may create an actor."""
+
+
+class Gate:
+    """Owns the policy, the quotas, the reserve and the stamps."""
+
+    def __init__(
+        self,
+        config: WebConfig,
+        policy: Policy,
+        link: ClusterLink,
+        calls: ClusterCalls,
+        warn: Callable[[str], None],
+        poll_soon: Callable[[], None],
+    ) -> None:
+        self.policy = policy
+        self.logins = Logins(config, warn)
+        self.is_open = False
+        """Whether the policy comes from the cluster, and the events that it has retained are here.
+        To a reader that subscribes from now on, they would look new."""
+        self._is_confirmed = False
+        """Whether the policy has been compared with the active build on this connection."""
+        self._became_ready = asyncio.Event()
+        self.limits, self._link, self._poll_soon = config.limits, link, poll_soon
+        self._quotas = Quotas(config.limits)
+        self._actor_quota = ActorQuota(calls, self._quotas)
+        self._reserve = UserReserve(config.limits.user_reserve_percent, warn)
+        self._guest_window = GuestWindow()
+        self._connections = 0
+
+    @property
+    def exposure(self) -> Exposure:
+        """The messages of the build that is served."""
+        return self.policy.exposure
+
+    @cached_property
+    def _clock(self) -> Callable[[], float]:
+        """Under Python 3.11, each `get_running_loop` makes a system call."""
+        return asyncio.get_running_loop().time
+
+    # Waiting
+
+    async def log_in(
+        self, token: str, request: LoginRequest, guest_id: str, *, is_page: bool
+    ) -> Client | None:
+        """Who sends this token; None if it is not accepted. Raises LoginFailed."""
+        principal = await self.logins.check(token, request)
+        if principal is None:
+            return None
+        account = principal.account(guest_id)
+        quota = self._quotas.of(account) if account or is_page else UNLIMITED
+        is_restricted = self._reserve.applies_to(principal)
+        return Client(token, request, principal, account, quota, is_restricted, is_page)
+
+    async def admit(self, request: GateRequest[T]) -> T:
+        """Wait for all that a request needs, and then return the result of its `send`."""
+        while True:
+            if not self.is_ready(request.needs_leader):
+                await self.wait_until_ready(request.needs_leader)
+            policy = self.policy
+            window_sizes = await self._prepare(request, policy)
+            if policy is self.policy and self.is_ready(request.needs_leader):
+                break
+        if window_sizes:
+            self._guest_window.enter(request.client, window_sizes)
+        return request.send()
+
+    def is_ready(self, needs_leader: bool) -> bool:
+        """Whether the policy is current. Only a leader can confirm that after an outage."""
+        return self.is_open and (self._is_confirmed or not needs_leader)
+
+    async def wait_until_ready(self, needs_leader: bool) -> None:
+        """Wait for a current policy."""
+        while not self.is_ready(needs_leader):
+            await self._became_ready.wait()
+
+    async def _prepare(self, request: GateRequest[T], policy: Policy) -> list[int]:
+        """Every other wait. Returns the sizes of the commands that need a place in the guests' window."""
+        await request.read(policy)
+        client, routes = request.client, policy.exposure.commands
+        if client.account:
+            commands = [
+                (routes[call.message_id], call.key)
+                for call in request.calls
+                if call.purpose in CREATING and call.message_id in routes
+            ]
+            if commands and (unknown := self._actor_quota.unknown(commands, request.findings)):
+                has_leader = self._link.connected
+                request.findings |= await self._actor_quota.look_up(client, unknown, has_leader)
+        await request.look_up()
+        if not (client.is_restricted and client.is_page):  # HTTP has one request at a time.
+            return []
+        sizes = [call.size_bytes for call in request.calls if call.purpose is not Purpose.QUERY]
+        if sizes:  # This wait comes last, so that the place is still free.
+            await self._guest_window.wait_for_place()
+        return sizes
+
+    # Verdicts on commands and queries
+
+    def screen(self, client: Client, call: Call) -> Refusal | None:
+        """The checks that charge nothing. `judge` repeats them, so a protocol may ask early, to
+        refuse a call before it is decoded or queued."""
+        is_command = call.purpose is not Purpose.QUERY
+        refusal = self.policy.check_call(client.principal, call.message_id, is_command=is_command)
+        if refusal or not client.is_restricted or call.purpose not in CREATING:
+            return refusal
+        is_marked = call.message_id in self.policy.leaving
+        # A will runs later, whatever is scarce then. Only `leaves=True` says that it needs no room.
+        if call.purpose is Purpose.WILL and not is_marked:
+            return UNMARKED_WILL
+        # A guest who is present must be able to leave.
+        is_leaving = is_marked and call.purpose is Purpose.COMMAND
+        return NO_ROOM_FOR_GUESTS if self._reserve.refuses_commands and not is_leaving else None
+
+    def judge(self, client: Client, call: Call, findings: Findings) -> Permit | Refusal:
+        """The verdict on a call that `admit` has prepared. It charges the caller, so ask only once."""
+        is_query = call.purpose is Purpose.QUERY
+        if client.is_restricted and not is_query and self._reserve.refuses_window(call.unanswered):
+            self._guest_window.answered(client)
+            return UNCONFIRMED_REPLIES
+        if refusal := self.screen(client, call):
+            return refusal
+        exposure = self.policy.exposure
+        route = (exposure.queries if is_query else exposure.commands)[call.message_id]
+        if call.purpose in CREATING:
+            if client.is_restricted:  # While guests write, the usage is polled often.
+                self._poll_soon()
+            if client.account and not self._actor_quota.charge(client, route, call.key, findings):
+                return TOO_MANY_ACTORS
+        return Permit(route, self.policy.stamps[call.message_id])
+
+    def stamp_of(self, message_id: int) -> int:
+        """The stamp for another run of a live query. A page does not outlast its policy."""
+        return self.policy.stamps.get(message_id, 0)
+
+    # Verdicts on subscriptions
+
+    def judge_subscription(
+        self, client: Client, actor_type: int, message_id: int, key: bytes | None
+    ) -> Refusal | None:
+        """The refusal of a subscription to events. Each event also has an audience (event_stream.py)."""
+        return self.policy.check_subscription(client.principal, actor_type, message_id, key)
+
+    def judge_subscription_count(self, count: int) -> Refusal | None:
+        """Whether a page that has this many subscriptions and live queries may add one."""
+        count_max = self.limits.subscriptions_max
+        if count < count_max:
+            return None
+        return Refusal(
+            OVER_LIMIT, f"A page has at most {count_max} subscriptions and live queries."
+        )
+
+    def judge_live_query(self, client: Client, count: int) -> Refusal | None:
+        """Whether a permitted query may stay live, while the web server has `count` of them."""
+        count_max = self.limits.caller_live_queries_max
+        if client.quota.live_queries >= count_max:
+            return Refusal(OVER_LIMIT, f"A user has at most {count_max} live queries.")
+        has_room = self.has_room_for(client, count, self.limits.live_queries_max)
+        return None if has_room else NO_ROOM_FOR_GUESTS
+
+    def predict(self, client: Client, actor_type: int, message_id: int) -> Verdict:
+        """For a page that asks whether it may send a command, or with id 0 receive a class's events."""
+        if not message_id:
+            return self.policy.may_receive(client.principal, actor_type)
+        refusal = self.screen(client, Call(Purpose.COMMAND, message_id))
+        if refusal and refusal.status != OVER_LIMIT:  # A limit passes, and is no matter of access.
+            return Verdict.REFUSED
+        return self.policy.may_call(client.principal, message_id)
+
+    # Verdicts on connections, sessions and rates
+
+    @property
+    def free_connections(self) -> int:
+        """How many more pages and streams the web server takes."""
+        return self.limits.connections_max - self._connections
+
+    def connect(self, client: Client) -> Refusal | None:
+        """Count a page or a stream until `disconnect`, unless it is refused."""
+        if not self.has_room_for(client, self._connections, self.limits.connections_max):
+            return NO_CONNECTION_FOR_GUESTS
+        if client.account and not self._quotas.connect(client.account, client.quota):
+            return TOO_MANY_CONNECTIONS
+        self._connections += 1
+        return None
+
+    def disconnect(self, client: Client) -> None:
+        """Release what `connect` has counted."""
+        self._connections -= 1
+        if client.account:
+            self._quotas.disconnect(client.account, client.quota)
+
+    def take_session(self, client: Client, session: bytes) -> Refusal | None:
+        """Charge a page for a session, or for a presence, which the cluster keeps as long."""
+        return None if client.quota.take_session(session, self._clock()) else TOO_MANY_PAGES
+
+    def judge_lasting_session(self, client: Client) -> Refusal | None:
+        """Only older scripts ask for a session that cannot be evicted."""
+        if not client.is_restricted:
+            return None
+        self._poll_soon()
+        return NO_ROOM_FOR_GUESTS if self._reserve.refuses_lasting_sessions else None
+
+    def take_request(self, client: Client) -> Refusal | None:
+        """Charge an HTTP request to its caller's rate."""
+        if not client.account or client.quota.requests.take(self._clock()):
+            return None
+        rate = self.limits.requests_per_s_max
+        return Refusal(OVER_LIMIT, f"A caller may send {rate} requests a second.", retry_s=1)
+
+    def throttle(self, client: Client, count: int) -> float:
+        """Charge this many requests to the rate. Returns the seconds until they are paid for."""
+        return client.quota.requests.borrow(count, self._clock())
+
+    def has_room_for(self, client: Client, used: int, limit: int) -> bool:
+        """Whether the reserve lets a client use more of one of the web server's own limits."""
+        return not (client.is_restricted and self._reserve.is_reached(used, limit))
+
+    # News from the cluster
+
+    def reconnected(self) -> None:
+        """A release may have happened while there was no connection."""
+        self._is_confirmed = False
+
+    def confirm_policy(self) -> None:
+        """The build that is active on this connection is loaded, or cannot be."""
+        if not self._is_confirmed:
+            self._is_confirmed = True
+            self._wake_waiting()
+
+    def open(self) -> None:
+        """All retained events have arrived."""
+        self.is_open = True
+        self._wake_waiting()
+
+    def close(self) -> None:
+        """The events are fetched again, for another policy or cluster."""
+        self.is_open = False
+
+    def _wake_waiting(self) -> None:
+        self._became_ready.set()
+        self._became_ready = asyncio.Event()
+
+    def cluster_replaced(self) -> None:
+        """Forget which actors exist."""
+        self._actor_quota.reset()
+
+    def command_answered(self, client: Client) -> None:
+        """The cluster has replied to a page's command."""
+        if client.is_restricted:
+            self._guest_window.answered(client)
+            self._poll_soon()
+
+    def take_report(self, index: int, changes: Changes | None) -> None:
+        """Take the answer to a poll, which includes every command that was answered before it."""
+        self._guest_window.reported(self._clock())
+        if changes is None:
+            return
+        self._reserve.follow(changes.usage)
+        if self.logins.config.caller_of is not None:
+            self._actor_quota.note_poll(index, changes.created_index)
+
+    async def charge_creations(self) -> None:
+        """Charge for the actors that the cluster reports, until cancelled."""
+        await self._actor_quota.charge_reported(lambda: self.exposure.commands)

@@ -1,0 +1,293 @@
+"""Who is calling: the shared tokens, the application's caller function, or both.
+
+    def who(token: str) -> str | None
+    async def who(token: str, request: LoginRequest) -> tuple[str, float] | None
+
+The function returns a name, a number, a UUID or a Guest, optionally with the time at which the login
+expires, or None to refuse. It never runs on the event loop unless it is async, so a slow one delays only its own page.
+An open connection is checked again at an interval, which is how a revocation reaches it.
+
+Guarantees: any refusal ends a login, whatever the client has sent meanwhile. Nothing that is printed
+or raised here holds a token, a header or the text of the function's exceptions.
+"""
+
+import asyncio
+import errno
+import hmac
+import inspect
+import math
+import time
+import traceback
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import suppress
+from datetime import datetime
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Any, cast
+from uuid import UUID
+
+from attrs import define, evolve, field, frozen
+
+from ....actors.access.web_options import Guest
+from ...errors import OperatorError
+from ...protocol.client_frames import CALLER_BYTES_MAX
+from ...replica.durable_files import file_stamp
+from ...replica.token_file import PREVIOUS_TOKENS_STAY, Token, read_token_file, unnamed
+from ..config import WebConfig
+from ..time_limit import TimeLimit
+from .principal import Principal
+from .refusal_log import RefusalLog
+
+THREADS_MAX = 256
+CLOSE_WAIT_S = 1.0
+TOKEN_POLL_S = 0.5
+RENEW_BEFORE_S = 10.0
+"""How long before its expiry a page is asked for a new token; at most half of what is left."""
+NAME_TYPES = (str, int, UUID)
+EXPIRED = "The login has expired."
+
+
+@frozen
+class LoginRequest:
+    """The second argument of a caller function: the HTTP request, or the WebSocket's handshake.
+
+    ```python
+    def who(token: str, request: LoginRequest) -> str | None:
+        return user_of_session(request.cookies.get("session", ""))
+    ```
+    """
+
+    cookies: Mapping[str, str] = field(repr=False)
+    headers: Mapping[str, str] = field(repr=False)
+    address: str = ""
+    """The client's IP address. Behind a proxy, it is the proxy's, unless `--trusted-proxy` names that."""
+
+
+class LoginFailed(Exception):
+    """The caller function gave no verdict; another attempt may succeed."""
+
+
+class InvalidResult(Exception):
+    """The caller function has returned something that is no login."""
+
+
+@define(eq=False, repr=False, slots=False)
+class Logins:
+    """Checks tokens."""
+
+    config: WebConfig
+    warn: Callable[[str], None]
+    _request_parameter: inspect.Parameter | None = field(default=None, init=False)
+    _threads: ThreadPoolExecutor = field(
+        factory=lambda: ThreadPoolExecutor(THREADS_MAX, "caller"), init=False
+    )
+    _calls: set[Future[object]] = field(factory=set[Future[object]], init=False)
+    """The calls that the threads have not finished, even if their pages have stopped waiting."""
+    _file_tokens: tuple[Token, ...] = field(init=False)
+    _option_tokens: tuple[Token, ...] = field(init=False)
+    _is_async: bool = field(init=False)
+    _refusals: RefusalLog = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._refusals = RefusalLog("a login", self.warn)
+        self._is_async = inspect.iscoroutinefunction(self.config.caller_of)
+        self._option_tokens = tuple(unnamed(self.config.tokens))
+        self._file_tokens = self.config.file_tokens
+        if self.config.caller_of is not None:
+            with suppress(ValueError):  # A built-in, such as str, has no signature.
+                _, *others = inspect.signature(self.config.caller_of).parameters.values()
+                self._request_parameter = next(filter(_takes_request, others), None)
+
+    @cached_property
+    def _time_limit(self) -> TimeLimit:
+        return TimeLimit(self.config.limits.login_s_max)
+
+    async def check(self, token: str, request: LoginRequest) -> Principal | None:
+        """Who sends this token; None if it is not accepted. Raises LoginFailed."""
+        may_write = True
+        if tokens := self._option_tokens + self._file_tokens:
+            roles = _roles_of(token, tokens)
+            if not roles:
+                self._refusals.note(request.address, "it has none of the shared tokens")
+                return None
+            may_write = "read" not in roles
+        function = self.config.caller_of
+        if function is None:
+            return Principal("", may_write=may_write)
+        principal = await self._ask(function, token, request)
+        if principal is None:
+            self._refusals.note(request.address, "the caller function has named no user")
+            return None
+        if not principal.expires_s > time.time():
+            self._refusals.note(request.address, "it has expired")
+            return None
+        return principal if may_write else evolve(principal, may_write=False)
+
+    async def _ask(
+        self, function: Callable[..., Any], token: str, request: LoginRequest
+    ) -> Principal | None:
+        call, parameter = partial(function, token), self._request_parameter
+        if parameter is not None and parameter.kind is parameter.POSITIONAL_ONLY:
+            call = partial(call, request)
+        elif parameter is not None:
+            call = partial(call, **{parameter.name: request})
+        try:
+            with self._time_limit:
+                if self._is_async:
+                    result = call()
+                else:
+                    future = self._threads.submit(call)
+                    self._calls.add(future)
+                    future.add_done_callback(self._calls.discard)
+                    result = await asyncio.wrap_future(future)
+                return _principal_of(await result if inspect.isawaitable(result) else result)
+        except (Exception, SystemExit, asyncio.CancelledError) as error:  # noqa: BLE001
+            # The function may also have awaited something that somebody else has cancelled.
+            task = asyncio.current_task()
+            if task is not None and task.cancelling():
+                raise asyncio.CancelledError from None
+            self.warn(f"--caller failed on a token: {_describe(error)}")
+        # This is outside the handler, so that no error tracker finds the function's exception.
+        raise LoginFailed("The login could not be checked: try again.")
+
+    async def follow_token_file(self) -> None:
+        """Reload the file of shared tokens whenever it has changed, until cancelled."""
+        if (path := self.config.token_file) is None:
+            return
+        loaded = polled = None
+        while True:
+            before, polled = polled, file_stamp(path)
+            # A file that is still being written might end in the middle of a secret.
+            if before == polled != loaded:
+                loaded = polled
+                self._reload(path)
+            await asyncio.sleep(TOKEN_POLL_S)
+
+    def _reload(self, path: Path) -> None:
+        ignored_lines: list[str] = []
+        try:
+            tokens = read_token_file(path, ignored_lines.append)
+        except OperatorError as error:
+            self.warn(f"{error} {PREVIOUS_TOKENS_STAY}")
+            return
+        if tokens != self._file_tokens:
+            self._file_tokens = tokens
+            self.warn("\n".join([*ignored_lines, f"Reloaded the tokens in {path}."]))
+
+    def close(self) -> bool:
+        """Wait briefly for the calls in progress, and return whether all have ended."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+        return not wait(self._calls.copy(), CLOSE_WAIT_S).not_done
+
+
+def _roles_of(token: str, tokens: tuple[Token, ...]) -> list[str]:
+    offered = token.encode(errors="replace")
+    return [each.role for each in tokens if hmac.compare_digest(offered, each.secret.encode())]
+
+
+def _takes_request(parameter: inspect.Parameter) -> bool:
+    """One with a default may be for something else, as in `who(token, secret=SECRET)`."""
+    if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+        return False
+    is_named_so = parameter.name in ("request", "req") or "Request" in str(parameter.annotation)
+    return is_named_so or parameter.default is parameter.empty
+
+
+def _describe(error: BaseException) -> str:
+    """Say what was raised, and where. An exception's text may quote a credential in any encoding,
+    so no filter could make it safe."""
+    if isinstance(error, InvalidResult):
+        return str(error)
+    text = type(error).__name__
+    response = getattr(error, "response", error)
+    status = getattr(response, "status", None) or getattr(response, "status_code", None)
+    if isinstance(status, int):
+        text += f" (status {status})"
+    elif isinstance(error, OSError) and isinstance(error.errno, int):
+        text += f" ({errno.errorcode.get(error.errno, error.errno)})"
+    places = [
+        f"{Path(frame.f_code.co_filename).name}:{line}"
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if not frame.f_globals.get("__name__", "").startswith((__name__, "asyncio.", "concurrent."))
+    ]
+    if places:
+        text += f" at {' > '.join(places)}"
+    return f"{text}. Its text is not shown, since it may hold a credential."
+
+
+def _principal_of(result: object) -> Principal | None:
+    name, expires = cast("tuple[Any, Any]", result) if isinstance(result, tuple) else (result, None)
+    if name is None or name is False or name == "":
+        return None
+    if isinstance(expires, datetime):
+        expires = expires.timestamp()
+    expires_s = math.inf if expires is None else float(expires)
+    if isinstance(name, Guest):
+        return Principal("", expires_s, name)
+    if isinstance(name, bool) or not isinstance(name, NAME_TYPES):
+        raise InvalidResult(
+            f"it returned {type(name).__name__}; return a name, (name, expiry), Guest() or None"
+        )
+    if len(str(name).encode()) > CALLER_BYTES_MAX:
+        raise InvalidResult(f"it returned a name of more than {CALLER_BYTES_MAX} bytes")
+    return Principal(str(name), expires_s)
+
+
+@define(eq=False, repr=False)
+class LoginWatch:
+    """Keeps the login of an open connection valid, from `start` to `stop`, or calls `end`."""
+
+    logins: Logins
+    token: str
+    request: LoginRequest
+    principal: Principal
+    end: Callable[[str], None]
+    """Called with the reason."""
+    expiring: Callable[[], None] = lambda: None
+    _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
+    _renewal: tuple[float, float] = field(default=(0.0, 0.0), init=False)
+    """An expiry, and how long before it a new token is asked for."""
+    _checking: "asyncio.Task[None] | None" = field(default=None, init=False)
+
+    def start(self) -> None:
+        """Schedule the next check, and the expiry."""
+        if self.logins.config.caller_of is None and self.logins.config.token_file is None:
+            return
+        later = asyncio.get_running_loop().call_later
+        self._timers.append(later(self.logins.config.recheck_s, lambda: self.renew(self.token)))
+        left_s = self.principal.expires_s - time.time()
+        if left_s < math.inf:
+            if self._renewal[0] != self.principal.expires_s:  # A recheck must not postpone it.
+                self._renewal = self.principal.expires_s, min(RENEW_BEFORE_S, left_s / 2)
+            self._timers.append(later(left_s - self._renewal[1], self.expiring))
+            self._timers.append(later(left_s, self.end, EXPIRED))
+
+    def renew(self, token: str) -> None:
+        """Check this token, and continue with it. The old expiry applies meanwhile."""
+        if self._checking is None:
+            self._checking = asyncio.create_task(self._check())
+        self.token = token
+
+    async def _check(self) -> None:
+        checked = self.token
+        try:
+            principal = await self.logins.check(checked, self.request)
+        except LoginFailed as failed:
+            self.end(str(failed))
+            return
+        if principal is None or not principal.continues(self.principal):
+            self.end(EXPIRED)
+            return
+        self.principal, self._checking = principal, None
+        self.stop()
+        self.start()
+        if self.token != checked:  # A new token has arrived during the check.
+            self.renew(self.token)
+
+    def stop(self) -> None:
+        """Cancel all checks, since the connection has closed."""
+        while self._timers:
+            self._timers.pop().cancel()
+        if self._checking is not None:
+            self._checking.cancel()

@@ -1,0 +1,64 @@
+"""The rules of a web server whose App is not that of the replicas, and lists messages in `App(web=[...])`.
+
+Such a list cannot follow a release. A release that loosens a guard may also have taken the message off
+the list, and the web server cannot tell.
+
+Guarantee: a message that only the list exposes is never opened to all users, to guests, or to
+subscriptions without a key, unless the web server's own code does so too.
+"""
+
+from attrs import evolve
+
+from ....actors.access import Admits
+from ....actors.machine.withdrawn_methods import WHILE_GUARDED
+from ....actors.system_messages.access_requests import AccessRules
+from ..messages.exposure import Exposure
+
+
+def with_own_list(
+    exposure: Exposure, own: AccessRules, active: AccessRules, default: Admits
+) -> AccessRules:
+    """The cluster's rules, extended by the listed messages that are still safe to expose.
+    `active` must have a rule for everything in `own`."""
+    calls = dict(active.calls)
+    readers = dict(active.events)
+    added = exposure.app.listed_web_ids.difference(active.exposed)
+    unguarded: set[int] = set()
+    for id in added & own.calls.keys():
+        if _has_lost_guard(own.calls[id], calls[id]):
+            unguarded.add(id)
+        else:
+            calls[id] = _stricter(own.calls[id], calls[id], default)
+    for actor_type, id in exposure.events.values():
+        if id not in added:
+            continue
+        if _has_lost_guard(own.events[actor_type], readers[actor_type]):
+            unguarded.add(id)
+        else:
+            readers[actor_type] = _stricter(own.events[actor_type], readers[actor_type], default)
+    return evolve(
+        active,
+        calls=calls,
+        events=readers,
+        exposed=[*active.exposed, *(added - unguarded)],
+        need_key=[*active.need_key, *added.intersection(own.need_key)],
+    )
+
+
+def stamps_for_own_list(exposure: Exposure, own: AccessRules) -> dict[int, int]:
+    """The stamps of the listed commands and queries, which no build has to expose."""
+    listed = exposure.app.listed_web_ids & own.calls.keys()
+    return {id: WHILE_GUARDED if own.calls[id].names_callers else 0 for id in listed}
+
+
+def _has_lost_guard(own: Admits, active: Admits) -> bool:
+    return own.names_callers and not active.names_callers
+
+
+def _stricter(own: Admits, active: Admits, default: Admits) -> Admits:
+    is_opened = _admits_guests(active, default) and not _admits_guests(own, default)
+    return Admits.USERS if is_opened else active
+
+
+def _admits_guests(rule: Admits, default: Admits) -> bool:
+    return (default if rule is Admits.UNDECLARED else rule) is Admits.ANYONE

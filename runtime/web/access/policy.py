@@ -1,0 +1,207 @@
+"""What a principal may call and receive under one build. The gate (gate.py) asks here.
+
+Guarantees: the rules are those of the cluster's active build, even if this web server cannot import
+it. Equal policies give equal verdicts, so whatever was admitted under one policy must be given up
+exactly when it is replaced by an unequal one. A verdict that depends on the state is left to a replica.
+"""
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from attrs import evolve, field, frozen
+
+from ....actors.access import ANYONE, Admits
+from ....actors.access.private_events import (
+    CURRENT_AUDIENCE,
+    FROM_CLASS,
+    NOBODY,
+    encode_audience,
+    is_from_class,
+    may_receive,
+)
+from ....actors.machine.requests.web_rules import access_rules
+from ....actors.protocol.slot_layout import Status
+from ....actors.system_messages.access_requests import AccessRules
+from ...protocol.client_frames import EventFrame
+from ..messages.exposure import Exposure
+from .own_list import stamps_for_own_list, with_own_list
+from .principal import Principal
+
+READ_ONLY = "this token has the role read, so it may send no commands"
+LOGIN_NEEDED = "These events are for users who are logged in."
+KEY_NEEDED = "These events can be followed only with the key of an actor."
+
+
+class Verdict(Enum):
+    """What the web server can say by itself about a caller's access."""
+
+    ALLOWED = auto()
+    REFUSED = auto()
+    UP_TO_REPLICA = auto()
+
+
+class Refusal(NamedTuple):
+    """Why a request is not passed on."""
+
+    status: int
+    """A Status, or 429 for a limit of the web server."""
+    reason: str
+    retry_s: int = 0
+    """After a 429, how long an HTTP client should wait."""
+
+
+@frozen
+class Policy:
+    """The rules for all that is exposed."""
+
+    exposure: Exposure = field(eq=False)
+    commands: dict[int, Admits]
+    queries: dict[int, Admits]
+    """By message id."""
+    readers: dict[int, Admits]
+    """By actor type."""
+    needs_key: dict[tuple[int, int], bool]
+    """By the actor type and the message id of each event."""
+    default: Admits
+    """What applies in place of an undeclared rule."""
+    deny_by_default: bool
+    leaving: frozenset[int] = field(eq=False)
+    """The commands with `leaves=True`, which guests may send despite the users' reserve."""
+    stamps: dict[int, int] = field(eq=False)
+    """By message id. A request carries its stamp, so that a replica can refuse what a release has
+    withdrawn meanwhile."""
+
+    @classmethod
+    def of(
+        cls,
+        exposure: Exposure,
+        default_allow: str = ANYONE,
+        active: AccessRules | None = None,
+        *,
+        has_own_list: bool = False,
+    ) -> "Policy":
+        """`active` has the cluster's rules, if they are known. They also narrow what is exposed,
+        except for what the web server lists in an App of its own."""
+        own = access_rules(exposure.app)
+        active = active or own
+        # This web server's code may have messages and classes that the active build lacks.
+        active = evolve(active, calls=own.calls | active.calls, events=own.events | active.events)
+        default = Admits(default_allow)
+        stamps = dict.fromkeys(own.calls, active.stamp)
+        if has_own_list:
+            active = with_own_list(exposure, own, active, default)
+            if active.stamp:  # An older cluster would misread one.
+                stamps |= stamps_for_own_list(exposure, own)
+        calls = active.calls
+        readers = active.events
+        exposed = set(active.exposed)
+        needs_key = {
+            (actor_type, id): id in active.need_key or readers[actor_type] is Admits.CURRENT
+            for actor_type, id in exposure.events.values()
+            if id in exposed
+        }
+        return cls(
+            exposure,
+            commands={id: calls[id] for id in exposure.commands if id in exposed},
+            queries={id: calls[id] for id in exposure.queries if id in exposed},
+            readers={actor_type: readers[actor_type] for actor_type, _ in needs_key},
+            needs_key=needs_key,
+            default=default,
+            deny_by_default=own.deny_by_default or active.deny_by_default,
+            leaving=frozenset(active.leaving),
+            stamps=stamps,
+        )
+
+    # Verdicts
+
+    def may_call(self, principal: Principal, id: int) -> Verdict:
+        """Whether the principal may send this command or query."""
+        if id in self.queries:
+            return self._verdict(principal, self.queries[id])
+        if id in self.commands and principal.may_write:
+            return self._verdict(principal, self.commands[id])
+        return Verdict.REFUSED
+
+    def may_receive(self, principal: Principal, actor_type: int) -> Verdict:
+        """Whether the principal is in the audience of this class's actors."""
+        if actor_type not in self.readers:
+            return Verdict.REFUSED
+        return self._verdict(principal, self.readers[actor_type])
+
+    def closed_to_guests(self) -> list[str]:
+        """The names of the commands and queries that need a caller."""
+        return [
+            ".".join(names)
+            for names, route in self.exposure.routes.items()
+            if self.may_call(Principal(""), route.message_id) is Verdict.REFUSED
+        ]
+
+    def withheld(self) -> list[str]:
+        """The names of the messages that the web server's App exposes, but the cluster's rules do not."""
+        served = {*self.commands, *self.queries, *(id for _, id in self.needs_key)}
+        return sorted(map(self.exposure.name_of, self.exposure.app.web_ids - served))
+
+    def _verdict(self, principal: Principal, rule: Admits) -> Verdict:
+        if rule is Admits.UNDECLARED:
+            rule = self.default
+        if rule is Admits.ANYONE:
+            return Verdict.ALLOWED
+        if not principal.caller:
+            return Verdict.REFUSED
+        return Verdict.ALLOWED if rule is Admits.USERS else Verdict.UP_TO_REPLICA
+
+    # Requests
+
+    def check_call(self, principal: Principal, id: int, *, is_command: bool) -> Refusal | None:
+        """The refusal of a request; None if it goes on to the cluster."""
+        rules = self.commands if is_command else self.queries
+        if id not in rules:
+            return self._unexposed("command" if is_command else "query", id)
+        if self.may_call(principal, id) is not Verdict.REFUSED:
+            return None
+        if is_command and not principal.may_write:
+            return Refusal(Status.FORBIDDEN, READ_ONLY)
+        if rules[id] is Admits.UNDECLARED:
+            name = self.exposure.name_of(id)
+            reason = f'{name} needs a caller who is logged in, unless it has allow="anyone"'
+            return Refusal(Status.FORBIDDEN, reason)
+        routes = self.exposure.commands if is_command else self.exposure.queries
+        name = routes[id].method.name
+        return Refusal(Status.FORBIDDEN, f"{name} needs a caller who is logged in")
+
+    def check_subscription(
+        self, principal: Principal, actor_type: int, id: int, key: bytes | None
+    ) -> Refusal | None:
+        """The refusal of a subscription; None if `audience_of` decides about each event."""
+        if (actor_type, id) not in self.needs_key:
+            return self._unexposed("event", id)
+        is_refused = self.may_receive(principal, actor_type) is Verdict.REFUSED
+        if is_refused and not self.readers[actor_type].names_callers:
+            return Refusal(Status.FORBIDDEN, LOGIN_NEEDED)
+        has_keys = not self.exposure.app.actor_types[actor_type].is_keyless
+        if key is None and has_keys and self.needs_key[actor_type, id]:
+            return Refusal(Status.FORBIDDEN, KEY_NEEDED)
+        return None
+
+    def _unexposed(self, what: str, id: int) -> Refusal:
+        problem = f"The app does not expose the {what} {self.exposure.name_of(id)}"
+        remedy = "give it web=True, or list it in App(web=[...])"
+        return Refusal(Status.UNKNOWN_MESSAGE, f"{problem}: {remedy}.")
+
+    # Events
+
+    def audience_of(self, event: EventFrame) -> bytes | None:
+        """The stored audience, narrowed by this build's rule. It keeps its mark only if a replica has
+        to check the readers. None: the event was public, and nobody can tell whom the class's function
+        would have named then."""
+        stored, rule = event.audience, self.readers[event.actor_type]
+        if stored and not is_from_class(stored):
+            return stored
+        if rule in (Admits.LISTED, Admits.CURRENT):
+            return stored or None
+        if stored == CURRENT_AUDIENCE or (rule is Admits.UNDECLARED and self.deny_by_default):
+            return NOBODY
+        if rule is Admits.OWNER:
+            owner = str(self.exposure.app.decode_key(event.actor_type, event.key))
+            return encode_audience([owner]) if may_receive(stored, owner.encode()) else NOBODY
+        return stored.removeprefix(FROM_CLASS)

@@ -1,0 +1,60 @@
+"""Who a connection or a request acts for. Only the login check (logins.py) creates a principal.
+
+A principal alone decides in which session, under whose limits and with which idempotency keys a
+request runs. Guarantee: nothing that a client chooses selects those of another user.
+"""
+
+import math
+from hashlib import blake2b
+
+from attrs import evolve, frozen
+
+from ....actors.access.web_options import Guest
+from ....actors.protocol.guest_sessions import PAGE_MARK, alias_of
+
+
+def digest(data: bytes) -> bytes:
+    """A hash with the size of a session id."""
+    return blake2b(data, digest_size=16).digest()
+
+
+@frozen
+class Principal:
+    """An accepted login."""
+
+    caller: str
+    """Empty for a guest, and if callers are not told apart."""
+    expires_s: float = math.inf
+    """In seconds since 1970."""
+    guest: Guest | None = None
+    may_write: bool = True
+
+    def account(self, own: str) -> str:
+        """Whose limits it uses; empty if it has no lasting ones. `own` identifies a guest."""
+        return self.caller if self.guest is None else f"\0{self.guest.group or own}"
+
+    def address_of(self, session: bytes) -> bytes:
+        """The id that a page's session has in the cluster. Every release must compute the same one,
+        or a page that moves to another web server could run a command twice."""
+        if not self.caller:
+            return alias_of(session)
+        address = digest(session + self.caller.encode())
+        while address.startswith(PAGE_MARK):
+            address = digest(address)
+        return address
+
+    def may_have_older_address(self, session: bytes) -> bool:
+        """Whether the session may be open under its own id instead. Only the cluster can tell."""
+        return not self.caller and not session.startswith(PAGE_MARK)
+
+    @property
+    def key_space(self) -> bytes:
+        """Separates its idempotency keys from those of others. A guest's address may change between
+        two attempts, so guests without a group share the empty space."""
+        if self.guest is not None and self.guest.group:
+            return digest(self.account("").encode(errors="surrogatepass"))
+        return self.caller.encode()
+
+    def continues(self, earlier: "Principal") -> bool:
+        """Whether it differs in its expiry at most."""
+        return evolve(self, expires_s=earlier.expires_s) == earlier

@@ -1,0 +1,430 @@
+"""The events of one actor class that browsers may see, as the web server retains them. No I/O.
+
+The web server subscribes once, however many browsers there are. It retains what the cluster
+retains, so a browser that reconnects gets what it has missed from here. Every browser reads at its own
+position and pace, and nothing is queued for it. A private event goes only to the callers that it names.
+
+If the actor's class has named them, a replica also checks the reader now (reader_checks.py), unless the
+reader was subscribed when the event was emitted. It always checks if the event stores no callers.
+Such an event must also come from the actor that has its key now, and not from a deleted one.
+
+An event is identified by its position in the log, and here by its serial number, which has no gaps.
+"""
+
+from bisect import bisect_right
+from collections.abc import Callable
+from functools import lru_cache, partial
+from typing import Any
+
+from attrs import define, field
+
+from ....actors.access.private_events import CURRENT_AUDIENCE, SEPARATOR, is_from_class, may_receive
+from ...protocol import client_frames as frames
+from ...protocol.client_frames import BEFORE_ALL, Position
+from .reader_checks import Admitting, Question, ReaderChecks
+
+Topic = tuple[int, bytes | None]
+"""A message id, and the key of one actor, or None for all."""
+
+SPARE_SHARE = 8
+"""Old events are removed only once a limit is exceeded by 1/8, since that moves all the others."""
+
+SCANNED_MAX = 5_000
+"""How many events one call of `read` scans, so that a lagging browser delays no other."""
+
+SCANS_KEPT_MAX = 64
+"""Readers that have caught up are all at the same position, so one scan serves a whole topic."""
+
+
+@lru_cache(SCANS_KEPT_MAX)  # The events of one actor mostly have the same audience.
+def _callers_of(audience: bytes) -> frozenset[bytes]:
+    return frozenset(audience.split(SEPARATOR)[1:-1])
+
+
+def _is_of_current_actor(position: Position, first_event: Position | None) -> bool:
+    return first_event is not None and position >= first_event
+
+
+def _passes_check(position: Position, key: bytes, audience: bytes, admitting: Admitting) -> bool:
+    if audience == CURRENT_AUDIENCE:
+        return _is_of_current_actor(position, admitting.get(key))
+    return key in admitting
+
+
+@define(eq=False)
+class Scan:
+    """Consecutive events of one topic, for all readers at one position."""
+
+    events: list[tuple[int, Position, bytes, bytes, bytes]]
+    """The serial number, the position, the key, the frame and the audience of each."""
+    end: int
+    """The serial number at which to continue."""
+    has_current_audience: bool = field(init=False)
+    _all: tuple[bytes, int, int] = field(init=False)
+    _callers: dict[bytes, frozenset[bytes]] = field(init=False)
+    """By audience."""
+
+    def __attrs_post_init__(self) -> None:
+        self._all = (
+            b"".join([frame for _, _, _, frame, _ in self.events]),
+            len(self.events),
+            self.end,
+        )
+        audiences = {audience for _, _, _, _, audience in self.events if audience}
+        self._callers = {audience: _callers_of(audience) for audience in audiences}
+        self.has_current_audience = CURRENT_AUDIENCE in audiences
+
+    def to_check(self, caller: bytes, history_end: int) -> dict[int, bytes]:
+        """By serial number, the keys of the events that a caller gets only after a check."""
+        return {
+            serial: key
+            for serial, _, key, _, audience in self.events
+            if audience == CURRENT_AUDIENCE
+            or (serial < history_end and is_from_class(audience) and self._names(audience, caller))
+        }
+
+    def read(self, caller: bytes) -> tuple[bytes, int, int]:
+        """Return the frames whose stored audience has the caller, their count, and `end`."""
+        for callers in self._callers.values():
+            if caller not in callers:
+                return self.read_checked(caller, {}, {})
+        return self._all
+
+    def read_checked(
+        self, caller: bytes, checked: dict[int, bytes], admitting: Admitting
+    ) -> tuple[bytes, int, int]:
+        """Like `read`, but a checked event passes only if its actor is among the admitting ones."""
+        visible: list[bytes] = []
+        for serial, position, key, frame, audience in self.events:
+            if serial in checked:
+                is_visible = _passes_check(position, key, audience, admitting)
+            else:
+                is_visible = self._names(audience, caller)
+            if is_visible:
+                visible.append(frame)
+        return b"".join(visible), len(visible), self.end
+
+    def _names(self, audience: bytes, caller: bytes) -> bool:
+        return not audience or caller in self._callers[audience]
+
+
+@define(eq=False)
+class CatchUp:
+    """Shared by the readers who subscribe between two contacts with the cluster. If an outage has
+    begun by then, the events that are fetched after it may be older than their subscriptions."""
+
+    end: int = 0
+    """The serial number after the last of those events."""
+
+
+@define(eq=False)
+class EventStream:
+    """The retained events, oldest first."""
+
+    actor_type: int
+    listed: frozenset[int]
+    """The message ids that browsers may see."""
+    kept_max: int
+    kept_bytes_max: int
+    position: Position = BEFORE_ALL
+    """All events up to here have been received, listed or not."""
+    floor: Position = BEFORE_ALL
+    """The position of the last event that is no longer retained."""
+    first: int = field(default=0, init=False)
+    """The serial number of the oldest retained event."""
+    end: int = field(default=0, init=False)
+    """The serial number of the next event."""
+    catch_up: CatchUp = field(factory=CatchUp, init=False)
+    """For the readers who have subscribed since the last `note_contact`."""
+    has_current_audience: bool = field(default=False, init=False)
+    """Whether any event has stored no callers."""
+    number: int = 0
+    """The number of the subscription in the cluster."""
+    live: bool = False
+    wake: dict[Topic, dict[Any, Callable[[], Any]]] = field(factory=dict[Topic, dict[Any, Any]])
+    """By topic, the readers and the functions that wake them."""
+    announced: int = field(default=0, init=False)
+    """The readers have been woken for all events before this serial number."""
+    _events: list[tuple[Position, int, bytes, bytes, bytes]] = field(
+        factory=list[tuple[Position, int, bytes, bytes, bytes]], init=False
+    )
+    """Position, message id, key, frame without its audience, audience."""
+    _bytes: int = field(default=0, init=False)
+    _touched: set[Topic] = field(factory=set[Topic], init=False)
+    _unannounced: int = field(default=0, init=False)
+    _unannounced_bytes: int = field(default=0, init=False)
+    """The events since all readers were last woken."""
+    _scans: dict[tuple[Topic, int, int], Scan] = field(factory=dict, init=False)
+    """By the arguments of `scan`, until the events change."""
+
+    # From the cluster
+
+    def take(self, event: frames.EventFrame, frame: bytes) -> None:
+        """Retain an event, unless it is a duplicate."""
+        if event.position <= self.position:
+            return
+        self.position = event.position
+        if event.message_id not in self.listed:
+            return
+        self._scans.clear()
+        self.end += 1
+        self.has_current_audience |= event.audience == CURRENT_AUDIENCE
+        if not self.live:
+            self.catch_up.end = self.end
+        self._events.append((event.position, event.message_id, event.key, frame, event.audience))
+        self._bytes += len(frame) + len(event.audience)
+        self._touched.add((event.message_id, event.key))
+        self._touched.add((event.message_id, None))
+        self._unannounced += 1
+        self._unannounced_bytes += len(frame) + len(event.audience)
+        if (
+            self._unannounced * SPARE_SHARE >= self.kept_max
+            or self._unannounced_bytes * SPARE_SHARE >= self.kept_bytes_max
+        ):
+            # Let the readers of quiet actors advance before their position is trimmed away.
+            self._touched.update(self.wake)
+            self._unannounced = self._unannounced_bytes = 0
+        spare = 1 + 1 / SPARE_SHARE
+        if len(self._events) > self.kept_max * spare or self._bytes > self.kept_bytes_max * spare:
+            self._trim()
+
+    def note_contact(self) -> None:
+        """The cluster has just answered, so the present readers have subscribed before any outage."""
+        if self.live:
+            self.catch_up = CatchUp()
+
+    def lost(self, floor: Position) -> None:
+        """The cluster retains nothing up to `floor`, so events may have been missed."""
+        if floor > self.position:
+            self._start_after(floor)
+            # The gap takes a serial number, so that a reader who was up to date notices it.
+            self.first += 1
+            self.end += 1
+            self._touched.update(self.wake)
+
+    def forget(self) -> None:
+        """It is another cluster: its positions mean something else."""
+        self._start_after(BEFORE_ALL)
+
+    def _start_after(self, floor: Position) -> None:
+        self.first = self.end
+        self._events.clear()
+        self._scans.clear()
+        self._bytes = 0
+        self.floor = self.position = floor
+
+    def wake_readers(self) -> None:
+        """Wake the readers of the events that have arrived since the last call."""
+        touched, self._touched, end = self._touched, set[Topic](), self.end
+        for topic in touched:
+            for wake in [*self.wake.get(topic, {}).values()]:
+                wake()
+        self.announced = end
+
+    def _trim(self) -> None:
+        removed = max(0, len(self._events) - self.kept_max)
+        size = self._bytes - sum(len(event[3]) + len(event[4]) for event in self._events[:removed])
+        while size > self.kept_bytes_max:
+            size -= len(self._events[removed][3]) + len(self._events[removed][4])
+            removed += 1
+        self.floor = self._events[removed - 1][0]
+        self.first += removed
+        self._bytes = size
+        del self._events[:removed]
+
+    # What browsers read
+
+    def serial_after(self, position: Position) -> int:
+        """The serial number of the first event after a position."""
+        return self.first + bisect_right(self._events, position, key=lambda event: event[0])
+
+    def serial_of_last(
+        self, count: int, topic: Topic, caller: bytes = b"", first_event: Position | None = None
+    ) -> int:
+        """The serial number from which to read the last `count` events of a topic. Those that store
+        no callers count from `first_event` on. Only a member has one, since their positions would show
+        that the actor exists."""
+        at = len(self._events)
+        while at and count:
+            at -= 1
+            count -= self._matches(at, topic, caller, first_event)
+        return self.first + at
+
+    def position_before(self, serial: int) -> Position:
+        """The position just before the event with this serial number."""
+        at = serial - self.first
+        if at >= len(self._events):
+            return max(self.position, self.floor)
+        return self._events[at - 1][0] if at > 0 else self.floor
+
+    def scan(self, topic: Topic, serial: int, bytes_max: int) -> Scan:
+        """The next events of a topic, from a serial number on."""
+        scan = self._scans.get((topic, serial, bytes_max))
+        if scan is None:
+            if len(self._scans) >= SCANS_KEPT_MAX:
+                self._scans.clear()
+            scan = self._scans[topic, serial, bytes_max] = self._scan(topic, serial, bytes_max)
+        return scan
+
+    def _scan(self, topic: Topic, serial: int, bytes_max: int) -> Scan:
+        matching: list[tuple[int, Position, bytes, bytes, bytes]] = []
+        audiences: set[bytes] = set()
+        size = 0
+        at = max(0, serial - self.first)
+        limit = min(len(self._events), at + SCANNED_MAX)
+        while at < limit and size < bytes_max:
+            position, message_id, key, frame, audience = self._events[at]
+            if message_id == topic[0] and topic[1] in (None, key):
+                matching.append((self.first + at, position, key, frame, audience))
+                size += len(frame)
+                if audience not in audiences:  # Each has to be decoded, so it counts too.
+                    audiences.add(audience)
+                    size += len(audience)
+            at += 1
+        return Scan(matching, self.first + at)
+
+    def _matches(self, at: int, topic: Topic, caller: bytes, first_event: Position | None) -> bool:
+        position, message_id, key, _, audience = self._events[at]
+        if message_id != topic[0] or topic[1] not in (None, key):
+            return False
+        if audience == CURRENT_AUDIENCE:
+            return _is_of_current_actor(position, first_event)
+        return may_receive(audience, caller)
+
+
+@define(eq=False)
+class Cursor:
+    """One reader's position in a stream. It returns each event of its topic once, or reports a gap."""
+
+    stream: EventStream
+    topic: Topic
+    serial: int
+    _after: Position | None = None
+    """The position that the reader asked for, until the stream has reached it: another web server,
+    or the answer to a query, may have been ahead of this stream."""
+    caller: bytes = b""
+    checks: ReaderChecks | None = None
+    """Without them, the reader gets no event that needs a check."""
+    _history_end: int = field(init=False)
+    """The end of the stream when the reader subscribed."""
+    _catch_up: CatchUp = field(init=False)
+    _is_checking: bool = field(default=False, init=False)
+    _checked: tuple[bytes, int, int] | None = field(default=None, init=False)
+    """The result of a check, until it is read."""
+    _reported: Position = field(default=BEFORE_ALL, init=False)
+    _wake: Callable[[], Any] | None = field(default=None, init=False)
+    _is_idle: bool = field(default=False, init=False)
+    """Whether it has read to the end, and has not been woken since. Then the events that were
+    announced meanwhile belong to other topics, and need no scan."""
+
+    def __attrs_post_init__(self) -> None:
+        self._history_end, self._catch_up = self.stream.end, self.stream.catch_up
+
+    @classmethod
+    def after(
+        cls,
+        stream: EventStream,
+        topic: Topic,
+        after: Position,
+        caller: bytes = b"",
+        checks: ReaderChecks | None = None,
+    ) -> "Cursor":
+        """A cursor for the events after a position."""
+        return cls(stream, topic, stream.serial_after(after), after, caller, checks)
+
+    @property
+    def has_more(self) -> bool:
+        """Whether there are events that it can scan now."""
+        return self.serial < self.stream.end and not self._is_checking
+
+    def skip_gap(self) -> bool:
+        """Skip the events that are no longer retained; whether there were any. Call it before `read`."""
+        stream, after = self.stream, self._after
+        if self._is_checking or self._checked:
+            return False  # Those events come before any gap.
+        if after is None:
+            gap = self.serial < stream.first
+            if gap:
+                self.serial = stream.first
+            return gap
+        self.serial = stream.serial_after(after)
+        if after <= stream.position:
+            self._after = None
+        return after < stream.floor
+
+    def read(self, bytes_max: int) -> tuple[bytes, int]:
+        """The next frames, and their count. If they need a check, the reader is woken for them."""
+        if self._is_checking:
+            return b"", 0
+        if self._is_idle:
+            self._skip_other_topics()
+        events, count, self.serial = self._checked or self._scan(bytes_max)
+        self._checked = None
+        self._note_if_idle()
+        return events, count
+
+    def _scan(self, bytes_max: int) -> tuple[bytes, int, int]:
+        stream, serial = self.stream, self.serial
+        scan = stream.scan(self.topic, serial, bytes_max)
+        is_history = serial < self._history_end or serial < self._catch_up.end
+        if not self.caller or not (is_history or scan.has_current_audience):
+            return scan.read(self.caller)
+        to_check = scan.to_check(self.caller, max(self._history_end, self._catch_up.end))
+        if not to_check or self.checks is None:
+            return scan.read_checked(self.caller, to_check, {})
+        answer = partial(self._end_check, scan, to_check)
+        question = Question(self.caller.decode(), stream.actor_type, {*to_check.values()}, answer)
+        self._is_checking = True
+        self.checks.ask(self, question)
+        return b"", 0, serial
+
+    def _end_check(self, scan: Scan, checked: dict[int, bytes], admitting: Admitting) -> None:
+        self._is_checking = False
+        self._checked = scan.read_checked(self.caller, checked, admitting)
+        if self._wake is not None:
+            self._wake()
+
+    def new_position(self) -> Position | None:
+        """The position up to which all events have been read; None unless it has advanced since the
+        last call. It never passes a gap that `skip_gap` has yet to report."""
+        stream, serial = self.stream, self.serial
+        if self._after is not None:
+            if not stream.floor <= self._after <= stream.position:
+                return None
+            serial = stream.serial_after(self._after)
+        elif self._is_idle:
+            serial = max(serial, stream.announced)
+        if serial < stream.first or (position := stream.position_before(serial)) <= self._reported:
+            return None
+        self._reported = position
+        return position
+
+    def watch(self, wake: Callable[[], Any]) -> None:
+        """Call `wake` whenever there may be more to read, until `close`."""
+        self.stream.wake.setdefault(self.topic, {})[self] = self._woken
+        self._wake = wake
+        self._note_if_idle()
+
+    def _woken(self) -> None:
+        assert self._wake is not None
+        if self._is_idle:
+            self._skip_other_topics()
+            self._is_idle = False
+        self._wake()
+
+    def _note_if_idle(self) -> None:
+        is_at_end = self._after is None and self.serial >= self.stream.end
+        self._is_idle = is_at_end and self._wake is not None
+
+    def _skip_other_topics(self) -> None:
+        self.serial = max(self.serial, self.stream.announced)
+
+    def close(self) -> None:
+        """Stop watching."""
+        self._wake, self._is_idle = None, False
+        if self.checks is not None:
+            self.checks.withdraw(self)
+        waiting = self.stream.wake[self.topic]
+        del waiting[self]
+        if not waiting:
+            del self.stream.wake[self.topic]

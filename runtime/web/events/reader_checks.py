@@ -1,0 +1,156 @@
+"""Asks the cluster whether the readers of events are in their actors' audiences now.
+
+Guarantees: each answer comes from a query that was sent after its question, and is used only once.
+It comes from the build whose policy is in force, since another may name more readers and expose less.
+One query is in flight at a time, for many readers, and each reader has at most one question waiting.
+While the leader cannot tell an audience the time, its readers wait, and the others overtake them.
+"""
+
+import asyncio
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from attrs import define, field
+
+from ....actors.message_sizes import batch_bytes
+from ....actors.system_messages.access_requests import CheckReaders
+from ...protocol.client_frames import Position
+from ..cluster.cluster_calls import RETRY_S, ClusterCalls
+
+ACTORS_MAX = 128
+"""In one query, since the replica runs a function of the app for each."""
+WRAPPER_BYTES = 128
+ITEM_BYTES = 16
+"""The most that a query's encoding adds to all of its actors, and to each key or caller."""
+
+Actor = tuple[int, bytes]
+Readers = dict[Actor, set[str]]
+Admitting = dict[bytes, Position | None]
+"""The keys of the actors that admit a caller, each with that actor's first event that stores no callers."""
+Admitted = dict[tuple[int, str], Admitting]
+"""By actor type and caller."""
+
+
+class PolicyOutdated(Exception):
+    """Another build is active. The readers wait for its policy, which reconnects them if it differs."""
+
+
+class Question(NamedTuple):
+    """Which of these actors have the caller in their audience?"""
+
+    caller: str
+    actor_type: int
+    keys: set[bytes]
+    answer: Callable[[Admitting], None]
+
+
+@define(eq=False)
+class ReaderChecks:
+    """The questions of all readers."""
+
+    calls: ClusterCalls
+    warn: Callable[[str], None]
+    build: int | None = field(default=None, init=False)
+    """The checksum of the build that the policy has its rules from."""
+    _waiting: OrderedDict[object, Question] = field(
+        factory=OrderedDict[object, Question], init=False
+    )
+    _undecided: set[Actor] = field(factory=set[Actor], init=False)
+    """The actors of the current questions whose audience needs a time that the leader cannot write."""
+    _has_questions: asyncio.Event = field(factory=asyncio.Event, init=False)
+
+    def ask(self, reader: object, question: Question) -> None:
+        """Queue a reader's question."""
+        self._waiting[reader] = question
+        self._has_questions.set()
+
+    def withdraw(self, reader: object) -> None:
+        """Drop the question of a reader that has gone."""
+        self._waiting.pop(reader, None)
+
+    async def run(self) -> None:
+        """Answer the questions in their order, until cancelled."""
+        while True:
+            await self._has_questions.wait()
+            self._has_questions.clear()
+            while self._waiting:
+                await self._answer_oldest()
+
+    async def _answer_oldest(self) -> None:
+        questions: dict[object, Question] = {}
+        readers: Readers = defaultdict(set)
+        for reader, question in self._waiting.items():
+            questions[reader] = question
+            for key in question.keys:
+                readers[question.actor_type, key].add(question.caller)
+            if len(readers) >= ACTORS_MAX:
+                break
+        self._undecided.clear()
+        try:
+            admitted = await self._admitted(readers)
+        except PolicyOutdated:
+            await asyncio.sleep(RETRY_S)
+            return
+        for reader, (caller, actor_type, keys, answer) in questions.items():
+            if reader not in self._waiting:
+                continue
+            if any((actor_type, key) in self._undecided for key in keys):
+                self._waiting.move_to_end(reader)
+                continue
+            del self._waiting[reader]
+            admitting = admitted[actor_type, caller]
+            answer({key: admitting[key] for key in keys if key in admitting})
+        if self._undecided and questions.keys() <= self._waiting.keys():  # None was answered.
+            await asyncio.sleep(RETRY_S)
+
+    async def _admitted(self, readers: Readers) -> Admitted:
+        admitted: Admitted = defaultdict(dict)
+        for part in _parts(readers, batch_bytes(self.calls.frame_bytes_max) - WRAPPER_BYTES):
+            await self._check(part, admitted)
+        return admitted
+
+    async def _check(self, part: Readers, admitted: Admitted) -> None:
+        """Add to `admitted`. Raises PolicyOutdated."""
+        actors = [(*actor, [*callers]) for actor, callers in part.items()]
+        _, answer = await self.calls.system_query(CheckReaders(actors, self.build))
+        if answer is None and len(part) > 1:
+            # One slow guard must not cost the other actors their events.
+            for actor, callers in part.items():
+                await self._check({actor: callers}, admitted)
+        elif answer is None:
+            # Strangers may subscribe too, so a gap would tell them when this actor emits events.
+            self.warn(
+                "The leader could not check who may read some events, so they are withheld. "
+                "Its leftfold is older than 0.8.0, or a guard has exceeded --query-budget-ms."
+            )
+        elif answer.is_outdated and not answer.undecided:
+            raise PolicyOutdated
+        else:
+            if answer.undecided:
+                self.warn(f"Events wait for an audience that reads the time: {answer.obstacle}.")
+                self._undecided.update(actors[number][:2] for number in answer.undecided)
+            verdicts = zip(part, answer.callers, answer.first_events, strict=True)
+            for (actor_type, key), callers, first_event in verdicts:
+                for caller in callers:
+                    admitted[actor_type, caller][key] = first_event
+
+
+def _parts(readers: Readers, bytes_max: int) -> Iterator[Readers]:
+    """Split the readers so that each part fits into one query."""
+    part: Readers = {}
+    size = 0
+    for actor, callers in readers.items():
+        key_bytes = len(actor[1]) + ITEM_BYTES
+        for caller in callers:
+            caller_bytes = len(caller.encode()) + ITEM_BYTES
+            has_all_actors = len(part) == ACTORS_MAX and actor not in part
+            if has_all_actors or size + key_bytes + caller_bytes > bytes_max:
+                yield part
+                part, size = {}, 0
+            if actor not in part:
+                part[actor] = set()
+                size += key_bytes
+            part[actor].add(caller)
+            size += caller_bytes
+    yield part

@@ -1,0 +1,372 @@
+"""One HTTP command or query, from its turn through the gate (gate.py) to the cluster's answer.
+
+A command with an `Idempotency-Key` runs once: the cluster keeps the key, a fingerprint of the request
+and the reply (actors/machine_state/receipts.py), so any web server may get the second attempt.
+
+Guarantee: if an earlier attempt with its key has run, a command gets that reply, even if the gate or
+its arguments would refuse it now.
+"""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from http import HTTPStatus
+from typing import Any, NamedTuple, TypeVar, cast
+from urllib.parse import parse_qsl, unquote
+
+import msgspec
+from attrs import define, field, frozen
+
+from ....actors.app import App
+from ....actors.errors import Rejected
+from ....actors.limits import MESSAGE_BYTES_MAX
+from ....actors.message_sizes import arguments_too_large
+from ....actors.post import EncodedCommand
+from ....actors.protocol.slot_layout import Status
+from ....actors.schema.routes import Route
+from ....actors.system_messages.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
+from ...client import tracing
+from ...protocol import client_frames as frames
+from ..access.client import Client
+from ..access.gate import Gate
+from ..access.gate_requests import Call, GateRequest, Purpose
+from ..access.policy import Policy, Refusal
+from ..access.principal import digest
+from ..access.quotas import BYTES_PER_REQUEST
+from ..cluster.cluster_calls import ClusterCalls, TooLarge, system_reply
+from ..config import WebConfig
+from ..load.overload import Overload
+from ..messages.dense_bodies import DenseBodies, is_dense, is_dense_query
+from ..messages.extreme_numbers import extreme_number, may_be_extreme
+from .http_access import refused
+from .http_messages import Problem, Request, bad_request, too_many
+from .idempotency_keys import IdempotencyKeys
+from .json_requests import (
+    body_of,
+    fields_of_body,
+    key_of,
+    message_of_body,
+    message_of_parameters,
+)
+
+T = TypeVar("T")
+Answered = tuple[int, Outcome]
+"""A log index, and the outcome there."""
+NO_LONGER_EXPOSED = (
+    b"A command has run with this Idempotency-Key, but the app does not expose this path now."
+)
+
+
+@frozen
+class CallParts:
+    """What all HTTP calls share."""
+
+    config: WebConfig
+    gate: Gate
+    calls: ClusterCalls
+    keys: IdempotencyKeys
+    overload: Overload
+    dense_bodies: DenseBodies
+
+
+@define
+class Body:
+    """The JSON of a command."""
+
+    text: bytes = field(repr=False)
+    size_bytes: int
+    """With its compressed form, which stays in memory too."""
+    is_dense: bool
+
+
+class Decoded(NamedTuple):
+    """A request as one build has read it."""
+
+    route: Route
+    command: EncodedCommand
+    fingerprint: bytes = b""
+    """Only a command with an idempotency key has one."""
+
+
+class HttpCall(GateRequest[Awaitable[Answered]]):
+    """A command if the verb is "ask", else a query."""
+
+    def __init__(
+        self, parts: CallParts, client: Client, request: Request, verb: str, names: list[str]
+    ) -> None:
+        super().__init__(client)
+        self._parts, self._request, self._verb, self._names = parts, request, verb, names
+        self._is_command = verb == "ask"
+        self.user = client.account or request.remote
+        """Whose turns it takes under overload."""
+        self.idempotency_key = (
+            request.headers.get("Idempotency-Key", "") if self._is_command else ""
+        )
+        self._has_turn = False
+        self._text: bytes | None = None
+        self._decoded: Decoded | None = None
+        self._is_probe = False
+
+    async def run(self) -> Answered:
+        """Raises Problem, Rejected, and the exceptions of `ClusterCalls.user_command`."""
+        await self._parts.overload.wait_for_turn(self.user)
+        self._has_turn = True
+        try:
+            answered = await (self._execute_in_span() if tracing.is_on() else self._execute())
+        except BaseException:
+            self._end_turn(is_answered=False)
+            raise
+        self._end_turn(is_answered=True)
+        return answered
+
+    def _end_turn(self, *, is_answered: bool) -> None:
+        if self._has_turn:
+            self._has_turn = False
+            self._parts.overload.end_turn(is_answered=is_answered)
+
+    async def _execute_in_span(self) -> Answered:
+        try:
+            route, _ = self.screen()
+        except Problem:
+            route = None
+        if route is None:  # A stranger must not be able to fill the traces.
+            return await self._execute()
+        attributes = tracing.rpc_attributes(route.message)
+        attributes["http.request.method"] = self._request.method
+        name, headers = route.message.__qualname__, self._request.headers
+        with tracing.current(name, "SERVER", attributes, headers):
+            index, outcome = await self._execute()
+            if outcome.status not in (Status.OK, Status.REJECTED, KEY_REUSED):
+                tracing.note_failure(Status(outcome.status).name)
+        return index, outcome
+
+    async def _execute(self) -> Answered:
+        gate = self._parts.gate
+        try:
+            if gate.is_open and not gate.is_ready(self.needs_leader):
+                await self.read(gate.policy)  # An invalid request need not wait for a leader.
+            answer = await gate.admit(self)
+        except (Problem, Rejected) as error:
+            # An earlier attempt may have passed, at another time or under another build.
+            if not self.idempotency_key:
+                raise
+            # These refer to the parsed values, which must not stay in memory during the wait.
+            error.__traceback__ = error.__context__ = error.__cause__ = None
+            if stored := await self._recall():
+                return stored
+            raise
+        return await answer
+
+    # Reading
+
+    def screen(self) -> tuple[Route, Call]:
+        """What the path names in the current build. Raises Problem if that is refused."""
+        route = self._route()
+        purpose = Purpose.COMMAND if self._is_command else Purpose.QUERY
+        if refusal := self._parts.gate.screen(self.client, Call(purpose, route.message_id)):
+            raise refused(refusal)
+        return route, Call(purpose, route.message_id, self._key(route))
+
+    def _route(self) -> Route:
+        exposure, verb, names = self._parts.gate.exposure, self._verb, self._names
+        actor, message = exposure.current_names(unquote(names[0]), unquote(names[-1]))
+        route = exposure.routes.get((actor, message))
+        listed = exposure.commands if self._is_command else exposure.queries
+        if (
+            route is None
+            or route.message_id not in listed
+            or len(names) != 3 - route.actor.is_keyless
+        ):
+            what = "command" if self._is_command else "query"
+            detail = f"{actor} has no {what} {message}: see /openapi.json."
+            if len(names) == 1:
+                detail = f"Use /{verb}/ACTOR/KEY/NAME, or /{verb}/App/{message} for a function."
+            raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
+        return route
+
+    def _key(self, route: Route) -> bytes:
+        return b"" if route.actor.is_keyless else key_of(route.actor.key, self._names[1])
+
+    async def read(self, policy: Policy) -> None:
+        """Raises Problem, Rejected, TooLarge and TurnedAway."""
+        route, call = self.screen()
+        self.calls = (call,)
+        if self._decoded is not None and self._decoded.route is route:
+            return
+        if self._is_command:
+            body = self._charged_body()
+            decode, is_slow, size_bytes = self._decode_command, body.is_dense, body.size_bytes
+        else:
+            text = self._request.query_string
+            decode, is_slow = self._decode_query, is_dense_query(text)
+            size_bytes = len(text) + len(self._request.body)
+        arguments = policy.exposure.app, route, call.key
+        if is_slow:
+            self._decoded = await self._in_thread(partial(decode, *arguments), size_bytes)
+        else:
+            self._decoded = decode(*arguments)
+
+    def _charged_body(self) -> Body:
+        """It is decompressed and charged only once. Raises Problem."""
+        request, text = self._request, self._text
+        if text is None:
+            text = self._text = body_of(request, self._parts.config.limits.body_bytes_max)
+            self._charge_bytes(len(text))
+        compressed_bytes = 0 if text is request.body else len(request.body)
+        return Body(text, len(text) + compressed_bytes, is_dense(text))
+
+    def _charge_bytes(self, size: int) -> None:
+        if size >= BYTES_PER_REQUEST:
+            self._parts.gate.throttle(self.client, size // BYTES_PER_REQUEST)
+
+    async def _in_thread(self, work: Callable[[], T], size_bytes: int) -> T:
+        """Read a dense request. That is no wait for the cluster, so it gives up its turn, and takes
+        a new one if it succeeds. Raises TurnedAway."""
+        parts = self._parts
+        self._end_turn(is_answered=False)
+        has_room = partial(parts.gate.has_room_for, self.client)
+        with parts.dense_bodies.http_place(size_bytes, has_room):
+            result = await parts.dense_bodies.read(work, self.client.principal.caller)
+            await parts.overload.wait_for_turn(self.user)
+        self._has_turn = True
+        return result
+
+    def _decode_query(self, app: App, route: Route, key: bytes) -> Decoded:
+        """It may run in a thread."""
+        text = self._request.query_string
+        parameters = parse_qsl(text, keep_blank_values=True) if text else ()
+        message = message_of_parameters(route.message, parameters)
+        return Decoded(route, self._encoded(app, route, key, message))
+
+    def _decode_command(self, app: App, route: Route, key: bytes) -> Decoded:
+        """It may run in a thread."""
+        assert self._text is not None
+        message, fields = message_of_body(route.message, self._text)
+        command = self._encoded(app, route, key, message)
+        if not self.idempotency_key:
+            return Decoded(route, command)
+        return Decoded(route, command, self._fingerprint(route, key, fields))
+
+    def _encoded(self, app: App, route: Route, key: bytes, message: object) -> EncodedCommand:
+        if may_be_extreme(route.message) and (reason := extreme_number(message)):
+            raise bad_request(reason)
+        try:
+            id, body = app.encode(message)
+        except (OverflowError, UnicodeError, RecursionError) as error:
+            raise bad_request(str(error)) from None
+        # Before cluster version 13, it is the frame's lower limit that the error must name.
+        if len(body) > MESSAGE_BYTES_MAX and self._parts.calls.frame_bytes_max > MESSAGE_BYTES_MAX:
+            raise TooLarge(f"{arguments_too_large(len(body)).capitalize()}.")
+        key_type = cast(Any, route.actor.key.__name__)
+        return EncodedCommand(key_type, key, id, route.versions.current, body)
+
+    # Sending
+
+    async def look_up(self) -> None:
+        """Find out whether the key is new, if its caller had none left."""
+        if self.idempotency_key:
+            account = self._guest() or self.client.principal.caller.encode()
+            self._is_probe = await self._parts.keys.needs_probe(self._stored_key(), account)
+
+    def send(self) -> Awaitable[Answered]:
+        """The result must be awaited at once, and sends before it waits. Raises Problem."""
+        (call,) = self.calls
+        permit = self._parts.gate.judge(self.client, call, self.findings)
+        if isinstance(permit, Refusal):
+            raise refused(permit)
+        assert self._decoded is not None
+        _, command, fingerprint = self._decoded
+        if fingerprint:
+            return self._ask_once(self._once(command, fingerprint, permit.stamp))
+        return self._ask(command, permit.stamp)
+
+    async def _ask(self, command: EncodedCommand, stamp: int) -> Answered:
+        calls, caller = self._parts.calls, self.client.principal.caller.encode()
+        arguments = command.message_id, command.version, command.key, command.body, caller
+        if self._is_command:
+            return _answered(await calls.user_command(*arguments, self.user, stamp))
+        answer = await calls.query(*arguments, self.user, stamp)
+        self._charge_bytes(len(answer.body))
+        return _answered(answer)
+
+    async def _ask_once(self, once: RunOnce) -> Answered:
+        parts, command, caller = self._parts, once.command, self.client.principal.caller.encode()
+        reply = await parts.keys.run_once(once, caller, self.user, is_probe=self._is_probe)
+        if reply is None:
+            raise too_many("This caller has used too many idempotency keys within an hour.", 60)
+        if reply.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
+            # Before cluster version 6, a key is a session with one request.
+            plain = command.message_id, command.version, command.key, command.body, caller
+            return _answered(await parts.calls.command(*plain, session=once.key))
+        outcome = system_reply(RunOnce, reply)
+        tracing.note_reply(reply)
+        return _answered(reply) if outcome is None else (reply.index, outcome)
+
+    # Idempotency keys
+
+    def _stored_key(self) -> bytes:
+        key = self.idempotency_key.encode(errors="surrogateescape")
+        return digest(key + b"\0" + self.client.principal.key_space)
+
+    def _guest(self) -> bytes:
+        """What the cluster counts a guest's keys by; empty for others."""
+        if self.client.principal.guest is None:
+            return b""
+        return digest(self.client.account.encode(errors="surrogatepass"))
+
+    def _fingerprint(self, route: Route, key: bytes, fields: object) -> bytes:
+        """It is of the fields as they were sent, since a default may be random."""
+        client, principal = self.client, self.client.principal
+        # Those who share a key space differ in the fingerprint, so that none gets another's reply.
+        sender = client.token if self._parts.config.has_tokens and not principal.caller else ""
+        if principal.guest is not None and not principal.key_space:
+            sender = digest(self._guest() + client.token.encode(errors="surrogatepass")).hex()
+        request = route.actor.id, key, route.message_id, fields, sender
+        return digest(msgspec.json.encode(request, order="sorted"))
+
+    def _once(self, command: EncodedCommand, fingerprint: bytes, stamp: int = 0) -> RunOnce:
+        limits = self._parts.config.limits
+        keys_max = limits.caller_keys_max if self.client.account else limits.anonymous_keys_max
+        key, guest = self._stored_key(), self._guest()
+        return RunOnce(
+            key, fingerprint, keys_max, command, with_details=True, guest=guest, stamp=stamp
+        )
+
+    async def _recall(self) -> Answered | None:
+        """The outcome of a command that is refused now, if an earlier attempt has run."""
+        try:
+            route = self._route()
+        except Problem:
+            if not await self._has_run():
+                return None
+            return 0, Outcome(Status.ANSWER_FORGOTTEN, 0, 0, NO_LONGER_EXPOSED)
+        body, key, keys = self._charged_body(), self._key(route), self._parts.keys
+
+        def read_fingerprint() -> bytes:
+            return self._fingerprint(route, key, fields_of_body(body.text))
+
+        if not body.is_dense:
+            fingerprint = read_fingerprint()
+        elif await keys.may_be_used(self._stored_key()):
+            fingerprint = await self._in_thread(read_fingerprint, body.size_bytes)
+        else:
+            return None
+        empty = EncodedCommand(cast(Any, route.actor.key.__name__), key, 0, 0, b"")
+        caller = self.client.principal.caller.encode()
+        reply = await keys.recall(self._once(empty, fingerprint), caller)
+        if reply and (outcome := system_reply(RunOnce, reply)):
+            return reply.index, outcome
+        return None
+
+    async def _has_run(self) -> bool:
+        """Whether a command of this principal has run with the key. A lookup alone would also find
+        a session to which a guest has given that id."""
+        probe = RunOnce(self._stored_key(), digest(b""), 0, EncodedCommand("bytes", b"", 0, 0, b""))
+        reply = await self._parts.keys.recall(probe, self.client.principal.caller.encode())
+        outcome = system_reply(RunOnce, reply) if reply else None
+        return outcome is not None and outcome.status != NO_KEYS_LEFT
+
+
+def _answered(response: frames.Reply | frames.Answer) -> Answered:
+    tracing.note_reply(response)
+    outcome = Outcome(response.status, response.message_id, response.version, response.body)
+    return response.index, outcome

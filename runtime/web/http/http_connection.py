@@ -1,0 +1,361 @@
+"""One HTTP connection: it passes its requests to the routes, and writes their responses.
+
+Guarantees: requests are answered one at a time and in order, each in a task and a context of its own.
+That task is cancelled if the client hangs up. A client that does not read is not read either, and one
+that stalls is dropped.
+"""
+
+import asyncio
+import contextvars
+from http import HTTPStatus
+from typing import Protocol, cast
+
+from attrs import define, field
+from multidict import CIMultiDict
+
+from ...replica.server_socket import unmapped
+from ..config import KIB, MIB, WebLimits
+from .http_messages import WITHOUT_BODY, Problem, Request, Response, no_room_for_body
+from .open_sockets import OpenSockets
+from .proxies import TrustedProxies
+from .request_reader import SLICE_BYTES, RequestReader
+
+IDLE_S_MAX = 3_630.0
+"""Longer than proxies keep a connection, or they could send a request while it is being closed."""
+LINGER_S = 10.0
+"""How long the rest of a refused request is discarded. Closing at once would reset the connection,
+and a client that is still sending would not see the response."""
+STOP_S = 2.0
+"""How long a server that stops waits for its last responses."""
+BODIES_BYTES_MAX = 128 * MIB
+"""For all large bodies together, while they arrive and until their requests are answered."""
+SMALL_BODY_BYTES = 64 * KIB
+"""Up to this size, a body needs none of that room."""
+SLOW_UPLOAD_S = 2.0
+"""A large body that is still arriving after this time gives way to a later one that finds no room."""
+
+
+class Handler(Protocol):
+    """What answers the requests."""
+
+    def early_refusal(self, request: Request) -> Response | None:
+        """The response, if the request is not worth a task."""
+        ...
+
+    async def answer(self, request: Request) -> Response | None:
+        """The response; None if the request has used its connection for a stream or a WebSocket."""
+        ...
+
+    def common_headers(self, request: Request) -> bytes:
+        """The header lines that any response to this request gets."""
+        ...
+
+
+@define(eq=False)
+class HttpServer:
+    """What all connections share."""
+
+    handler: Handler
+    limits: WebLimits
+    proxies: TrustedProxies
+    loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
+    context: contextvars.Context = field(factory=contextvars.copy_context, init=False)
+    connections: set["HttpConnection"] = field(factory=set, init=False)
+    sockets: OpenSockets = field(factory=OpenSockets, init=False)
+    bodies_bytes: int = field(default=0, init=False)
+    uploads: dict["HttpConnection", float] = field(factory=dict, init=False)
+    """The connections on which a large body is arriving, and since when. The oldest comes first."""
+    is_stopping: bool = field(default=False, init=False)
+
+    def make_room(self, size: int, connection: "HttpConnection") -> bool:
+        """Refuse slow uploads until so many more bytes fit. Returns whether they do."""
+        while self.bodies_bytes + size > BODIES_BYTES_MAX:
+            oldest = next(iter(self.uploads), connection)
+            if oldest is connection or self.loop.time() < self.uploads[oldest] + SLOW_UPLOAD_S:
+                return False
+            oldest.refuse_upload()
+        return True
+
+    async def stop(self) -> None:
+        """Let the requests that have begun finish, and close all connections."""
+        self.is_stopping = True
+        for connection in [*self.connections]:
+            connection.close_if_idle()
+        try:
+            await self._wait_for_connections()
+        finally:
+            for connection in [*self.connections]:
+                connection.transport.abort()
+        await self._wait_for_connections()
+
+    async def _wait_for_connections(self) -> None:
+        if self.connections:
+            await asyncio.wait([each.closed for each in self.connections], timeout=STOP_S)
+
+
+class HttpConnection(asyncio.Protocol):
+    """The protocol of one connection."""
+
+    transport: asyncio.Transport
+    _timer: asyncio.TimerHandle
+
+    def __init__(self, server: HttpServer) -> None:
+        self.closed: asyncio.Future[None] = server.loop.create_future()
+        self._server = server
+        self._reader = RequestReader(self, server.limits.body_bytes_max)
+        self._peer = ""
+        self._is_from_proxy = False
+        self._task: asyncio.Task[None] | None = None
+        self._successor: asyncio.Protocol | None = None
+        """The protocol that the connection has switched to."""
+        self._drained: asyncio.Event | None = None
+        """It exists while the client has too much unread output."""
+        self._is_reading = True
+        self._is_lingering = False
+        self._is_chunked = False
+        self._reserved_bytes = 0
+        # What `_check_progress` has seen since the last response.
+        self._idle_s = 0.0
+        self._was_within_request = False
+        self._unsent_bytes = 0
+
+    # From the event loop
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Note the peer."""
+        self.transport = cast(asyncio.Transport, transport)
+        host, *_ = transport.get_extra_info("peername") or ("",)
+        self._peer = unmapped(host)
+        self._is_from_proxy = self._server.proxies.includes(self._peer)
+        self._server.connections.add(self)
+        self._server.sockets.add(self, self.transport.abort)
+        self._check_later()
+
+    def data_received(self, data: bytes) -> None:
+        """Start on a request once it is complete and those before it are answered."""
+        if self._successor is not None:
+            self._successor.data_received(data)
+        elif not self._is_lingering:
+            self._reader.unread += data
+            self._advance()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Cancel the current request."""
+        self._server.connections.remove(self)
+        self._server.sockets.remove(self)
+        self.reserve_body(0)
+        self._timer.cancel()
+        self.closed.set_result(None)
+        if self._successor is None:
+            self._reader.close()
+        else:
+            self._successor.connection_lost(exc)
+        if self._task is not None:
+            self._task.cancel()
+        self._task = self._successor = None
+
+    def pause_writing(self) -> None:
+        """Start no further request."""
+        self._drained = asyncio.Event()
+        if self._successor is not None:
+            self._successor.pause_writing()
+
+    def resume_writing(self) -> None:
+        """Go on with whatever has waited for the client to read."""
+        if self._drained is not None:
+            self._drained.set()
+            self._drained = None
+        if self._successor is not None:
+            self._successor.resume_writing()
+        elif self._task is None:
+            self._server.loop.call_soon(self._advance)  # The transport may be within a write.
+
+    # Requests
+
+    def client_address(self, headers: CIMultiDict[str]) -> str:
+        """The IP address from which a request with these headers comes."""
+        if not self._is_from_proxy:
+            return self._peer
+        return self._server.proxies.client_of(self._peer, headers.getall("X-Forwarded-For", ()))
+
+    def _advance(self) -> None:
+        """Take requests until one needs a task, or there are no more."""
+        server, reader = self._server, self._reader
+        while self._task is None and self._drained is None and not self.transport.is_closing():
+            request = reader.next_request()
+            if reader.body or self._reserved_bytes:
+                self._reserve_arriving_body()
+            if request is None:
+                if reader.awaits_continue and not reader.has_ended:
+                    reader.awaits_continue = False
+                    self.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+                break
+            if request.problem is not None:
+                self._respond(request, request.problem.response())
+            elif refusal := server.handler.early_refusal(request):
+                self._respond(request, refusal)
+            elif len(request.body) > SMALL_BODY_BYTES and not self.reserve_body(len(request.body)):
+                self._respond(request, no_room_for_body().response())
+            else:
+                server.sockets.idle.pop(self, None)
+                context = server.context.copy()
+                self._task = server.loop.create_task(self._answer(request), context=context)
+        if reader.unread or not self._is_reading:
+            self._set_reading(len(reader.unread) < SLICE_BYTES)
+
+    def _reserve_arriving_body(self) -> None:
+        if not self.reserve_body(len(self._reader.body)):
+            self.refuse_upload()
+        elif self._reserved_bytes:
+            self._server.uploads.setdefault(self, self._server.loop.time())
+
+    def refuse_upload(self) -> None:
+        """Free the room of the body that is arriving, and answer with 503."""
+        self._reader.refuse(no_room_for_body())
+        self.reserve_body(0)
+        self._server.loop.call_soon(self._advance)
+
+    def reserve_body(self, size: int) -> bool:
+        """Set this connection's part of BODIES_BYTES_MAX, until its current request is answered.
+        Returns False if there is no room."""
+        if size <= SMALL_BODY_BYTES:
+            size = 0
+            self._server.uploads.pop(self, None)
+        growth = size - self._reserved_bytes
+        if not self._server.make_room(growth, self):
+            return False
+        self._reserved_bytes = size
+        self._server.bodies_bytes += growth
+        return True
+
+    def _set_reading(self, should_read: bool) -> None:
+        if should_read == self._is_reading or self.transport.is_closing():
+            return
+        self._is_reading = should_read
+        if should_read:
+            self.transport.resume_reading()
+        else:
+            self.transport.pause_reading()
+
+    async def _answer(self, request: Request) -> None:
+        try:
+            response = await self._server.handler.answer(request)
+            if response is None or self._is_chunked:
+                self._end_stream()
+            else:
+                # Python runs slower after a system call. So the other responses of this iteration
+                # are built first, and then all are written in a row.
+                await asyncio.sleep(0)
+                self._respond(request, response)
+        except BaseException:
+            self.transport.abort()
+            raise
+        self._task = None
+        if not self.closed.done():
+            self._server.sockets.idle[self] = self.transport.abort
+        if self._reserved_bytes:  # `_advance` would not free it while the client does not read.
+            self.reserve_body(0)
+        self._advance()
+
+    # Responses
+
+    def _respond(self, request: Request, response: Response) -> None:
+        if self.transport.is_closing():
+            return
+        is_last = request.is_last or self._server.is_stopping
+        head = response.head() + self._server.handler.common_headers(request)
+        if response.status not in WITHOUT_BODY:
+            head += b"Content-Length: %d\r\n" % len(response.body)
+        if is_last:
+            head += b"Connection: close\r\n"
+        elif request.version == "1.0":
+            head += b"Connection: keep-alive\r\n"
+        body = b"" if request.method == "HEAD" else response.body
+        if len(body) < SLICE_BYTES:
+            self.transport.write(head + b"\r\n" + body)
+        else:  # Joining them would copy a file for each client.
+            self.transport.writelines((head + b"\r\n", body))
+        self._idle_s = self._unsent_bytes = 0
+        self._was_within_request = False
+        if request.problem is not None:
+            self._linger()
+        elif is_last:
+            self.transport.close()
+
+    def _linger(self) -> None:
+        self._is_lingering = True
+        self._reader.unread = b""
+        self._timer.cancel()
+        self._timer = self._server.loop.call_later(LINGER_S, self.transport.abort)
+        if self.transport.can_write_eof() and not self.transport.is_closing():
+            self.transport.write_eof()
+
+    def start_stream(self, request: Request, response: Response) -> None:
+        """Send the head of a response whose body follows through `stream`, until the handler returns."""
+        head = response.head() + self._server.handler.common_headers(request)
+        self._is_chunked = request.version == "1.1"
+        if self._is_chunked:
+            head += b"Transfer-Encoding: chunked\r\n"
+        self._write(head + b"Connection: close\r\n\r\n")
+
+    async def stream(self, data: bytes) -> None:
+        """Send a piece of the body, and wait until the client has room for more. Raises
+        ConnectionError."""
+        assert data, "an empty chunk would end the body"
+        if self.transport.is_closing():
+            raise ConnectionResetError
+        self._write(b"%x\r\n%s\r\n" % (len(data), data) if self._is_chunked else data)
+        if self._drained is not None:
+            await self._drained.wait()
+        await asyncio.sleep(0)  # A long stream must not hold up the other clients.
+
+    def _end_stream(self) -> None:
+        if self._drained is not None:  # The client does not read.
+            self.transport.abort()
+            return
+        if self._is_chunked:
+            self._write(b"0\r\n\r\n")
+        self.transport.close()
+
+    def _write(self, data: bytes) -> None:
+        if not self.transport.is_closing():  # uvloop would raise.
+            self.transport.write(data)
+
+    def switch_to(self, protocol: asyncio.Protocol, first_data: bytes) -> None:
+        """Pass everything that follows the current request to another protocol."""
+        self._set_reading(True)
+        self._successor = protocol
+        self._reader.close()
+        protocol.connection_made(self.transport)
+        protocol.data_received(first_data + self._reader.unread)
+        self._reader.unread = b""
+
+    # Clients that stall
+
+    def close_if_idle(self) -> None:
+        """Close the connection, unless a request is arriving or being answered."""
+        if self._is_lingering or (self._task is None and not self._reader.is_within_request):
+            self.transport.close()
+
+    def _check_later(self) -> None:
+        server = self._server
+        self._timer = server.loop.call_later(server.limits.slow_s_max, self._check_progress)
+
+    def _check_progress(self) -> None:
+        """Drop a client that has stalled since the last check. So requests need no timers."""
+        self._check_later()
+        if self._task is not None:  # Handlers have their own time limits.
+            return
+        self._idle_s += self._server.limits.slow_s_max
+        if unsent_bytes := self.transport.get_write_buffer_size():
+            if unsent_bytes == self._unsent_bytes:
+                self.transport.abort()
+            self._unsent_bytes = unsent_bytes
+        elif self._was_within_request:
+            detail = "The request has taken too long to arrive."
+            self._reader.refuse(Problem(HTTPStatus.REQUEST_TIMEOUT, "RequestTimeout", detail))
+            self._advance()
+        elif self._reader.is_within_request:
+            self._was_within_request = True
+        elif self._idle_s > IDLE_S_MAX:
+            self.transport.close()

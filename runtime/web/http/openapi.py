@@ -1,0 +1,326 @@
+"""The OpenAPI document of the HTTP API (http_api.py), for tools that generate clients.
+
+It shows no default values, since one may come from a setting.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from copy import deepcopy
+from enum import Flag
+from typing import Any, get_origin
+from uuid import UUID
+
+import msgspec
+from attrs import Factory, define
+from msgspec import inspect
+
+from ....actors.codec.containers import Collection, NamedTupleType
+from ....actors.codec.json_input import alternatives, may_be_pairs
+from ....actors.codec.unions import TAG, TaggedUnion, tag_of
+from ....actors.fields.constraints import members
+from ....actors.fields.constructors import class_of, constructor_of, field_hints
+from ....actors.message import is_boxed
+from ....actors.rejections import boxes_of
+from ....actors.schema.routes import ActorType, Route
+from ....actors.transaction.shapes import hint_of
+from ..config import WebConfig
+from ..messages.exposure import Exposure
+from ..messages.extreme_numbers import is_unbounded
+from .json_requests import is_json, parameter_forms
+from .openapi_constraints import add_constraints, field_constraints, plain_defaults
+from .openapi_requests import describe_numbers, merge_components, name_of
+
+VERSION = "3.1.0"
+KEYS: dict[type, dict[str, str]] = {
+    str: {"type": "string"},
+    int: {"type": "integer", "format": "int64"},
+    bytes: {"type": "string", "pattern": "^([0-9a-fA-F]{2})*$"},
+    UUID: {"type": "string", "format": "uuid"},
+}
+PROBLEM: dict[str, Any] = {
+    "type": "object",
+    "properties": {
+        "title": {"type": "string"},
+        "status": {"type": "integer"},
+        "detail": {"type": "string"},
+    },
+}
+FAILURES = {
+    "400": "A key or a field is not valid",
+    "401": "The token is missing or not accepted",
+    "403": "This caller, or this origin, is not allowed",
+    "429": "The caller has exceeded a limit; see Retry-After",
+    "503": "This attempt was not accepted, as during an overload; see Retry-After",
+    "default": "Not executed",
+}
+COMMAND_FAILURES = {
+    "409": "The handler rejected the command",
+    "410": "The command was executed, but its reply is no longer kept",
+    "413": "The request is too large",
+    "422": "The Idempotency-Key was used for another request",
+    "504": "The outcome is unknown; retry with the same Idempotency-Key",
+}
+
+
+def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
+    """The document as plain values."""
+    app = exposure.app
+    classes = dict.fromkeys(
+        cls for route in exposure.routes.values() for cls in (route.message, *route.replies)
+    )
+    emitted = dict.fromkeys(app.messages[id] for _, id in exposure.events.values())
+    classes |= emitted
+    boxes = {name: boxes_of(cls) for name, cls in app.web_rejections.items()}
+    classes |= dict.fromkeys(box for fields in boxes.values() for box in fields.values())
+    requests = [route.message for route in exposure.routes.values()]
+    replies = {cls for route in exposure.routes.values() for cls in route.replies}
+    responses = (classes.keys() - requests) | replies | emitted.keys()
+    with plain_defaults(list(classes)):
+        sent, strict = _schema_components(list(classes), is_request=True)
+        schemas, lenient = _schema_components(list(classes), is_request=False)
+    components = merge_components(
+        [sent[cls] for cls in requests], strict, [schemas[cls] for cls in responses], lenient
+    )
+    for cls in filter(is_boxed, classes):
+        schemas[cls] = components.pop(name_of(schemas[cls]))["properties"]["value"]
+    problem = "leftfold.Problem" if "Problem" in components else "Problem"
+    failures = _problems(FAILURES, problem)
+    paths: dict[str, Any] = {}
+    uses = Counter(name for _, name in exposure.routes)
+    for (actor, name), route in exposure.routes.items():
+        operation = _operation(route, name if uses[name] == 1 else f"{actor}_{name}", schemas)
+        operation["responses"] |= failures
+        path = f"{actor}/{name}" if route.actor.is_keyless else f"{actor}/{{key}}/{name}"
+        if route.message_id in exposure.queries:
+            operation["parameters"] += _parameters(route.message, sent, strict)
+            paths[f"/query/{path}"] = {"get": operation}
+        else:
+            operation["parameters"].append(_header("Idempotency-Key"))
+            operation["requestBody"] = {"content": _json(sent[route.message])}
+            if _resolved(sent[route.message], strict).get("required"):
+                operation["requestBody"] |= {"required": True}
+            operation["responses"] |= _problems(COMMAND_FAILURES, problem)
+            paths[f"/ask/{path}"] = {"post": operation}
+    for (actor, name), (actor_type, id) in exposure.events.items():
+        events = app.actor_types[actor_type], name, schemas[app.messages[id]]
+        for path, by_key in ((f"{actor}/{{key}}/{name}", True), (f"{actor}/{name}", False)):
+            operation = _events(*events, by_key=by_key)
+            operation["responses"] |= failures
+            paths[f"/events/{path}"] = {"get": operation}
+    document: dict[str, Any] = {
+        "openapi": VERSION,
+        "info": {"title": app.name, "version": app.build or "1"},
+        "servers": [{"url": "."}],
+        "paths": paths,
+        "components": {"schemas": components | {problem: _problem(boxes, schemas)}},
+    }
+    if config.has_tokens or config.caller_of:
+        document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
+        document["security"] = [{"token": []}]
+    return document
+
+
+def _problem(boxes: dict[str, dict[str, type]], schemas: dict[type, Any]) -> dict[str, Any]:
+    """The schema of an error, given the fields of each subclass of `Rejected`."""
+
+    def record(properties: dict[str, Any]) -> dict[str, Any]:
+        return {"type": "object", "properties": properties, "required": [*properties]}
+
+    rejections = [
+        record(
+            {
+                "name": {"const": name},
+                "fields": record({f: schemas[box] for f, box in fields.items()}),
+            }
+        )
+        for name, fields in boxes.items()
+    ]
+    extra = {"rejection": {"anyOf": rejections}} if rejections else {}
+    return PROBLEM | {"properties": PROBLEM["properties"] | extra}
+
+
+def _operation(route: Route, id: str, schemas: dict[type, Any]) -> dict[str, Any]:
+    options = [schemas[reply] for reply in route.replies]
+    replies = options[0] if len(options) == 1 else {"anyOf": options}
+    return {
+        "operationId": id,
+        "summary": (route.message.__doc__ or id).partition("\n")[0],
+        "parameters": [] if route.actor.is_keyless else [_key(route.actor)],
+        "responses": {"200": {"description": "The reply", "content": _json(replies)}},
+    }
+
+
+def _parameters(
+    cls: type, schemas: dict[type, Any], components: dict[str, Any]
+) -> Iterator[dict[str, Any]]:
+    fields, forms = _resolved(schemas[cls], components), parameter_forms(cls)
+    for name, schema in fields.get("properties", {}).items():
+        form = forms[name]
+        is_required = name in fields.get("required", ()) and not form.is_implied
+        as_json = form.items is None and is_json(form.type)
+        described = {"content": _json(schema)} if as_json else {"schema": schema}
+        yield {"name": name, "in": "query", "required": is_required} | described
+
+
+def _resolved(schema: dict[str, Any], components: dict[str, Any]) -> dict[str, Any]:
+    return components[name_of(schema)] if "$ref" in schema else schema
+
+
+def _events(actor: ActorType, name: str, schema: Any, *, by_key: bool) -> dict[str, Any]:
+    data = {"type": "object", "properties": {"key": _key(actor)["schema"], "event": schema}}
+    stream = {
+        "description": "Server-sent events, each with this data. The event `gap` says that some "
+        "are no longer retained.",
+        "content": {"text/event-stream": {"schema": data}},
+    }
+    return {
+        "operationId": f"{'on' if by_key else 'onAny'}{actor.cls.__name__}{name}",
+        "summary": f"{name} of {'one' if by_key else 'every'} {actor.cls.__name__}",
+        "parameters": [_key(actor)] * by_key + [_header("Last-Event-ID")],
+        "responses": {"200": stream},
+    }
+
+
+def _key(actor: ActorType) -> dict[str, Any]:
+    schema = KEYS.get(actor.key, KEYS[str])
+    return {"name": "key", "in": "path", "required": True, "schema": schema}
+
+
+def _header(name: str) -> dict[str, Any]:
+    return {"name": name, "in": "header", "schema": {"type": "string"}}
+
+
+def _problems(descriptions: dict[str, str], schema_name: str) -> dict[str, Any]:
+    content = {
+        "application/problem+json": {"schema": {"$ref": f"#/components/schemas/{schema_name}"}}
+    }
+    return {
+        status: {"description": text, "content": content} for status, text in descriptions.items()
+    }
+
+
+def _json(schema: Any) -> dict[str, Any]:
+    return {"application/json": {"schema": schema}}
+
+
+def _schema_components(
+    classes: list[Any], *, is_request: bool
+) -> tuple[dict[type, Any], dict[str, Any]]:
+    """msgspec's schemas of these classes, and of the members of the unions in them."""
+    listed = list(classes)
+    references: tuple[Any, ...] = ()
+
+    def schema_of(hint: Any) -> dict[str, Any]:
+        if hint not in listed:
+            listed.append(hint)
+        return deepcopy(dict(zip(listed, references, strict=False)).get(hint, {}))
+
+    def union_schema(union: type) -> dict[str, Any]:
+        if issubclass(union, Collection):
+            return schema_of(union.plain) or {"not": {}}  # Until the next pass.
+        assert issubclass(union, TaggedUnion)
+        tags = {cls: tag for tag, cls in union.classes.items()}
+        return {
+            "anyOf": [
+                {
+                    **schema_of(member),
+                    "properties": {TAG: {"const": tags[member]}},
+                    "required": [TAG],
+                }
+                if member in tags
+                else schema_of(member)
+                for member in union.alternatives
+            ]
+        }
+
+    # A pass may find more members, and refers to their schemas from the pass before.
+    while True:
+        before = references
+        references, components = msgspec.json.schema_components(
+            tuple(listed), schema_hook=union_schema, ref_template="#/components/schemas/{name}"
+        )
+        amendments = _Amendments(components, schema_of, is_request)
+        for cls, reference in zip(listed[: len(references)], references, strict=True):
+            amendments.add(inspect.type_info(cls), reference)
+        if references == before and len(references) == len(listed):
+            describe_numbers(components, amendments.unbounded, is_request=is_request)
+            return dict(zip(classes, references, strict=False)), components
+
+
+@define
+class _Amendments:
+    """Corrects msgspec's schemas. They show defaults, lack other libraries' constraints and combined
+    flags, and describe every dict as an object, even if JSON has it as an array of pairs
+    (actors/codec/json_values.py)."""
+
+    components: dict[str, Any]
+    schema_of: Callable[[Any], dict[str, Any]]
+    is_request: bool
+    unbounded: list[dict[str, Any]] = Factory(list[dict[str, Any]])
+    """The schemas of the fields that are declared `Unbounded`."""
+    _seen: set[int] = Factory(set[int])
+
+    def add(self, info: inspect.Type, schema: dict[str, Any]) -> None:
+        """Amend the schema of a type, and all schemas that it refers to."""
+        schema.pop("default", None)
+        add_constraints(schema, members(info))
+        options = [_resolved(option, self.components) for option in schema.get("anyOf", [schema])]
+        objects = (option for option in options if option.get("type") == "object")
+        array = next(
+            (option for option in options if option.get("type") == "array"), dict[str, Any]()
+        )
+        for member in alternatives(info):
+            if isinstance(member, inspect.EnumType) and issubclass(member.cls, Flag):
+                for option in options:
+                    if option.get("title") == member.cls.__name__ and option.pop("enum", None):
+                        option["type"] = "integer"
+            elif isinstance(member, inspect.CollectionType):
+                self.add(member.item_type, array.get("items", {}))
+            elif isinstance(member, inspect.TupleType):
+                for item in zip(member.item_types, array.get("prefixItems", ()), strict=False):
+                    self.add(*item)
+                if isinstance(member, NamedTupleType):
+                    self._note_unbounded(member, array.get("prefixItems", []))
+            elif isinstance(member, inspect.DictType | inspect.DataclassType):
+                option = next(objects, None)
+                if option is not None and id(option) not in self._seen:
+                    self._seen.add(id(option))
+                    self._add_to_object(member, option)
+
+    def _note_unbounded(
+        self, info: inspect.DataclassType | NamedTupleType, schemas: list[dict[str, Any]]
+    ) -> None:
+        hints = field_hints(get_origin(info.cls) or info.cls)
+        for field, schema in zip(info.fields, schemas, strict=False):
+            if is_unbounded(hints[field.name]):
+                self.unbounded.append(schema)
+
+    def _add_to_object(
+        self, info: inspect.DictType | inspect.DataclassType, schema: dict[str, Any]
+    ) -> None:
+        if isinstance(info, inspect.DataclassType):
+            cls = class_of(info)
+            constructor = cls and constructor_of(cls)
+            for field in info.fields:
+                described = schema["properties"][field.name]
+                self.add(field.type, described)
+                add_constraints(described, members(field.type, field_constraints(cls, field.name)))
+                if constructor and field.name not in constructor.parameters:
+                    described["readOnly"] = True
+            self._note_unbounded(info, [schema["properties"][field.name] for field in info.fields])
+            if self.is_request:
+                schema["additionalProperties"] = False
+                if tag := tag_of(info.cls):
+                    schema["properties"][TAG] = {"const": tag}
+            return
+        values = schema.get("additionalProperties", {})
+        self.add(info.value_type, values)
+        names = {"type": "string"}
+        if isinstance(alternatives(info.key_type)[0], inspect.StrType):
+            add_constraints(names, members(info.key_type))
+        if len(names) > 1:
+            schema["propertyNames"] = schema.get("propertyNames", {}) | names
+        if may_be_pairs(info):
+            items = [self.schema_of(hint_of(info.key_type)), values]
+            pair = {"type": "array", "prefixItems": items, "minItems": 2, "maxItems": 2}
+            schema |= {"type": ["object", "array"], "items": pair}

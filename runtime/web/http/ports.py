@@ -1,0 +1,140 @@
+"""The web server's listening sockets. http_connection.py serves what they accept."""
+
+import asyncio
+import os
+import socket
+import ssl
+from collections.abc import AsyncGenerator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from functools import partial
+from struct import Struct
+
+from attrs import define, field
+
+from ...errors import OperatorError
+from ...replica.host_address import address_text
+from ...replica.server_socket import ANY_HOST, server_socket
+from ..config import WebConfig
+from ..load.overload import BacklogWatch
+from .http_connection import HttpConnection, HttpServer
+from .open_sockets import OpenSockets
+from .proxies import TrustedProxies
+from .routes import Routes
+
+BACKLOG = 1_024
+"""With a longer one, a busy server would accept only connections whose clients have given up."""
+ACCEPTS_MIN, ACCEPTS_MAX = 2, 128
+"""In one iteration of the event loop. The number doubles, and starts over after a slow iteration."""
+SLOW_ITERATION_S = 0.15
+"""A request takes about ten iterations. If more connections slowed them further, none would be in time."""
+PAUSE_S = 0.1
+"""After a failure to accept, such as for lack of file descriptors."""
+BACKLOG_LENGTH = Struct("24xI")
+"""tcpi_unacked, in the kernel's struct tcp_info of a listening socket."""
+
+
+@asynccontextmanager
+async def listening(
+    routes: Routes, config: WebConfig, tls: ssl.SSLContext | None, on_swamped: Callable[[], None]
+) -> AsyncGenerator[int]:
+    """Serve during the block. Yields the main port, and sets `api_port`. Raises OperatorError."""
+    server = HttpServer(routes, config.limits, TrustedProxies(config.trusted_proxies))
+    protocol = partial(HttpConnection, server)
+
+    async def listen(option: str, port: int, inherited_fd: int | None = None) -> int:
+        try:
+            if inherited_fd is None:
+                sockets = await _bind(config.host, port)
+            else:
+                sockets = [socket.socket(fileno=inherited_fd)]
+            for bound in sockets:
+                listener = Listener(bound, protocol, tls, BacklogWatch(on_swamped), server.sockets)
+                cleanup.callback(listener.close)
+                listener.start()
+        except OSError as error:
+            problem = f"Cannot listen on {address_text((config.host, port))}: {error.strerror}"
+            raise OperatorError(f"{problem}. Choose another port with {option}.") from None
+        return sockets[0].getsockname()[1]
+
+    async with AsyncExitStack() as cleanup:
+        cleanup.push_async_callback(server.stop)
+        port = await listen("--port", config.port, config.listening_fd)
+        if config.http_port is not None:
+            routes.api_port = await listen("--http", config.http_port)
+        yield port
+
+
+async def _bind(host: str, port: int) -> list[socket.socket]:
+    """Return a socket for each usable address of the host."""
+    if host == ANY_HOST:
+        return [server_socket(host, port)]
+    loop = asyncio.get_running_loop()
+    server = await loop.create_server(asyncio.Protocol, host, port, start_serving=False)
+    with closing(server):
+        return [socket.socket(fileno=os.dup(bound.fileno())) for bound in server.sockets]
+
+
+@define(eq=False)
+class Listener:
+    """Accepts connections in batches. uvloop's own server takes one in each iteration of the loop, so a
+    busy one would leave a crowd in the backlog, unseen and unanswered."""
+
+    bound: socket.socket
+    protocol: Callable[[], asyncio.Protocol]
+    tls: ssl.SSLContext | None
+    backlog: BacklogWatch
+    sockets: OpenSockets
+    _loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
+    _handshakes: "set[asyncio.Task[None]]" = field(factory=set, init=False)
+    _accepted_s: float = field(default=0.0, init=False)
+    _batch_size: int = field(default=ACCEPTS_MIN, init=False)
+    _pause: asyncio.TimerHandle | None = field(default=None, init=False)
+
+    def start(self) -> None:
+        """Raises OSError."""
+        self.bound.setblocking(False)
+        # Connections inherit this, so that the kernel notices a peer that has vanished.
+        self.bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        self.bound.listen(BACKLOG)
+        self._loop.add_reader(self.bound.fileno(), self._accept)
+
+    def close(self) -> None:
+        """The connections that are established stay open."""
+        self._loop.remove_reader(self.bound.fileno())
+        self.bound.close()
+        if self._pause is not None:
+            self._pause.cancel()
+        for handshake in self._handshakes:
+            handshake.cancel()
+
+    def _accept(self) -> None:
+        now_s = self._loop.time()
+        is_slow = now_s - self._accepted_s > SLOW_ITERATION_S
+        self._accepted_s = now_s
+        self._batch_size = ACCEPTS_MIN if is_slow else min(2 * self._batch_size, ACCEPTS_MAX)
+        for _ in range(self._batch_size):
+            try:
+                connection, _ = self.bound.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                break
+            except OSError:
+                self._loop.remove_reader(self.bound.fileno())
+                self._pause = self._loop.call_later(PAUSE_S, self.start)
+                return
+            handshake = self._loop.create_task(self._establish(connection))
+            self._handshakes.add(handshake)
+            handshake.add_done_callback(self._handshakes.discard)
+        info = self.bound.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, BACKLOG_LENGTH.size)
+        (length,) = BACKLOG_LENGTH.unpack(info)
+        self.backlog.observe(length, now_s)
+
+    async def _establish(self, connection: socket.socket) -> None:
+        self.sockets.make_room()
+        if self.tls is not None:  # The protocol gets the socket only after the handshake.
+            handshake = asyncio.current_task()
+            assert handshake is not None
+            self.sockets.add(handshake, handshake.cancel)
+            handshake.add_done_callback(self.sockets.remove)
+        # If the client has left, or speaks no TLS, the loop closes the socket.
+        with suppress(OSError):
+            await self._loop.connect_accepted_socket(self.protocol, connection, ssl=self.tls)

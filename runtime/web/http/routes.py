@@ -1,0 +1,347 @@
+"""Which request goes where.
+
+    /leftfold                 the WebSocket
+    /leftfold.js              the client for the browser, and its modules
+    /healthz                  whether there is a connection to the cluster
+    /ask, /query, /events     the HTTP API (http_api.py), and /openapi.json
+    everything else           the application's files
+
+Pages of the origins that the operator names get CORS headers, with credentials.
+"""
+
+import asyncio
+import traceback
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from http import HTTPStatus
+
+from .. import script
+from ..access.gate import Gate
+from ..access.logins import LoginRequest
+from ..access.origins import (
+    is_embedded_by_other_site,
+    is_own_host,
+    may_connect,
+    normal_origin,
+    proxy_advice,
+)
+from ..access.refusal_log import RefusalLog
+from ..cluster.cluster_link import ClusterLink
+from ..config import WebConfig
+from ..load.overload import Overload
+from ..pages.browser_connection import BrowserConnection
+from ..pages.browser_protocol import PATH
+from ..pages.websocket import WebSocket
+from .http_access import login_request
+from .http_api import OVERLOADED, HttpApi
+from .http_messages import TEXT, Problem, Request, Response, header_lines
+from .server_sent_events import Permitted, ServerSentEvents
+from .static_files import Page, StaticFiles, not_found
+
+SCRIPTS = frozenset(f"/{file.name}" for file in script.FOLDER.glob("leftfold*.js"))
+READING = ("GET", "HEAD")
+API_METHODS = {"ask": ("POST",), "query": READING, "events": READING}
+CALLS = ("POST", "ask"), ("GET", "query")
+PREFLIGHT_S = 600
+OTHER_ORIGIN = "Requests from other origins are not allowed: start the web server with --origin."
+UNTRUSTED_PROXY = (
+    "A request's X-Forwarded-For was ignored. If this web server is behind a proxy, name that with "
+    "--trusted-proxy, or all of its visitors have one address and share that address's limits."
+)
+SECURITY_HEADERS = {
+    "Strict-Transport-Security": "max-age=31536000",
+    "Content-Security-Policy": "frame-ancestors 'self'",
+    "Referrer-Policy": "same-origin",
+}
+FULL = "The web server has too many connections."
+
+
+class Routes:
+    """The handler of all requests."""
+
+    def __init__(
+        self,
+        config: WebConfig,
+        gate: Gate,
+        link: ClusterLink,
+        overload: Overload,
+        api: HttpApi,
+        streams: ServerSentEvents,
+        new_page: Callable[[WebSocket, LoginRequest], BrowserConnection],
+        warn: Callable[[str], None],
+    ) -> None:
+        """Raises OperatorError."""
+        self._config, self._gate, self._link, self._overload = config, gate, link, overload
+        self._api, self._streams, self._new_page, self._warn = api, streams, new_page, warn
+        self._origins = frozenset(map(normal_origin, config.origins))
+        self._prefix = config.prefix.rstrip("/")
+        bytes_max = config.limits.file_bytes_max
+        self._scripts = StaticFiles(script.FOLDER, bytes_max)
+        self._files = None if config.static is None else StaticFiles(config.static, bytes_max)
+        self._newcomers = OrderedDict[object, Callable[[], None]]()
+        """The WebSockets and streams that are not admitted yet, oldest first. Each has a function
+        that refuses it."""
+        self._cors_headers = {origin: _cors_headers(origin) for origin in self._origins}
+        self._security_headers = header_lines(SECURITY_HEADERS) if config.security_headers else b""
+        self._refusals = RefusalLog("a request", warn)
+        self._may_need_proxy_advice = not config.trusted_proxies
+        self.api_port: int | None = None
+        """A second port, which serves neither pages nor WebSockets."""
+
+    def early_refusal(self, request: Request) -> Response | None:
+        """The response to a command or a query that can be turned away before its login is checked."""
+        overload = self._overload
+        if not overload.http.is_limited:
+            return None
+        _, verb, *names = self._path_of(request).split("/")
+        is_call = (request.method, verb) in CALLS and self._names_actor(names)
+        return OVERLOADED if is_call and not overload.let_in(self._api.sender(request)) else None
+
+    def common_headers(self, request: Request) -> bytes:
+        """The security and CORS headers, which errors need too."""
+        if not self._origins:
+            return self._security_headers
+        cors = self._cors_headers.get(request.headers.get("Origin", ""), b"Vary: Origin\r\n")
+        return self._security_headers + cors
+
+    async def answer(self, request: Request) -> Response | None:
+        """The response; None once a stream or a WebSocket has ended."""
+        if self._may_need_proxy_advice and "X-Forwarded-For" in request.headers:
+            self._may_need_proxy_advice = False
+            self._warn(UNTRUSTED_PROXY)
+        try:
+            return await self._route(request)
+        except Problem as problem:
+            return problem.response()
+        except ConnectionError:
+            return None
+        except Exception:  # noqa: BLE001 (one request must not stop the others)
+            self._warn(traceback.format_exc())
+            detail = "The web server failed; its log has the details."
+            return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, "InternalError", detail).response()
+
+    def _path_of(self, request: Request) -> str:
+        has_prefix = self._prefix and request.path.startswith(f"{self._prefix}/")
+        return request.path.removeprefix(self._prefix) if has_prefix else request.path
+
+    def _names_actor(self, names: list[str]) -> bool:
+        return bool(names) and names[0] in self._gate.exposure.actors
+
+    async def _route(self, request: Request) -> Response | None:
+        if request.path == self._prefix:
+            return _redirect_to_directory(request)
+        path = self._path_of(request)
+        _, first, *names = path.split("/")
+        if request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers:
+            return self._preflight(request)
+        # A file of the application may have a path such as /events/2026/index.html.
+        is_api = first in API_METHODS and bool(names)
+        if is_api and (
+            request.method == "POST" or self._names_actor(names) or self._is_on_api_port(request)
+        ):
+            return await self._call_api(request, first, names)
+        if self._is_on_api_port(request) and path not in ("/healthz", "/openapi.json"):
+            raise Problem(HTTPStatus.NOT_FOUND, "Not Found", "This port serves only the HTTP API.")
+        _check_method(request, READING)
+        if path == PATH:
+            return await self._connect(request)
+        if path == "/healthz":
+            return self._health()
+        if path == "/openapi.json" and self._config.private_openapi:
+            self._check_embedding(request)
+            await self._api.check_user(request)
+        page = await self._page(request, path)
+        if page.status == HTTPStatus.NOT_FOUND and is_api:
+            return await self._call_api(request, first, names)
+        if page.status == HTTPStatus.NOT_FOUND and path == "/openapi.json":
+            return self._api.describe()
+        if page.status == HTTPStatus.NOT_FOUND and path == "/favicon.ico":
+            # Browsers request it unprompted, and would log a 404 as an error.
+            return Response(HTTPStatus.NO_CONTENT)
+        return _response(request, page)
+
+    def _is_on_api_port(self, request: Request) -> bool:
+        if self.api_port is None:
+            return False
+        _, port, *_ = request.connection.transport.get_extra_info("sockname") or ("", 0)
+        return port == self.api_port
+
+    def _check_origin(self, request: Request) -> None:
+        """A foreign page either sends its origin, or points its own host name here, in which case
+        it has neither a token nor a cookie."""
+        config = self._config
+        origin, host = request.headers.get("Origin"), request.headers.get("Host")
+        if origin is not None:
+            if not may_connect(origin, host, self._origins):
+                self._note_refused_origin(request)
+                raise _forbidden(OTHER_ORIGIN + proxy_advice(origin, host))
+            return
+        self._check_embedding(request)
+        if config.caller_of or config.has_tokens or host is None:
+            return
+        if not is_own_host(host, self._origins):
+            self._refusals.note(request.remote, f"no --origin has its host, {host!r:.100}")
+            raise _forbidden(
+                f"The web server does not know the host {host!r:.100}. Behind a proxy, pass on the "
+                "client's Host header. If this is the site's name, list its address with --origin."
+            )
+
+    def _check_embedding(self, request: Request) -> None:
+        if is_embedded_by_other_site(request.headers) and "Origin" not in request.headers:
+            self._refusals.note(request.remote, "a page of another origin has embedded the URL")
+            raise _forbidden(
+                "A page of another origin must use fetch with CORS, and needs --origin."
+            )
+
+    def _note_refused_origin(self, request: Request) -> None:
+        origin = request.headers["Origin"]
+        self._refusals.note(request.remote, f"--origin does not list {origin!r:.100}")
+
+    def _preflight(self, request: Request) -> Response:
+        self._check_origin(request)
+        headers = {
+            "Access-Control-Allow-Methods": "GET, HEAD, POST",
+            "Access-Control-Allow-Headers": request.headers.get(
+                "Access-Control-Request-Headers", ""
+            ),
+            "Access-Control-Max-Age": str(PREFLIGHT_S),
+        }
+        return Response(HTTPStatus.NO_CONTENT, headers=headers)
+
+    def _call_api(
+        self, request: Request, verb: str, names: list[str]
+    ) -> Awaitable[Response | None]:
+        _check_method(request, API_METHODS[verb])
+        self._check_origin(request)
+        if verb == "events":
+            return self._stream_events(request, names)
+        return self._api.call(request, verb, names)
+
+    async def _stream_events(self, request: Request, names: list[str]) -> Response | None:
+        permitted = await self._admit_stream(request, names)
+        if permitted is None:
+            raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", FULL, {"Retry-After": "5"})
+        return await self._streams.serve(request, permitted)
+
+    async def _admit_stream(self, request: Request, names: list[str]) -> Permitted | None:
+        """The subscription; None if it finds no place, or has to give way. Raises Problem."""
+        if not self._make_room():
+            return None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) as login:
+                self._newcomers[login] = partial(login.reschedule, 0)
+                try:
+                    permitted = await self._streams.admit(request, names)
+                    # The timeout takes effect only in the next loop iteration.
+                    return permitted if login in self._newcomers else None
+                finally:
+                    self._forget_newcomer(login)
+        return None
+
+    def _make_room(self) -> bool:
+        """Find a place for another WebSocket or stream, and return whether there is one. Newcomers
+        give way, or silent and slow ones could occupy the reserve for users."""
+        free_places = self._gate.free_connections
+        if free_places <= 0:
+            return False
+        while len(self._newcomers) >= free_places:
+            _, refuse_oldest = self._newcomers.popitem(last=False)
+            refuse_oldest()
+        return True
+
+    def _forget_newcomer(self, newcomer: object) -> None:
+        self._newcomers.pop(newcomer, None)
+
+    async def _connect(self, request: Request) -> Response | None:
+        if "Upgrade" not in request.headers:
+            text, headers = b"This path accepts only WebSockets.", {"Upgrade": "websocket"}
+            return Response(HTTPStatus.UPGRADE_REQUIRED, text, TEXT, headers)
+        socket = await WebSocket.accept(request, self._config.limits)
+        connection = self._new_page(socket, login_request(request))
+        # A page learns nothing of a refused handshake, so the reason goes over the WebSocket.
+        origin, host = request.headers.get("Origin"), request.headers.get("Host")
+        if not may_connect(origin, host, self._origins):
+            self._note_refused_origin(request)
+            advice = f", unless it is started with --origin {origin}" if origin != "null" else ""
+            reason = f"Pages of {origin} may not connect{advice}.{proxy_advice(origin, host)}"
+            connection.refuse(reason.encode(errors="replace").decode())
+        elif self._make_room():
+            self._newcomers[connection] = partial(connection.refuse, FULL, again=True)
+        else:
+            connection.refuse(FULL, again=True)
+        try:
+            await connection.serve(on_admitted=partial(self._forget_newcomer, connection))
+        finally:
+            self._forget_newcomer(connection)
+        return None
+
+    def _health(self) -> Response:
+        link = self._link
+        if link.connected:
+            return Response(HTTPStatus.OK, b"The cluster is connected.\n", TEXT)
+        text = f"There is no connection to the cluster: {link.disconnect_reason}.\n"
+        return Response(HTTPStatus.SERVICE_UNAVAILABLE, text.encode(), TEXT)
+
+    async def _page(self, request: Request, path: str) -> Page:
+        files = self._scripts if path in SCRIPTS else self._files
+        if files is None:
+            return not_found("There are no pages here: start the web server with --static DIR.")
+        page = await asyncio.to_thread(files.read, path)
+        is_navigation = "text/html" in request.headers.get("Accept", "")
+        if page.status == HTTPStatus.NOT_FOUND and is_navigation and self._config.single_page:
+            return await asyncio.to_thread(files.read, "/")
+        return page
+
+
+def _cors_headers(origin: str) -> bytes:
+    headers = {
+        "Vary": "Origin",
+        "Access-Control-Allow-Origin": origin,
+        "Access-Control-Allow-Credentials": "true",
+        "Access-Control-Expose-Headers": "Retry-After",
+    }
+    return header_lines(headers)
+
+
+def _forbidden(detail: str) -> Problem:
+    return Problem(HTTPStatus.FORBIDDEN, "Forbidden", detail)
+
+
+def _check_method(request: Request, allowed: tuple[str, ...]) -> None:
+    if request.method not in allowed:
+        detail, headers = f"Use {allowed[0]} here.", {"Allow": ", ".join(allowed)}
+        raise Problem(HTTPStatus.METHOD_NOT_ALLOWED, "Method Not Allowed", detail, headers)
+
+
+def _redirect_to_directory(request: Request) -> Response:
+    """The location is relative, so it stays correct behind a proxy that removes a prefix."""
+    _, _, name = request.path.rpartition("/")
+    query = f"?{request.query_string}" if request.query_string else ""
+    headers = {"Location": f"./{name}/{query}"}
+    return Response(HTTPStatus.PERMANENT_REDIRECT, headers=headers)
+
+
+def _response(request: Request, page: Page) -> Response:
+    if page.status == HTTPStatus.PERMANENT_REDIRECT:
+        return _redirect_to_directory(request)
+    body, headers = page.body, dict[str, str]()
+    if page.gzipped:
+        headers["Vary"] = "Accept-Encoding"
+    if page.etag:
+        headers["ETag"] = f'W/"{page.etag}"'
+        cached = request.headers.get("If-None-Match", "")
+        if cached == "*" or f'"{page.etag}"' in cached:
+            return Response(HTTPStatus.NOT_MODIFIED, b"", page.kind, headers, "no-cache")
+    if page.gzipped and _accepts_gzip(request.headers.get("Accept-Encoding", "")):
+        body, headers["Content-Encoding"] = page.gzipped, "gzip"
+    return Response(page.status, body, page.kind, headers, "no-cache")
+
+
+def _accepts_gzip(header: str) -> bool:
+    for coding in header.lower().replace(" ", "").split(","):
+        name, has_weight, weight = coding.partition(";q=")
+        if name == "gzip":
+            return not has_weight or bool(weight.strip("0."))
+    return False

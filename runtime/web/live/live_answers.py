@@ -1,0 +1,81 @@
+"""The answers of one page's live queries, on their way to it. No I/O.
+
+Guarantees: a page that reads slowly skips to the newest answer. A patch refers to the answer that the
+page was sent last on this connection, and goes only to a live query that has asked for patches.
+"""
+
+from collections import deque
+
+from attrs import define, field
+
+from ....actors.protocol.slot_layout import Status
+from ....actors.system_messages.web_requests import Outcome
+from ..pages.browser_protocol import LIVE, PATCHED, reply_frame
+from .patches import patch_between
+
+PATCHED_BYTES_MIN = 256
+
+
+@define(eq=False)
+class RecentPatches:
+    """Most pages go from the same old answer to the same new one, even those of different users."""
+
+    _recent: deque[tuple[bytes, bytes, bytes | None]] = field(factory=lambda: deque(maxlen=4))
+
+    def between(self, old: bytes, new: bytes) -> bytes | None:
+        """As `patch_between`."""
+        for known_old, known_new, patch in self._recent:
+            if known_new == new and known_old == old:
+                return patch
+        patch = patch_between(old, new)
+        self._recent.appendleft((old, new, patch))
+        return patch
+
+
+@define(eq=False)
+class LiveAnswers:
+    """By the page's numbers for its live queries."""
+
+    patches: RecentPatches
+    _unsent: dict[int, tuple[int, Outcome] | bytes] = field(factory=dict, init=False)
+    _bases: dict[int, int] = field(factory=dict[int, int], init=False)
+    """For each query that takes patches: the one whose last answer the next patch changes."""
+    _sent: dict[int, bytes] = field(factory=dict[int, bytes], init=False)
+    """The last body of each. All pages that have the same query share it."""
+
+    def __bool__(self) -> bool:
+        return bool(self._unsent)
+
+    def use_patches(self, number: int, similar: int) -> None:
+        """Patch this query's answers: the first one from that of a similar query, if there is one."""
+        self._bases[number] = similar
+
+    def add(self, number: int, answer: tuple[int, Outcome] | bytes) -> None:
+        """An index and an outcome that the page may see as it is, or else the frames to send."""
+        self._unsent[number] = answer
+
+    def forget(self, number: int) -> None:
+        """The page has stopped this query."""
+        for by_number in (self._unsent, self._bases, self._sent):
+            by_number.pop(number, None)
+
+    def take(self) -> bytes:
+        """The frames to send now."""
+        unsent, self._unsent = self._unsent, {}
+        return b"".join([self._frame(number, answer) for number, answer in unsent.items()])
+
+    def _frame(self, number: int, answer: tuple[int, Outcome] | bytes) -> bytes:
+        base = self._bases.get(number)
+        old = None if base is None else self._sent.get(base)
+        self._sent.pop(number, None)
+        if base is not None:
+            self._bases[number] = number
+        if isinstance(answer, bytes):
+            return answer
+        index, outcome = answer
+        body, described = outcome.body, (Status.OK, outcome.message_id, outcome.version)
+        if base is not None and len(body) >= PATCHED_BYTES_MIN:
+            self._sent[number] = body
+            if old is not None and (patch := self.patches.between(old, body)):
+                return reply_frame(PATCHED, number, (index, base), *described, patch)
+        return reply_frame(LIVE, number, (index, 0), *described, body)

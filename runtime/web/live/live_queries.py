@@ -1,0 +1,556 @@
+"""Reruns the live queries of all pages, and decides when a page gets its answers. No I/O.
+
+Guarantees: the answers that a page holds after each delivery are all valid at one log index, which
+never goes back. A page gets only the answers that differ from its last ones. live_results.py knows
+which results are outdated, so an idle query costs nothing.
+
+A page advances in *rounds*. Its outdated queries go to the cluster in one write, so the cluster
+nearly always answers them at one index. They are delivered once the page's other queries are known
+to be valid there too. If one of those has changed meanwhile, the next round repeats them all with
+that one. So each failed round makes the next one larger, and steady changes cannot starve a page.
+The exception is a round whose answers overflow the gateway's queue. They are fetched a few at a
+time, and agree only if the first ones do not change meanwhile.
+
+Pages that start a round together share the runs of equal queries, even if their callers differ.
+A page that joins its caller's existing query shares that result, but only after a poll for changes
+that began later. Otherwise a caller who has just lost access could still get the answer.
+"""
+
+import math
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NamedTuple
+
+from attrs import define, field
+
+from ....actors.message import message_version
+from ....actors.protocol.slot_layout import COMMAND, Status
+from ....actors.schema.routes import encode_body
+from ....actors.system_messages.system_requests import NO_KEY, SYSTEM
+from ....actors.system_messages.web_requests import Changes, Outcome, Tracked, TrackQuery
+from ...protocol import client_frames as frames
+from ...serving.token_bucket import Bucket
+from ..access.quotas import BYTES_PER_REQUEST
+from ..cluster.cluster_calls import RETRY_S, system_reply
+from ..pages.browser_protocol import TOO_MANY_REQUESTS
+from .live_costs import LiveCosts
+from .live_results import Reads, Result, Results
+
+INTERVAL_S = 0.05
+"""A page's query runs at most once in each interval of this length."""
+BYTES_PER_S_MAX = 4 << 20
+"""A query with a large answer is rerun less often, so that its answers stay below this rate."""
+KEPT_BYTES_MAX = 1 << 30
+"""The last answers of all queries. Beyond this, a large one is replaced by an error."""
+NO_ROOM = b"the web server holds too many large live answers: try again later"
+NO_ROOM_RETRY_S = 30.0
+CLOCK_S = 1.0
+"""How often a query that reads the time is rerun."""
+IN_FLIGHT_MAX = 128
+"""No further page starts a round while this many runs are unanswered."""
+BATCH_S_MAX = 0.05
+"""Commands wait while the leader runs a batch. So further pages add about this much work at most to the
+round of its first page, which cannot be split."""
+RUNS_PER_S_MAX = 10_000
+CALLERS_MAX = 1_024
+"""The callers of one run, whose guards have to fit into the time budget of one query."""
+WRAPPER_BYTES = 123
+"""What TrackQuery adds to a query, at most."""
+CALLER_OVERHEAD_BYTES = 3
+"""What MessagePack adds to a caller's name."""
+
+
+class Request(NamedTuple):
+    """What identifies a query."""
+
+    message_id: int
+    version: int
+    key: bytes
+    body: bytes
+    caller: str
+
+    @property
+    def frame_bytes(self) -> int:
+        """The size of the frame that tracks it, at most."""
+        own_bytes = len(self.key) + len(self.body) + len(self.caller.encode())
+        return COMMAND.size + WRAPPER_BYTES + own_bytes
+
+
+@define(eq=False)
+class LiveQuery:
+    """One caller's query, which any number of pages watch."""
+
+    request: Request
+    watches_count: int = 0
+    newest: "Watch | None" = None
+    """The watch that was answered last. A new one may share its result."""
+    is_personal: bool = False
+    """Whether its last run could not be shared with other callers."""
+
+
+@define(eq=False)
+class Watch:
+    """A live query of one page."""
+
+    page: "Page"
+    number: int
+    query: LiveQuery
+    result: Result | None = None
+    outcome: Outcome | None = None
+    """What that result means for this caller."""
+    delivered: Outcome | None = None
+    due_s: float = 0.0
+    is_stopped: bool = False
+
+    @property
+    def is_current(self) -> bool:
+        """Whether it has a result that is not outdated."""
+        return self.result is not None and self.result.last_index is None
+
+    @property
+    def can_share(self) -> bool:
+        """Whether its result also answers a new request. No poll reports that time has passed."""
+        return self.result is not None and self.is_current and self.result.expires_s is None
+
+
+@define(eq=False)
+class Page:
+    """The live queries of one connection."""
+
+    connection: Any
+    watches: dict[int, Watch] = field(factory=dict[int, Watch])
+    """By the page's numbers for them."""
+    pending: dict[Watch, None] = field(factory=dict[Watch, None])
+    """The watches of its next round: those that are not current, or not yet delivered."""
+    joining: set[Watch] = field(factory=set[Watch])
+    """The new watches that wait for a poll. They are not pending yet, so they hold up no round."""
+    running_count: int = 0
+    """How many watches of its round are unanswered."""
+    has_news: bool = False
+    """Whether a watch has got a result since the last delivery."""
+    index: int = 0
+    """The log index at which the page was last told that its answers are valid."""
+    was_refused: bool = False
+    """Whether the cluster has refused a run of its last round."""
+
+    def start_round(self) -> list[Watch]:
+        """Return the watches to run. After a refusal, the current ones are left out: their answers
+        may have filled the gateway's queue, and would do so again."""
+        watches = [*self.pending]
+        if self.was_refused:
+            watches = [watch for watch in watches if not watch.is_current]
+        self.was_refused = False
+        self.running_count = len(watches)
+        return watches
+
+
+@define(eq=False)
+class Run:
+    """One request to the cluster, for equal queries."""
+
+    request: Request
+    is_tracked: bool
+    room_bytes: int
+    """What its frame has left for further callers."""
+    watches: dict[LiveQuery, list[Watch]] = field(factory=dict[LiveQuery, list[Watch]])
+    is_first: bool = False
+    """Whether it begins its batch."""
+
+
+@define(eq=False)
+class Runs:
+    """Collects the runs of the rounds that start together."""
+
+    is_tracked: bool
+    frame_bytes_max: int
+    costs: LiveCosts
+    cost_s: float = field(default=0.0, init=False)
+    all: list[Run] = field(factory=list[Run], init=False)
+    _by_query: dict[LiveQuery, Run] = field(factory=dict[LiveQuery, Run], init=False)
+    _shared: dict[tuple[int, int, bytes, bytes], Run] = field(factory=dict, init=False)
+    """The runs that further callers may join, by their request without its caller."""
+
+    def covers(self, page: Page) -> bool:
+        """Whether a page's round would only share the runs that are here."""
+        queries = (watch.query for watch in page.pending)
+        return all(
+            query in self._by_query
+            or (not query.is_personal and query.request[:-1] in self._shared)
+            for query in queries
+        )
+
+    def add(self, watch: Watch) -> None:
+        """Have a watch answered, by an earlier run if possible."""
+        query = watch.query
+        if query not in self._by_query:
+            self._by_query[query] = self._run_for(query)
+        self._by_query[query].watches.setdefault(query, []).append(watch)
+
+    def _run_for(self, query: LiveQuery) -> Run:
+        request = query.request
+        if query.is_personal or not self.is_tracked:
+            return self._new_run(request)
+        run = self._shared.get(request[:-1])
+        caller_bytes = len(request.caller.encode()) + CALLER_OVERHEAD_BYTES
+        if run is None or len(run.watches) >= CALLERS_MAX or caller_bytes > run.room_bytes:
+            run = self._shared[request[:-1]] = self._new_run(request)
+        else:
+            run.room_bytes -= caller_bytes
+        return run
+
+    def _new_run(self, request: Request) -> Run:
+        room_bytes = self.frame_bytes_max - request.frame_bytes
+        self.all.append(Run(request, self.is_tracked, room_bytes, is_first=not self.all))
+        self.cost_s += self.costs.of(request.message_id)
+        return self.all[-1]
+
+
+@define(eq=False)
+class LiveQueries:
+    """All live queries."""
+
+    session: bytes
+    send: Callable[[bytes], Any]
+    """Takes frames for the cluster."""
+    deliver: Callable[[Any, dict[int, Outcome], int], bool]
+    """Takes a connection, its changed answers by number, and their index. If it returns False, they
+    are kept for `offer_again`."""
+    count_max: int
+    charge: Callable[[Any, int], float] = lambda connection, size: 0.0
+    """Counts a large answer against a caller's rate, and returns the seconds until it is paid for."""
+    convert: Callable[[Outcome], Outcome] = lambda outcome: outcome
+    """Makes a run's outcome into what pages may see, once for all of them."""
+    frame_bytes_max: int = 1024
+    """The smallest possible limit, until the cluster has reported its own."""
+    stamp_of: Callable[[int], int] = lambda message_id: 0
+    """Returns the stamp for a query (`Policy.stamps`)."""
+    results: Results = field(factory=Results, init=False)
+    _queries: dict[Request, LiveQuery] = field(factory=dict[Request, LiveQuery], init=False)
+    _pages: dict[Any, Page] = field(factory=dict[Any, Page], init=False)
+    _users: dict[Result, dict[Watch, None]] = field(factory=dict, init=False)
+    """The watches that have each result."""
+    _stale: dict[Page, float] = field(factory=dict[Page, float], init=False)
+    """The pages that need a round, longest waiting first, with the time at which it is due."""
+    _held: dict[Page, None] = field(factory=dict[Page, None], init=False)
+    """The pages whose delivery waits for the next report of changes."""
+    _joining: dict[Watch, None] = field(factory=dict[Watch, None], init=False)
+    """The new watches that may share a result after the next poll."""
+    _in_flight: dict[int, Run] = field(factory=dict[int, Run], init=False)
+    _costs: LiveCosts = field(factory=LiveCosts, init=False)
+    _rate: Bucket = field(factory=lambda: Bucket(RUNS_PER_S_MAX / 10, RUNS_PER_S_MAX), init=False)
+    _is_tracking: bool = field(default=True, init=False)
+    _kept_bytes: int = field(default=0, init=False)
+    _last_number: int = field(default=0, init=False)
+    _ticked_s: float = field(default=0.0, init=False)
+
+    def __len__(self) -> int:
+        return len(self._queries)
+
+    @property
+    def has_stale(self) -> bool:
+        """Whether a page is waiting for a round."""
+        return bool(self._stale)
+
+    @property
+    def needs_report(self) -> bool:
+        """Whether answers are waiting for the next report of changes."""
+        return bool(self._held)
+
+    def outdated_pages(self, now_s: float) -> Iterator[tuple[Any, int]]:
+        """The connections that wait for the cluster, each with the index of its answers."""
+        for page in self._pages.values():
+            if page.joining or (page.pending and self._stale.get(page, now_s) <= now_s):
+                yield page.connection, page.index
+
+    # Pages
+
+    def watch(self, connection: Any, number: int, request: Request) -> bool:
+        """Start sending a page the answers. Returns False if there are too many queries."""
+        if request not in self._queries:
+            if len(self) >= self.count_max:
+                return False
+            self._queries[request] = LiveQuery(request)
+        query = self._queries[request]
+        query.watches_count += 1
+        page = self._pages.setdefault(connection, Page(connection))
+        watch = page.watches[number] = Watch(page, number, query)
+        if query.newest is None:
+            page.pending[watch] = None
+            self._advance(page)
+        else:
+            page.joining.add(watch)
+            self._joining[watch] = None
+        return True
+
+    def take_joining(self) -> list[Watch]:
+        """Call this before a poll for changes, and pass the watches to `share_results` after it."""
+        watches = [*self._joining]
+        self._joining.clear()
+        return watches
+
+    def share_results(self, watches: list[Watch]) -> None:
+        """Give each watch its query's result if that is still current, or else let it run."""
+        for watch in watches:
+            if watch.is_stopped:
+                continue
+            watch.page.joining.remove(watch)
+            watch.page.pending[watch] = None
+            newest = watch.query.newest
+            watch.due_s = 0.0 if newest is None else newest.due_s
+            if newest is not None and newest.can_share:
+                assert newest.result is not None and newest.outcome is not None
+                self._set_result(watch, newest.result, newest.outcome)
+            self._advance(watch.page)
+
+    def unwatch(self, connection: Any, number: int) -> None:
+        """Stop sending a page the answers."""
+        page = self._pages[connection]
+        watch = page.watches.pop(number)
+        watch.is_stopped = True
+        page.pending.pop(watch, None)
+        page.joining.discard(watch)
+        self._joining.pop(watch, None)
+        self._drop_result(watch)
+        query = watch.query
+        query.watches_count -= 1
+        if query.newest is watch:
+            query.newest = None
+        if not query.watches_count:
+            del self._queries[query.request]
+        if not page.watches:
+            del self._pages[connection]
+        self._advance(page)
+
+    def confirm(self, connection: Any) -> int:
+        """Return the newest index at which a page's delivered answers are valid, or -1 while it
+        lacks one. No later delivery is older."""
+        page = self._pages[connection]
+        if page.joining or any(watch.delivered is None for watch in page.pending):
+            return -1
+        if not page.has_news and (index := self._common_index(page)) is not None:
+            page.index = index
+        return page.index
+
+    def offer_again(self) -> None:
+        """Repeat the deliveries that were not accepted."""
+        for page in self._pages.values():
+            self._advance(page)
+
+    def _common_index(self, page: Page) -> int | None:
+        """Return the newest index at which all results of a page are valid, if there is one."""
+        results = [watch.result for watch in page.watches.values() if watch.result is not None]
+        if not results:
+            return None
+        first = max(page.index, *(result.index for result in results))
+        last = min(map(self.results.valid_through, results))
+        return last if first <= last else None
+
+    def _advance(self, page: Page) -> None:
+        """Deliver a page's answers if they agree, and decide what it waits for next."""
+        if page.running_count:
+            return
+        if page.has_news:
+            self._try_delivery(page)
+        self._held.pop(page, None)
+        if not all(watch.is_current for watch in page.pending):
+            self._stale[page] = max(watch.due_s for watch in page.pending)
+            return
+        self._stale.pop(page, None)
+        if page.pending:
+            self._held[page] = None
+
+    def _try_delivery(self, page: Page) -> None:
+        index = self._common_index(page)
+        if index is None:
+            return
+        changed = {
+            watch.number: watch.outcome
+            for watch in page.pending
+            if watch.outcome is not None and watch.outcome != watch.delivered
+        }
+        if changed and not self.deliver(page.connection, changed, index):
+            return
+        for watch in page.pending:
+            watch.delivered = watch.outcome
+        page.pending = {watch: None for watch in page.pending if not watch.is_current}
+        page.has_news = False
+        page.index = index
+
+    def _set_result(self, watch: Watch, result: Result, outcome: Outcome) -> None:
+        self._drop_result(watch)
+        if result not in self._users:
+            self._users[result] = {}
+            self._kept_bytes += result.size_bytes
+            self.results.add(result)
+        self._users[result][watch] = None
+        watch.result = result
+        watch.outcome = outcome
+        watch.page.has_news = True
+
+    def _drop_result(self, watch: Watch) -> None:
+        result = watch.result
+        if result is None:
+            return
+        watch.result = None
+        del self._users[result][watch]
+        if not self._users[result]:
+            del self._users[result]
+            self._kept_bytes -= result.size_bytes
+            self.results.outdate(result)
+
+    # Changes
+
+    def changed(self, index: int, changes: Changes | None) -> None:
+        """Apply the changes between `results.index` and `index`; None if they are unknown."""
+        self._rerun(self.results.changed(index, changes), self._held)
+
+    def restart(self) -> None:
+        """Rerun all, on a new connection or with a new build."""
+        self._is_tracking = True
+        self._in_flight.clear()
+        for page in self._pages.values():
+            page.running_count = 0
+        self._rerun(self.results.outdate_all(), self._pages.values())
+
+    def _rerun(self, outdated: list[Result], other_pages: Iterable[Page] = ()) -> None:
+        pages = dict.fromkeys(other_pages)
+        for result in outdated:
+            for watch in self._users[result]:
+                watch.page.pending[watch] = None
+                pages[watch.page] = None
+        for page in pages:
+            self._advance(page)
+
+    # Rounds
+
+    def run_due(self, now_s: float) -> None:
+        """Start the rounds that are due."""
+        if now_s - self._ticked_s >= CLOCK_S:
+            self._ticked_s = now_s
+            self._rerun(self.results.expire(now_s))
+        room = min(IN_FLIGHT_MAX - len(self._in_flight), self._rate.available(now_s))
+        if room < IN_FLIGHT_MAX // 2:
+            return  # Pages that start one by one would share nothing.
+        running_s = sum(self._costs.of(run.request.message_id) for run in self._in_flight.values())
+        if running_s <= BATCH_S_MAX / 2 and (runs := self._start_rounds(room, now_s)):
+            self._rate.borrow(len(runs), now_s)
+            self.send(b"".join(map(self._start, runs)))
+
+    def _start_rounds(self, room: float, now_s: float) -> list[Run]:
+        """Fill a batch with the pages that have waited longest."""
+        runs = Runs(self._is_tracking, self.frame_bytes_max, self._costs)
+        started: list[Page] = []
+        cost_s_max = math.inf
+        for page, due_s in self._stale.items():
+            if len(runs.all) >= room:
+                break
+            if due_s <= now_s and (runs.cost_s < cost_s_max or runs.covers(page)):
+                for watch in page.start_round():
+                    runs.add(watch)
+                if not started:
+                    cost_s_max = runs.cost_s + BATCH_S_MAX
+                started.append(page)
+        for page in started:
+            del self._stale[page]
+        return runs.all
+
+    def _start(self, run: Run) -> bytes:
+        """Number a run, and return its frame."""
+        self._last_number += 1
+        number = self._last_number
+        self._in_flight[number] = run
+        stamp = self.stamp_of(run.request.message_id)
+        if not run.is_tracked:
+            id, version, key, body, caller = run.request
+            return frames.query(
+                id, self.session, number, key, body, version, caller.encode(), stamp
+            )
+        _, *others = (query.request.caller for query in run.watches)
+        track = TrackQuery(
+            *run.request,
+            with_details=True,
+            with_ranges=True,
+            other_callers=(*others,),
+            stamp=stamp,
+        )
+        version = message_version(TrackQuery)
+        return frames.query(SYSTEM, self.session, number, NO_KEY, encode_body(track), version, b"")
+
+    def take(self, frame: frames.Frame, now_s: float) -> None:
+        """Handle an answer or a refusal. A watch that it leaves unanswered joins the next round."""
+        assert isinstance(frame, frames.Answer | frames.Refused)
+        run = self._in_flight.pop(frame.request, None)
+        if run is None:
+            return
+        watches = [watch for of_caller in run.watches.values() for watch in of_caller]
+        if isinstance(frame, frames.Refused):
+            for watch in watches:
+                watch.due_s = now_s + RETRY_S
+                watch.page.was_refused = True
+        elif run.is_tracked and frame.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
+            self._is_tracking = False
+        else:
+            id = run.request.message_id
+            self._costs.answered(id, frame.request, now_s, is_first=run.is_first)
+            self._take_answer(run, frame, now_s)
+        for watch in watches:
+            watch.page.running_count -= 1
+            self._advance(watch.page)
+
+    def _take_answer(self, run: Run, answer: frames.Answer, now_s: float) -> None:
+        tracked = system_reply(TrackQuery, answer) if run.is_tracked else None
+        whole = Outcome(answer.status, answer.message_id, answer.version, answer.body)
+        shared = self.convert(whole if tracked is None else tracked.outcome)
+        outcomes = _outcomes(run, shared, tracked)
+        size_bytes = len(shared.body)
+        result = Result(answer.index, Reads.of(tracked), size_bytes)
+        if not run.is_tracked or (tracked is not None and tracked.reads_time):
+            result.expires_s = now_s
+        if not self._has_room(run, size_bytes):
+            result = Result(answer.index, Reads(), len(NO_ROOM), now_s + NO_ROOM_RETRY_S)
+            outcomes = dict.fromkeys(outcomes, Outcome(TOO_MANY_REQUESTS, 0, 0, NO_ROOM))
+        for query in run.watches:
+            query.is_personal = tracked is None or not tracked.is_shared
+        for query, outcome in outcomes.items():
+            watches = run.watches[query]
+            due_s = self._next_run_s(watches[0].page, len(outcome.body), now_s)
+            for watch in watches:
+                if not watch.is_stopped:
+                    self._set_result(watch, result, outcome)
+                    watch.due_s = due_s
+                    query.newest = watch
+
+    def _has_room(self, run: Run, size_bytes: int) -> bool:
+        if size_bytes < BYTES_PER_REQUEST:
+            return True
+        replaced = {watch.result for watches in run.watches.values() for watch in watches}
+        freed_bytes = sum(result.size_bytes for result in replaced if result is not None)
+        return self._kept_bytes - freed_bytes + size_bytes <= KEPT_BYTES_MAX
+
+    def _next_run_s(self, page: Page, size_bytes: int, now_s: float) -> float:
+        """Charge for an answer, and return when its query may run again. That is the start of an
+        interval, so that pages which watch the same query become due together."""
+        paid_s = now_s
+        if size_bytes >= BYTES_PER_REQUEST:
+            paid_s += self.charge(page.connection, size_bytes)
+        interval_s = INTERVAL_S
+        while size_bytes > interval_s * BYTES_PER_S_MAX:
+            interval_s *= 2
+        return (math.floor(paid_s / interval_s) + 1) * interval_s
+
+
+def _outcomes(run: Run, shared: Outcome, tracked: Tracked | None) -> dict[LiveQuery, Outcome]:
+    """Return the outcome for each caller of a run whom the answer is for."""
+    if tracked is None:
+        if len(run.watches) > 1:
+            return {}  # The run has failed as a whole, perhaps because of one caller.
+        return dict.fromkeys(run.watches, shared)
+    refusals = dict(tracked.refusals)
+    outcomes: dict[LiveQuery, Outcome] = {}
+    admitted: list[LiveQuery] = []
+    for query in run.watches:
+        if query.request.caller in refusals:
+            outcomes[query] = refusals[query.request.caller]
+        else:
+            admitted.append(query)
+    answered = admitted if tracked.is_shared else admitted[:1]
+    return outcomes | dict.fromkeys(answered, shared)

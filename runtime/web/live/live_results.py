@@ -1,0 +1,203 @@
+"""Knows for which log indexes each result of a live query is valid. No I/O.
+
+The cluster reports what each run has read, and what has changed since an index
+(actors/system_messages/web_requests.py). If it reports neither, every result depends on everything.
+
+Guarantees: a query would give the same answer at every index from `Result.index` to `valid_through`.
+A report costs nothing for a result that has read nothing near its changes.
+
+Answers and reports arrive on one connection, in the order of their indexes. Only a large answer can
+be overtaken by reports, and it is compared with those when it arrives.
+"""
+
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Iterable
+
+from attrs import define, field, frozen
+
+from ....actors.system_messages.web_requests import Changes, IndexRange, Tracked
+
+REPORTS_KEPT = 64
+"""An answer that more reports have overtaken is taken to be outdated."""
+PREFIX_BYTES_MAX = 64
+"""Each prefix of a changed entry is looked up. This many bytes tell most values apart."""
+
+Dependency = tuple[str, int]
+"""("actor", its hash); ("type", id) for any actor of a type; ("near", id) for some actors of a type,
+which matters when a report cannot list them; ("index", number) likewise for some of an index's
+entries; or ANYTHING."""
+ANYTHING = ("anything", 0)
+Prefix = tuple[int, bytes]
+"""The number of an index, and the bytes with which some of its entries begin."""
+
+
+def _common_prefix(start: bytes, end: bytes) -> bytes:
+    prefix = start[:PREFIX_BYTES_MAX]
+    while not end.startswith(prefix):
+        prefix = prefix[:-1]
+    return prefix
+
+
+@frozen
+class Reads:
+    """What one run of a query has read."""
+
+    dependencies: frozenset[Dependency] = frozenset()
+    ranges: tuple[IndexRange, ...] = ()
+
+    @classmethod
+    def of(cls, tracked: Tracked | None) -> "Reads":
+        """Convert the cluster's description, if there is one."""
+        if tracked is None:
+            return cls(frozenset([ANYTHING]))
+        dependencies = [("actor", actor) for actor in tracked.actors]
+        dependencies += [("near", id) for id in tracked.actor_types]
+        dependencies += [("type", id) for id in tracked.whole_types]
+        dependencies += [("index", number) for number, _, _ in tracked.ranges]
+        return cls(frozenset(dependencies), tracked.ranges)
+
+    def lookup_keys(self) -> frozenset[Dependency | Prefix]:
+        """Return the keys under which reports find it. Every entry of a range begins with what its
+        two bounds have in common."""
+        return self.dependencies | {
+            (number, _common_prefix(start, end)) for number, start, end in self.ranges
+        }
+
+
+@frozen
+class Report:
+    """What has changed after a log index."""
+
+    after: int
+    touched: frozenset[Dependency]
+    entries: dict[int, list[bytes]]
+    """By the number of an index: its changed entries, sorted."""
+
+    @classmethod
+    def of(cls, after: int, changes: Changes) -> "Report":
+        """Convert the cluster's description."""
+        touched = [ANYTHING, *(("type", id) for id in changes.actor_types)]
+        if changes.actors is None:
+            touched += [("near", id) for id in changes.actor_types]
+        else:
+            touched += [("actor", actor) for actor in changes.actors]
+        touched += [("index", number) for number, listed in changes.entries if listed is None]
+        entries = {number: sorted(listed) for number, listed in changes.entries if listed}
+        return cls(after, frozenset(touched), entries)
+
+    def lookup_keys(self) -> frozenset[Dependency | Prefix]:
+        """Return the keys of all reads that it may concern."""
+        return self.touched | {
+            (number, entry[:length])
+            for number, entries in self.entries.items()
+            for entry in entries
+            for length in range(min(len(entry), PREFIX_BYTES_MAX) + 1)
+        }
+
+    def concerns(self, reads: Reads) -> bool:
+        """Return whether any of these reads may have another result now."""
+        if not self.touched.isdisjoint(reads.dependencies):
+            return True
+        for number, start, end in reads.ranges:
+            entries = self.entries.get(number, ())
+            if bisect_left(entries, start) < bisect_left(entries, end):
+                return True
+        return False
+
+
+@define(eq=False)
+class Result:
+    """One run of a query."""
+
+    index: int
+    reads: Reads
+    size_bytes: int
+    expires_s: float | None = None
+    """When it has to run again even if nothing changes."""
+    last_index: int | None = field(default=None, init=False)
+    """Once it is outdated: the last log index at which it is known to be valid."""
+
+
+@define(eq=False)
+class Results:
+    """The results that are not outdated."""
+
+    index: int = 0
+    """Changes are known up to here."""
+    _current: set[Result] = field(factory=set[Result], init=False)
+    _expiring: dict[Result, float] = field(factory=dict[Result, float], init=False)
+    _readers: dict[Dependency | Prefix, set[Result]] = field(factory=dict, init=False)
+    _reports: deque[Report] = field(factory=lambda: deque(maxlen=REPORTS_KEPT), init=False)
+    """The last reports, without a gap."""
+
+    def valid_through(self, result: Result) -> int:
+        """Return the last log index at which a result is known to be valid."""
+        if result.last_index is not None:
+            return result.last_index
+        return max(result.index, self.index)
+
+    def add(self, result: Result) -> None:
+        """Follow a result that has just arrived."""
+        if self._is_overtaken(result):
+            result.last_index = result.index
+            return
+        self._current.add(result)
+        if result.expires_s is not None:
+            self._expiring[result] = result.expires_s
+        for key in result.reads.lookup_keys():
+            self._readers.setdefault(key, set()).add(result)
+
+    def _is_overtaken(self, result: Result) -> bool:
+        if result.index >= self.index:
+            return False
+        for report in reversed(self._reports):
+            if report.concerns(result.reads):
+                return True
+            if report.after <= result.index:
+                return False
+        return True
+
+    def outdate(self, result: Result) -> None:
+        """Stop following a result."""
+        if result.last_index is not None:
+            return
+        result.last_index = self.valid_through(result)
+        self._current.remove(result)
+        self._expiring.pop(result, None)
+        for key in result.reads.lookup_keys():
+            self._readers[key].remove(result)
+            if not self._readers[key]:
+                del self._readers[key]
+
+    def _outdate_each(self, results: Iterable[Result]) -> list[Result]:
+        outdated = [*results]
+        for result in outdated:
+            self.outdate(result)
+        return outdated
+
+    def outdate_all(self) -> list[Result]:
+        """Outdate every result, and return them."""
+        self._reports.clear()
+        return self._outdate_each(self._current)
+
+    def expire(self, now_s: float) -> list[Result]:
+        """Outdate the results whose time has come, and return them."""
+        return self._outdate_each(each for each, at_s in self._expiring.items() if at_s <= now_s)
+
+    def changed(self, index: int, changes: Changes | None) -> list[Result]:
+        """Apply the changes up to an index, which are None if they are unknown. Returns the results
+        that they outdate."""
+        if index == self.index:
+            return []
+        if changes is None:
+            self._reports.clear()
+            concerned = self._current
+        else:
+            report = Report.of(self.index, changes)
+            self._reports.append(report)
+            near = {each for key in report.lookup_keys() for each in self._readers.get(key, ())}
+            concerned = {each for each in near if report.concerns(each.reads)}
+        outdated = self._outdate_each(each for each in concerned if each.index < index)
+        self.index = index
+        return outdated

@@ -1,0 +1,5 @@
+"""What happens when more requests arrive than can be served.
+
+overload.py      notices that, and decides who waits and who is turned away
+waiting_room.py  where users' requests take turns
+"""

@@ -1,0 +1,151 @@
+"""Finds the numbers that a stranger may not send: NaN, infinities and absurd Decimals.
+
+NaN fails every comparison, so it passes a handler's checks, and arithmetic on 1E+999999 can stall a
+replica. A field accepts them if its annotation has `Unbounded`, or if the value is its default.
+"""
+
+import dataclasses
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from decimal import Decimal
+from enum import Flag
+from functools import lru_cache
+from itertools import chain, cycle
+from types import UnionType
+from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints
+
+import attrs
+
+from ....actors.access.web_options import Unbounded
+from ....actors.codec.containers import is_collection, is_typed_dict
+from ....actors.codec.message_codec import CLASSES_MAX
+from ....actors.codec.records import field_names, is_record
+from ....actors.codec.unions import is_tagged_union
+from ....actors.table import Table
+
+EXPONENT_MAX = 100
+"""A Decimal has at most about this many digits on each side of its point."""
+PLAIN = frozenset((int, str, bytes, bool, type(None)))
+KEY_QUALIFIERS = ("Required", "NotRequired", "ReadOnly")
+
+
+def may_be_extreme(cls: type) -> bool:
+    """Whether messages of this class need the check."""
+    return bool(_checked_fields(cls))
+
+
+def is_unbounded(hint: Any) -> bool:
+    """Whether a field with this annotation is exempt from the check."""
+    return any(leaf is Unbounded for leaf in _leaves(hint))
+
+
+def extreme_number(message: object) -> str | None:
+    """The reason for refusing a decoded message, if there is one."""
+    found = _find(message)
+    if found is None:
+        return None
+    path, number = found
+    is_finite = isinstance(number, Decimal) and number.is_finite()
+    wanted = f"have at most {EXPONENT_MAX} digits on each side of the point"
+    return f"`{path[1:]}` must {wanted if is_finite else 'be a finite number'}, not {number!s:.40}"
+
+
+def _find(value: Any, hint: Any = None) -> tuple[str, float | Decimal] | None:
+    """The first extreme number in a value, and the names of the fields that lead to it. Only the
+    hint can tell that a dict is a TypedDict."""
+    cls = cast(type[Any], type(value))
+    if cls in PLAIN or issubclass(cls, Flag):  # A flag is a collection that contains itself.
+        return None
+    if isinstance(value, float | Decimal):
+        return ("", value) if _is_extreme(value) else None
+    if is_record(cls) or hasattr(cls, "_field_defaults"):  # A NamedTuple.
+        for name, declared in _checked_fields(cls).items():
+            found = _find(held := getattr(value, name), declared)
+            if found and not _is_same(held, _default(cls, name)):
+                return f".{name}{found[0]}", found[1]
+        return None
+    if not issubclass(cls, Collection):
+        return None
+    is_mapping = issubclass(cls, Mapping)
+    hint = _container_in(hint, is_mapping)
+    if is_typed_dict(hint):
+        for name, declared in _checked_fields(hint).items():
+            if found := _find(value.get(name), declared):
+                return f".{name}{found[0]}", found[1]
+        return None
+    inner = [part for part in get_args(hint) if part is not ...] or [None]
+    parts: Iterable[object] = chain.from_iterable(value.items()) if is_mapping else value
+    return next(filter(None, map(_find, parts, cycle(inner))), None)
+
+
+def _container_in(hint: Any, is_mapping: bool) -> Any:
+    """The one mapping among a hint's alternatives, or the one list, tuple or set; else None."""
+    found = [
+        choice
+        for choice in _alternatives(hint)
+        if (get_origin(choice) or is_typed_dict(choice))
+        and get_origin(choice) is not Literal
+        and is_mapping == (is_typed_dict(choice) or get_origin(choice) in (dict, Table))
+    ]
+    return found[0] if len(found) == 1 else None
+
+
+def _alternatives(hint: Any) -> Iterable[Any]:
+    """The members of a union, without wrappers such as `Annotated` and `NotRequired`."""
+    origin, parts = get_origin(hint), _parts(hint)
+    if origin is Annotated or getattr(origin, "_name", None) in KEY_QUALIFIERS:
+        return _alternatives(parts[0])
+    if origin in (Union, UnionType) or (parts and origin is None):
+        return (choice for part in parts for choice in _alternatives(part))
+    return [hint]
+
+
+def _is_extreme(number: float | Decimal) -> bool:
+    if not isinstance(number, Decimal):
+        return not math.isfinite(number)
+    exponent = number.as_tuple().exponent
+    return isinstance(exponent, str) or exponent < -EXPONENT_MAX or number.adjusted() > EXPONENT_MAX
+
+
+def _is_same(value: object, default: object) -> bool:
+    """By their text, since NaN does not equal itself."""
+    try:
+        return repr(value) == repr(default)
+    except ValueError:  # Python refuses to print an integer of thousands of digits.
+        return False
+
+
+def _default(cls: type, name: str) -> object:
+    if not is_record(cls):
+        return cast(Any, cls)._field_defaults.get(name)
+    if attrs.has(cls):
+        default: Any = attrs.fields_dict(cls)[name].default
+        factory = getattr(default, "factory", None)
+        return factory() if factory and not default.takes_self else default
+    field = cast(Any, cls).__dataclass_fields__[name]
+    has_factory = field.default_factory is not dataclasses.MISSING
+    return field.default_factory() if has_factory else field.default
+
+
+@lru_cache(CLASSES_MAX)
+def _checked_fields(cls: Any) -> dict[str, Any]:
+    """The annotations that have anything besides integers and text, and not `Unbounded`."""
+    hints = get_type_hints(cls, include_extras=True)
+    names: Iterable[str] = field_names(cls) if is_record(cls) else getattr(cls, "_fields", hints)
+    return {
+        name: hints[name]
+        for name in names
+        if not is_unbounded(hints[name])
+        and not all(isinstance(leaf, type) and leaf in PLAIN for leaf in _leaves(hints[name]))
+    }
+
+
+def _parts(hint: Any) -> Sequence[Any]:
+    if is_collection(hint):
+        return [hint.plain]
+    return hint.alternatives if is_tagged_union(hint) else get_args(hint)
+
+
+def _leaves(hint: Any) -> Iterable[object]:
+    parts = _parts(hint)
+    return (leaf for part in parts for leaf in _leaves(part)) if parts else [hint]

@@ -1,0 +1,67 @@
+"""What clients may see of a failure, and what happens to a message that this build cannot decode.
+
+Guarantee: such a message is given up only once the build that was active at its index has had the
+chance to load.
+"""
+
+import asyncio
+from collections.abc import Callable
+
+from attrs import define, field
+
+from ....actors.protocol.failure import describe_error
+from ....actors.protocol.rejection import without_details
+from .exposure import INTERNAL_ERROR, Unreadable, is_internal
+
+
+@define(eq=False)
+class Replies:
+    """It serves HTTP, pages and the feed of events alike."""
+
+    warn: Callable[[str], None]
+    poll_soon: Callable[[], None]
+    checked_index: int = field(default=0, init=False)
+    """The build that was active here is loaded, or cannot be."""
+    has_withheld: bool = field(default=False, init=False)
+    """Whether a reply was dropped because a newer build may have written it."""
+    _unreadable: set[str] = field(factory=set[str], init=False)
+    _advanced: asyncio.Event = field(factory=asyncio.Event, init=False)
+
+    def reason(self, status: int, text: bytes) -> bytes:
+        """Why a request failed. The text of an exception goes to the operator instead."""
+        text = without_details(text)
+        if not is_internal(status, text):
+            return text
+        self.warn(f"A request failed: {text.decode(errors='replace')!r}")
+        return INTERNAL_ERROR
+
+    def may_skip(self, index: int, error: Unreadable) -> bool:
+        """Whether to skip a message that cannot be decoded. If a newer build might decode it, poll."""
+        if index > self.checked_index:
+            self.has_withheld = True
+            self.poll_soon()
+            return False
+        if str(error) not in self._unreadable:
+            self._unreadable.add(str(error))
+            self.warn(
+                f"Message {error} cannot be decoded here, so pages do not get it. If the app was "
+                "upgraded, restart the web server with its new code. Otherwise it holds a wrong "
+                f"value: {describe_error(error.__cause__ or error)}"
+            )
+        return True
+
+    def warn_again(self) -> None:
+        """Another build or cluster may have other reasons for the same messages."""
+        self._unreadable.clear()
+
+    async def check_build(self, index: int) -> None:
+        """Wait until the build that was active at this index is loaded, or has failed to load."""
+        while index > self.checked_index:
+            self.poll_soon()
+            await self._advanced.wait()
+
+    def checked(self, index: int) -> None:
+        """The build that was active at this index is loaded, or cannot be."""
+        self.checked_index = index
+        self._advanced.set()
+        self._advanced = asyncio.Event()

@@ -1,0 +1,211 @@
+"""The messages that `App(web=[...])` lists, as the script in the browser reads them.
+
+    {"app": "exchange",
+     "actors": {"OrderBook": {"id": 1, "key": "str"}},
+     "messages": {"100": {"name": "Limit", "version": 0, "fields": [["order_id", "int", false], ...],
+                          "actor": "OrderBook", "kind": "command", "replies": [110]},
+                  "121": {"name": "Traded", ..., "emitted": ["OrderBook"]}},
+     "rejections": {"TooLow": [["minimum", "int", false]]},
+     "classes": {"Hold": [["cents", "int", true]]},
+     "enums": {"Side": {"BUY": "buy"}, "Days": {"SATURDAY": 1, "SUNDAY": 2}},
+     "flags": ["Days"]}
+
+A field is its name, its type, and whether it has a default. A type is a word ("int"), or a list of a
+word and what it is made of: ["dict", "int", ["list", "str"]]. Replies are exposed with their commands. A
+method is named without its actor, a reply that is `boxed` stands for its one field, and the actor that
+is `keyless` for the functions of the app. Ids are those of one cluster, so pages use names alone.
+A command that `leaves` is marked as the one for leaving. The members of `flags` can be combined.
+
+For the script, a renamed field is listed under each of its names, as if it had a default, so that the
+script of an earlier release accepts any of them. A fourth item has all these names, oldest last.
+A renamed actor, method or event has its former names in `was`.
+"""
+
+from collections.abc import Iterator
+from enum import Flag
+from typing import Any, cast
+
+from msgspec import inspect
+
+from ....actors.app import App
+from ....actors.fields.constraints import all_members
+from ....actors.message import ID_MAX, message_names
+from ....actors.rejections import boxes_of
+from ....actors.schema.field_compatibility import names_of
+from ....actors.schema.schema import split_type
+from ...errors import OperatorError
+
+SAFE_INTEGER_MAX = 2**53 - 1
+KINDS = {"handler": "command", "query": "query"}
+
+
+def web_schema(app: App, *, with_former_names: bool = False) -> dict[str, Any]:
+    """The schema. Raises OperatorError if the App lists nothing."""
+    if not app.web:
+        raise OperatorError(
+            f"App {app.name!r} exposes nothing to browsers: list its commands, queries and events, as in "
+            "App(actors=[...], web=[...]), or mark them, as in @command(web=True)."
+        )
+    boxes = {name: boxes_of(cls) for name, cls in app.web_rejections.items()}
+    all_boxes = (box for fields in boxes.values() for box in fields.values())
+    ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
+    schema = app.schema({id: box for box, id in ids.items()})
+    if with_former_names:
+        for entry in (*schema["messages"].values(), *schema["classes"].values()):
+            entry["fields"] = [*_under_all_names(entry["fields"])]
+    rejections = {
+        name: [
+            [field, _fields(schema["messages"][str(ids[box])])[0][1], False]
+            for field, box in of.items()
+        ]
+        for name, of in boxes.items()
+    }
+    messages: dict[str, Any] = {}
+    actors: dict[str, Any] = {}
+    for cls in app.web:
+        id = str(app.id_of(cls))
+        message = messages[id] = _message(schema["messages"][id])
+        taken = schema["messages"][id].get("taken")
+        if taken is not None and taken["kind"] in KINDS and not taken["internal"]:
+            name = _actor(schema, taken["actor"], actors)
+            replies = schema["messages"][id]["replies"]
+            message |= {"actor": name, "kind": KINDS[taken["kind"]], "replies": replies}
+            if int(id) in app.commands and app.commands[int(id)].method.leaves:
+                message["leaves"] = True
+        emitted = [
+            _actor(schema, actor, actors)
+            for actor, entry in schema["actors"].items()
+            if int(id) in entry["emits"]
+        ]
+        if emitted:
+            message["emitted"] = emitted
+    if with_former_names:
+        _add_former_names(app, actors, messages)
+    for message in [*messages.values()]:
+        for reply in message.get("replies", ()):
+            if reply and str(reply) not in messages:
+                messages[str(reply)] = _message(schema["messages"][str(reply)])
+    classes, enums = _parts(
+        schema, [*(entry["fields"] for entry in messages.values()), *rejections.values()]
+    )
+    flags = _flags(enums, [*(app.messages[int(id)] for id in messages), *ids]) if enums else []
+    return {
+        "app": app.name,
+        "actors": actors,
+        "messages": messages,
+        "classes": classes,
+        "enums": enums,
+        **({"flags": flags} if flags else {}),
+        **({"rejections": rejections} if rejections else {}),
+    }
+
+
+def _add_former_names(app: App, actors: dict[str, Any], messages: dict[str, Any]) -> None:
+    for actor in actors.values():
+        cls = app.actor_types[actor["id"]].cls
+        declared = vars(cls).get("__actor__")
+        if declared is not None and len(declared.names) > 1:
+            actor["was"] = [*declared.names[1:]]
+    for id, message in messages.items():
+        names = {name.rpartition(".")[2] for name in message_names(app.messages[int(id)])}
+        if former := names - {message["name"]}:
+            message["was"] = sorted(former)
+
+
+def _flags(enums: dict[str, Any], messages: list[type]) -> list[str]:
+    """Which enums of these messages are flags. The app's schema does not say, and marks namesakes
+    with a tilde."""
+    together = inspect.TupleType(inspect.multi_type_info(messages))
+    flags = {
+        (info.cls.__name__, *info.cls.__members__)
+        for info, _ in all_members(together)
+        if isinstance(info, inspect.EnumType) and issubclass(info.cls, Flag)
+    }
+    return [name for name, members in enums.items() if (name.partition("~")[0], *members) in flags]
+
+
+def _message(entry: dict[str, Any]) -> dict[str, Any]:
+    name = entry["name"].rpartition(".")[2]
+    message = {"name": name, "version": entry["version"], "fields": _fields(entry)}
+    return message | {"boxed": True} if entry.get("boxed") else message
+
+
+def _actor(schema: dict[str, Any], id: int | str, actors: dict[str, Any]) -> str:
+    entry = schema["actors"][str(id)]
+    name: str = entry["name"]
+    if actors.setdefault(name, {"id": int(id), "key": entry["key"]})["id"] != int(id):
+        raise OperatorError(
+            f"Two actors are named {name}, so browsers cannot tell them apart: rename one."
+        )
+    if entry.get("keyless"):
+        actors[name]["keyless"] = True
+    return name
+
+
+def _under_all_names(fields: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    for field in fields:
+        if "was" in field:
+            names = names_of(field)
+            yield from (field | {"name": name, "default": True, "names": names} for name in names)
+        else:
+            yield field
+
+
+def _fields(entry: dict[str, Any]) -> list[Any]:
+    rows: list[Any] = []
+    for field in entry["fields"]:
+        row = [field["name"], _plain(field["type"]), field["default"]]
+        if "names" in field:
+            row.append(field["names"])
+        rows.append(row)
+    return rows
+
+
+def _plain(type_: Any) -> Any:
+    """A type without its limits, which the cluster checks."""
+    kind, inner, _ = split_type(type_)
+    match kind:
+        case "list" | "sequence" | "set" | "frozenset":
+            return [kind, _plain(inner)]
+        case "dict" | "tuple" | "union":
+            return [kind, *map(_plain, inner)]
+        case "literal":
+            return [kind, *map(_exact, inner)]
+        case "class" | "enum":
+            return [kind, inner]
+        case _:
+            return kind
+
+
+def _exact(constant: object) -> object:
+    """JavaScript would round a large integer while it parses the schema."""
+    is_large = isinstance(constant, int) and abs(constant) > SAFE_INTEGER_MAX
+    return {"bigint": str(constant)} if is_large else constant
+
+
+def _parts(
+    schema: dict[str, Any], records: list[list[Any]]
+) -> tuple[dict[str, Any], dict[str, Any]]:
+    """The classes and enums that these lists of fields use."""
+    classes: dict[str, Any] = {}
+    enums: dict[str, Any] = {}
+    pending = [field[1] for fields in records for field in fields]
+    while pending:
+        for kind, name in _names(pending.pop()):
+            if kind == "enum":
+                enums[name] = {key: _exact(value) for key, value in schema["enums"][name].items()}
+            elif name not in classes:
+                classes[name] = _fields(schema["classes"][name])
+                pending += [field[1] for field in classes[name]]
+    return classes, enums
+
+
+def _names(type_: Any) -> Iterator[tuple[str, str]]:
+    if not isinstance(type_, list):
+        return
+    kind, *inner = cast(list[Any], type_)
+    if kind in ("class", "enum"):
+        yield kind, inner[0]
+    elif kind != "literal":
+        for part in inner:
+            yield from _names(part)

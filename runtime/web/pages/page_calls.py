@@ -1,0 +1,309 @@
+"""Takes the frames of pages through the gate (gate.py), and passes them on to the cluster.
+
+Guarantees: a frame reaches the cluster only with the gate's verdict, in a session of the page's
+principal, and with that principal as its caller, whatever the browser claims. A request that is refused
+fails without affecting others.
+"""
+
+import asyncio
+import traceback
+from functools import partial
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any, cast
+
+from attrs import define, evolve
+
+from ....actors.message import message_version
+from ....actors.post import EncodedCommand
+from ....actors.protocol.slot_layout import (
+    COMMAND,
+    HEADER,
+    STAMPED_UNANSWERED_MAX,
+    SessionKind,
+    SlotType,
+    Status,
+)
+from ....actors.schema.routes import Route, encode_body
+from ....actors.system_messages.access_requests import FindSession, SessionOwner
+from ....actors.system_messages.system_requests import NO_KEY, SYSTEM
+from ....actors.system_messages.web_requests import Outcome, SetWill
+from ...client.refusals import MEMORY_FULL
+from ...protocol import client_frames as frames
+from ..access.actor_quota import Findings
+from ..access.gate import UNCONFIRMED_REPLIES, Gate
+from ..access.gate_requests import Call, GateRequest, Permit, Purpose
+from ..access.policy import Policy, Refusal
+from ..cluster.cluster_calls import NO_ROOM, ClusterCalls
+from ..cluster.cluster_link import ClusterLink
+from ..messages.dense_bodies import DenseBodies, are_dense
+from ..messages.replies import Replies
+from .browser_protocol import (
+    ABSENT,
+    CANCEL_WILL,
+    LIVE,
+    PATCHED,
+    PRESENT,
+    WILL,
+    Frame,
+    Violation,
+    frames_of,
+    rejection_frame,
+    reply_frame,
+)
+from .page_arguments import TOO_LARGE, Checked, checked_frame, checked_frames, needs_check
+from .presence import Presence
+
+if TYPE_CHECKING:
+    from .browser_connection import BrowserConnection
+
+PURPOSES: dict[int, Purpose] = {
+    **dict.fromkeys((SlotType.QUERY, LIVE, PATCHED), Purpose.QUERY),
+    **dict.fromkeys((SlotType.COMMAND, ABSENT), Purpose.COMMAND),
+    **dict.fromkeys((WILL, PRESENT), Purpose.WILL),
+    CANCEL_WILL: Purpose.CANCEL_WILL,
+}
+"""By the kind of frame. The other kinds call no method of the app."""
+SESSIONLESS = SlotType.PING, LIVE, PATCHED
+"""The frames that do not reach the cluster in the page's session."""
+
+
+@define(eq=False)
+class PageCalls:
+    """All pages share it."""
+
+    gate: Gate
+    link: ClusterLink
+    calls: ClusterCalls
+    replies: Replies
+    presence: Presence
+    dense_bodies: DenseBodies
+    writable: asyncio.Event
+    """Set while the cluster accepts more requests."""
+
+    async def take(self, page: "BrowserConnection", batch: list[Frame], may_be_dense: bool) -> None:
+        """Returns once the frames are sent or held back, and there is room for more."""
+        request = FrameBatch(self, page, batch, may_be_dense)
+        if request.has_only_pings:  # They are answered during an outage too.
+            request.send()
+        else:
+            await self.gate.admit(request)
+            await page.requests.wait_for_room()
+
+    def frame_bytes_max(self, page: "BrowserConnection") -> int:
+        """The largest frame that leaves room for the page's caller."""
+        return self.calls.frame_bytes_max - len(page.caller)
+
+    def frames_in(self, page: "BrowserConnection", message: bytes) -> list[Frame]:
+        """The requests in a binary message. Raises Violation."""
+        bytes_max = self.frame_bytes_max(page)
+        return frames_of(message, page.session, bytes_max, self.calls.key_bytes_max)
+
+    async def owner_of(self, session: bytes) -> SessionOwner:
+        """What the cluster knows of a session. A replica before 0.8.0 cannot tell."""
+        _, owner = await self.calls.system_query(FindSession(session))
+        return owner or SessionOwner(has_caller=False)
+
+    def pass_on(
+        self,
+        page: "BrowserConnection",
+        frame: Frame,
+        call: Call | None,
+        findings: Findings,
+        checked: Checked | None,
+    ) -> bytes:
+        """Judge a frame. Returns what the cluster gets, which may be nothing. Raises Violation."""
+        if page.is_revoked:
+            return b""
+        if call is None:
+            return self._without_call(page, frame)
+        permit = self.gate.judge(page.client, call, findings)
+        if isinstance(permit, Refusal):
+            return self._refuse(page, frame, permit)
+        if frame.kind != CANCEL_WILL:
+            if checked is None or checked[0] is not permit.route:  # A release has new routes.
+                valid = checked_frame(permit.route, frame, self.frame_bytes_max(page))
+            else:
+                _, valid = checked
+            if isinstance(valid, Outcome):
+                return self._fail(page, frame, valid)
+            frame = valid
+        if call.purpose is Purpose.QUERY:
+            return self._query(page, frame, permit)
+        return self._command(page, frame, permit)
+
+    def _without_call(self, page: "BrowserConnection", frame: Frame) -> bytes:
+        if frame.kind == SlotType.PING:
+            head = HEADER.pack(HEADER.size + len(frame.body), SlotType.PONG, frame.message_id)
+            page.send_frame(head + frame.body)
+            return b""
+        if frame.kind == SlotType.CLOSE:
+            return frames.close_session(page.address)
+        is_lasting = frame.session_kind != SessionKind.EVICTABLE
+        if is_lasting and (refusal := self.gate.judge_lasting_session(page.client)):
+            page.revoke(refusal.reason)
+            return b""
+        return frames.open_session(page.address, page.caller, frame.session_kind, frame.number)
+
+    def _query(self, page: "BrowserConnection", frame: Frame, permit: Permit) -> bytes:
+        kind, id, number, _, version, key, body = frame
+        if kind != SlotType.QUERY:
+            page.subscriptions.watch(frame)
+            return b""
+        return frames.query(id, page.address, number, key, body, version, page.caller, permit.stamp)
+
+    def _command(self, page: "BrowserConnection", frame: Frame, permit: Permit) -> bytes:
+        kind, id, number, unanswered, version, key, body = frame
+        if kind != SlotType.COMMAND:
+            id, version, key = SYSTEM, message_version(SetWill), NO_KEY
+            body = encode_body(self._will(page, frame, permit))
+            if COMMAND.size + len(body) > self.calls.frame_bytes_max:
+                return self._refuse(page, frame, Refusal(Status.BAD_REQUEST, TOO_LARGE))
+        # A larger count would let the page choose its own stamp.
+        unanswered = min(unanswered, STAMPED_UNANSWERED_MAX) | page.mark | permit.stamp
+        return frames.command(id, page.address, number, unanswered, key, body, version)
+
+    def _will(self, page: "BrowserConnection", frame: Frame, permit: Permit) -> SetWill:
+        key_type = cast(Any, permit.route.actor.key.__name__)
+        command = EncodedCommand(key_type, frame.key, frame.message_id, frame.version, frame.body)
+        will = self.presence.will_for(frame.kind, command, page.owner, page.presence_owners)
+        if PURPOSES[frame.kind] is Purpose.WILL:
+            self.presence.expect_will(will.owner)
+        return evolve(will, stamp=permit.stamp)
+
+    # Refusals
+
+    def _fail(self, page: "BrowserConnection", frame: Frame, outcome: Outcome) -> bytes:
+        status, body = outcome.status, outcome.body
+        refusal = Refusal(status, self.replies.reason(status, body).decode())
+        details = rejection_frame(self.gate.exposure.rejection(status, body))
+        return self._refuse(page, frame, refusal, details)
+
+    def _refuse(
+        self, page: "BrowserConnection", frame: Frame, refusal: Refusal, details: bytes = b""
+    ) -> bytes:
+        """A session's numbers have no gaps, so an empty command takes the place of a refused one. If
+        another web server has passed the real one on before, the cluster repeats its reply."""
+        if PURPOSES[frame.kind] is Purpose.QUERY:
+            page.refuse_query(frame, refusal, details)
+            return b""
+        if refusal is UNCONFIRMED_REPLIES:  # The page sends this number again.
+            reply = reply_frame(SlotType.REPLY, frame.number, (0, 0), refusal.status, 0, 0, b"")
+            page.send_frame(reply)
+            return b""
+        page.failures.add(frame.number, refusal.status, refusal.reason, details)
+        unanswered = frame.unanswered | page.mark
+        return frames.command(SYSTEM, page.address, frame.number, unanswered, NO_KEY, b"")
+
+    def take_refusal(self, page: "BrowserConnection", refused: bytes) -> None:
+        """The page retries what the cluster has refused, except that full memory fails a command."""
+        refusal = frames.decode(refused)
+        assert isinstance(refusal, frames.Refused)
+        if refusal.reason != MEMORY_FULL:
+            page.send_frame(refused)
+            return
+        number = refusal.request
+        unanswered = min(number, self.link.window)  # This confirms no reply.
+        frame = Frame(SlotType.COMMAND, SYSTEM, number, unanswered, 0, NO_KEY, b"")
+        self.link.send(self._refuse(page, frame, Refusal(HTTPStatus.INSUFFICIENT_STORAGE, NO_ROOM)))
+
+
+class FrameBatch(GateRequest[None]):
+    """Consecutive frames of one page."""
+
+    def __init__(
+        self, parts: PageCalls, page: "BrowserConnection", batch: list[Frame], may_be_dense: bool
+    ) -> None:
+        super().__init__(page.client)
+        self._parts, self._page, self._may_be_dense = parts, page, may_be_dense
+        self._frames = [(frame, _call_in(frame)) for frame in batch]
+        self._checked: dict[Frame, Checked] = {}
+        self.calls = [call for _, call in self._frames if call is not None]
+
+    @property
+    def has_only_pings(self) -> bool:
+        """Whether it needs no verdict."""
+        return not self.calls and all(frame.kind == SlotType.PING for frame, _ in self._frames)
+
+    async def read(self, policy: Policy) -> None:
+        """Check the arguments in a thread, if they have very many values."""
+        if (spans := self._page.spans) is not None:
+            for frame, _ in self._frames:
+                spans.begin(policy.exposure, frame.kind, frame.message_id, frame.number)
+        if self._may_be_dense and are_dense(frame.body for _, frame in self._costly()):
+            caller = self.client.principal.caller
+            self._checked = await self._parts.dense_bodies.read(self._check_all, caller)
+
+    def _check_all(self) -> dict[Frame, Checked]:
+        """It uses the build that is served when its turn has come."""
+        return checked_frames(self._costly(), self._parts.frame_bytes_max(self._page))
+
+    def _costly(self) -> list[tuple[Route, Frame]]:
+        """The requests whose check may visit each value. A limit may pass before their verdict, so only
+        those that the policy refuses are left out."""
+        policy, principal = self._parts.gate.policy, self.client.principal
+        costly: list[tuple[Route, Frame]] = []
+        for frame, call in self._frames:
+            if call is None or call.purpose is Purpose.CANCEL_WILL:
+                continue
+            id, is_command = call.message_id, call.purpose is not Purpose.QUERY
+            routes = policy.exposure.commands if is_command else policy.exposure.queries
+            is_allowed = policy.check_call(principal, id, is_command=is_command) is None
+            if is_allowed and needs_check(routes[id]):
+                costly.append((routes[id], frame))
+        return costly
+
+    async def look_up(self) -> None:
+        """Find out whose session a guest with an older script has named. Raises Violation."""
+        is_doubtful = self.client.principal.may_have_older_address(self._page.session)
+        if is_doubtful and any(frame.kind not in SESSIONLESS for frame, _ in self._frames):
+            await self._page.check_session()
+
+    def send(self) -> None:
+        """Pass the frames on now, or under overload in their turn. Raises Violation."""
+        page, requests = self._page, self._page.requests
+        if page.is_closing:
+            return
+        outgoing: list[bytes] = []
+        for frame, call in self._frames:
+            checked = self._checked.get(frame) if self._checked else None
+            if requests.room.is_limited and self._needs_turn(frame, call):
+                arguments = self._parts, page, frame, call, self.findings, checked
+                size_bytes = COMMAND.size + len(frame.key) + len(frame.body)
+                user = self.client.account or page
+                requests.hold(partial(_pass_on_later, *arguments), size_bytes, user)
+            else:
+                outgoing.append(self._parts.pass_on(page, frame, call, self.findings, checked))
+        if joined := b"".join(outgoing):  # After a ping, the link must not expect an answer.
+            requests.send(joined)
+
+    def _needs_turn(self, frame: Frame, call: Call | None) -> bool:
+        if call is not None and frame.kind == SlotType.QUERY:
+            return self._parts.gate.screen(self.client, call) is None
+        return frame.kind not in SESSIONLESS
+
+
+def _call_in(frame: Frame) -> Call | None:
+    kind, id, _, unanswered, _, key, body = frame
+    purpose = PURPOSES.get(kind)
+    return None if purpose is None else Call(purpose, id, key, len(body), unanswered)
+
+
+def _pass_on_later(
+    parts: PageCalls,
+    page: "BrowserConnection",
+    frame: Frame,
+    call: Call | None,
+    findings: Findings,
+    checked: Checked | None,
+) -> bytes:
+    """The queue runs outside of the page's task, and one page must not break the link of all."""
+    try:
+        return parts.pass_on(page, frame, call, findings, checked)
+    except Violation as violation:
+        page.refuse(str(violation))
+    except Exception:  # noqa: BLE001
+        parts.replies.warn(traceback.format_exc())
+    page.revoke(
+        "The web server failed; its log has the details."
+    )  # Later numbers would have a gap.
+    return b""
