@@ -423,6 +423,12 @@ class Rules:
     rollbacks_keep_version = Rule(13)
     """A rollback to a build that ran under version 12 or later keeps the cluster version. Before, it
     returned to that build's version, and so to the faults that later rules have fixed."""
+    repeated_deaths_noted = Rule(14)
+    """An effect whose worker has died in two attempts in a row has another last error, and only such
+    an effect is tried alone. Before, an ordinary error counted as the first death."""
+    retries_undo_giving_up = Rule(14)
+    """A retry gives a pending effect that was being given up the rest of its retry period, and is
+    rejected if there is none, or if the effect was cancelled. Before, it gave the effect up at once."""
 
     open_wills_cancelled = Rule(14)
     """A release also cancels the wills of a withdrawn method that was open to all, unless it has

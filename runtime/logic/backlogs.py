@@ -128,4 +128,4 @@ def _given_up_text(count: EffectCount, new: int) -> str:
     if not count.given_up:
         return f"{what} given up. None is kept for a retry."
     limit = " That is the limit, so older ones are lost." if count.given_up >= GIVEN_UP_MAX else ""
-    return f"{what} given up. {count.given_up:,} can be retried: see `leftfold effects`.{limit}"
+    return f"{what} given up. `leftfold effects --given-up` lists {count.given_up:,}.{limit}"

@@ -197,7 +197,9 @@ class Worker:
             self.cluster.report("warning", warning)
 
     async def _lease_effects(self) -> None:
-        poll, refresh_s = Poll(), time.monotonic()
+        await self._refresh_ids()
+        self._trials.let_others_go_first(time.monotonic())
+        poll, refresh_s = Poll(), time.monotonic() + IDS_S
         while not self._is_stopping:
             if time.monotonic() >= refresh_s:
                 await self._refresh_ids()
@@ -223,7 +225,8 @@ class Worker:
                 continue
             if slot.key == self._trials.running:
                 warning = (
-                    f"{self._name(lease.effect)} may have killed its workers: trying it alone."
+                    f"{self._name(lease.effect)} may have killed its workers: trying it alone. "
+                    "Other effects wait meanwhile, unless its class has workers of its own."
                 )
                 self.cluster.report("warning", warning)
             if self._slots.by_key[slot.key] > 1:

@@ -1,9 +1,9 @@
 """Decides when a worker runs an effect alone, because it may be what kills workers. No I/O.
 
-The cluster names such *suspects*: effects whose last lease ended without a word from its worker, after
-more than one attempt. A worker runs one at a time, so two never take each other down. It also lets its
-other attempts end first, and starts no new ones meanwhile, but each for at most PATIENCE_S. After a
-trial, other effects get as much time as it took.
+The cluster names such *suspects*: effects whose last two leases ended without a word from their
+workers. A worker runs one at a time, so two never take each other down. It also lets its other attempts
+end first, and starts no new ones meanwhile, but each for at most PATIENCE_S. After a trial, other
+effects get as much time as it took. They also go first when a worker starts.
 """
 
 from collections.abc import Sequence
@@ -23,6 +23,11 @@ class Trials:
     """When the worker stopped taking other effects."""
     _alone_until_s: float = field(default=0.0, init=False)
     _others_until_s: float = field(default=0.0, init=False)
+
+    def let_others_go_first(self, now_s: float) -> None:
+        """The worker is starting. If it began with a trial that kills it, no other effect would ever
+        run, however often it was restarted."""
+        self._others_until_s = now_s + PATIENCE_S
 
     def choose(self, suspects: Sequence[str], has_others: bool, busy: int, now_s: float) -> str:
         """The suspect to start now, if any. `has_others`: whether other effects are ready. `busy`:

@@ -44,7 +44,7 @@ def test_a_class_is_given_up_retried_and_discarded(tmp_path):
 
             assert give_up_all() == MAILS
             wait_until(lambda: "effects were given up" in running.output(), "the warning")
-            assert "1,201 given-up effects can be retried" in leftfold("status", directory).stdout
+            assert "1,201 given-up effects kept" in leftfold("status", directory).stdout
             client.at(User, "u0").leave()
 
         listed = json.loads(effects("--json", "--limit", "2"))

@@ -112,9 +112,9 @@ def _change_one(client: BlockingClient, action: str, key: str) -> tuple[dict[str
             return {"key": key}, f"Effect {key} will not be retried."
     else:
         text = f"Effect {key} will be retried by the next free worker."
-        if client.ask(NO_KEY, requests.RetryEffect(key)).changed:
-            return {"key": key}, text
         try:
+            if client.ask(NO_KEY, requests.RetryEffect(key)).changed:
+                return {"key": key}, text
             if _ask_if_known(client, effect_requests.RetryGivenUp([key])):
                 text += f" It had been given up, and {MAY_HAVE_RUN}"
                 return {"key": key, "may_have_run": True}, text

@@ -29,7 +29,7 @@ EFFECT_GAUGES: tuple[Gauge, ...] = (
     ("lease_seconds", "The timeout for one attempt.", lambda each: each["lease_s"]),
     (
         "kept",
-        "Effects that were given up, have no @on_result method, and can be retried.",
+        "Effects that were given up, have no @on_result method, and are kept for an operator.",
         lambda each: each["kept"],
     ),
 )

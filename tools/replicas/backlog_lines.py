@@ -20,7 +20,7 @@ def effect_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
             yield f"{name}: {effects['given_up']:,} given up since this replica started"
         if effects["kept"]:
             kept = counted(effects["kept"], "given-up effect")
-            yield f"{name}: {kept} can be retried: see `leftfold effects`"
+            yield f"{name}: {kept} kept: see `leftfold effects --given-up`"
 
 
 def hold_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:

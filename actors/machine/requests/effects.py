@@ -14,19 +14,21 @@ effect_calls.c repeats the common case of `lease` and `finish`, and a test compa
 """
 
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
 from itertools import chain, islice, zip_longest
 from typing import Any, TypeVar
 
 from attrs import define, evolve
 
 from ...app import App
-from ...effect import Cancelled, GaveUp, options_of
+from ...effect import Cancelled, GaveUp, options_of, patience_ns
 from ...errors import Rejected
 from ...limit_warnings import RESULT_REMEDY, near_limit
 from ...limits import SECOND_NS
 from ...machine_state.pending_effects import (
     CANCELLED_NS,
     FINISHED,
+    NEVER_NS,
     READY,
     RUNNING,
     PendingEffect,
@@ -55,8 +57,11 @@ GROUPS_MAX = 100
 ROWS_MAX = 64
 """This many fit in one answer."""
 LEASE_ENDED = "no worker reported a result before the lease ended"
+LEASES_ENDED = "no worker reported a result before the lease ended, several times in a row"
 TRIED_ALONE = "it is being tried alone, since its workers have died"
 DIED_ALONE = "its worker died while running only this effect"
+DEATHS = (LEASE_ENDED, LEASES_ENDED, DIED_ALONE)
+"""The errors of attempts that ended without a word from their workers."""
 SUSPECTS_MAX = 20
 
 
@@ -98,13 +103,14 @@ class Effects:
         may be chance."""
         timers, others = self.state.timers, list[requests.ReadyGroup]()
         suspects: list[tuple[int, requests.ReadyGroup]] = []
+        signs = (LEASES_ENDED, DIED_ALONE) if self.executor.rules.repeated_deaths_noted else DEATHS
         for group in groups:
             others.append(evolve(group, keys=[]))
             ready = timers.effects.ready[group.message_id][group.host]
             for key in islice(ready, KEYS_MAX):
                 if key in timers.effects.retried:
                     effect = decode_effect(timers.by_id[timers.effects.by_key[key]].body)
-                    if effect.last_error in (LEASE_ENDED, DIED_ALONE):
+                    if effect.last_error in signs:
                         suspects.append((effect.attempts, evolve(group, keys=[key])))
                         continue
                 if len(others[-1].keys) == len(group.keys):
@@ -191,10 +197,7 @@ class Effects:
                 timer, effect, timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
             )
         else:
-            is_late = effect.attempts == request.attempt and effect.last_error in (
-                LEASE_ENDED,
-                DIED_ALONE,
-            )
+            is_late = effect.attempts == request.attempt and effect.last_error in DEATHS
             if is_late and self.executor.context._rules.late_errors_kept:  # pyright: ignore[reportPrivateUsage]
                 self._keep_error(timer, evolve(effect, last_error=error))
             return Done(False)
@@ -203,10 +206,24 @@ class Effects:
     def retry(self, request: requests.RetryEffect) -> Done:
         """Release the effect to the next worker."""
         pending = self._find(request.key)
-        if pending is not None:
-            timer, effect = pending
-            self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
-        return Done(pending is not None)
+        if pending is None:
+            return Done(False)
+        timer, effect = pending
+        if effect.give_up_ns <= self.state.time_ns and self.executor.rules.retries_undo_giving_up:
+            effect.give_up_ns = self._end_of_retries_ns(effect)
+        self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
+        return Done(True)
+
+    def _end_of_retries_ns(self, effect: PendingEffect) -> int:
+        """When an effect's retries would end if nobody had cut them short. Raises Rejected if it must
+        not run again."""
+        if effect.give_up_ns == CANCELLED_NS:
+            raise Rejected("its actor has cancelled it")
+        span_ns = patience_ns(self.app.messages[effect.message_id])
+        end_ns = NEVER_NS if span_ns is None else effect.started_ns + span_ns
+        if end_ns <= self.state.time_ns:
+            raise Rejected("its retry period has ended")
+        return end_ns
 
     def give_up(self, request: requests.GiveUpEffect) -> Done:
         """Abandon the effect now, or when its running attempt fails."""
@@ -223,7 +240,8 @@ class Effects:
         count = 0
         for key in request.keys:
             if (pending := self._find(key)) and pending[1].phase is Phase.PAUSED:
-                count += self.retry(requests.RetryEffect(key)).changed
+                with suppress(Rejected):
+                    count += self.retry(requests.RetryEffect(key)).changed
         return requests.Affected(count)
 
     def give_up_many(self, request: effect_requests.GiveUpEffects) -> requests.Affected:
@@ -250,8 +268,7 @@ class Effects:
         if (timer.actor_type, timer.key) in self.state.quarantined:
             return  # Since an earlier timer of this entry. This one is woken with the actor.
         if effect.phase is Phase.RUNNING:
-            is_alone = effect.last_error == TRIED_ALONE
-            self._pause(timer, effect, DIED_ALONE if is_alone else LEASE_ENDED)
+            self._pause(timer, effect, self._error_of_silence(effect))
         elif effect.phase is Phase.FINISHED:
             self._deliver(timer, effect, *self.app.decode_effect(timer.actor_type, effect))
         elif effect.give_up_ns <= self.state.time_ns:
@@ -263,6 +280,13 @@ class Effects:
                 self._note_given_up(timer, effect)
         else:
             self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
+
+    def _error_of_silence(self, effect: PendingEffect) -> str:
+        """The error of an attempt whose lease has ended. `effect` still has that of the one before."""
+        if effect.last_error == TRIED_ALONE:
+            return DIED_ALONE
+        is_repeated = effect.last_error in DEATHS and self.executor.rules.repeated_deaths_noted
+        return LEASES_ENDED if is_repeated else LEASE_ENDED
 
     def _note_given_up(self, timer: Timer, effect: PendingEffect) -> None:
         timers = self.state.timers

@@ -68,8 +68,8 @@ def test_every_loss_is_counted_and_announced_at_most_once_a_minute(tmp_path):
         watched.after(10)
 
     assert watched.all("warning") == [
-        "1 Mail effect was given up. 1 can be retried: see `leftfold effects`.",
-        "2 Mail effects were given up. 3 can be retried: see `leftfold effects`.",
+        "1 Mail effect was given up. `leftfold effects --given-up` lists 1.",
+        "2 Mail effects were given up. `leftfold effects --given-up` lists 3.",
     ]
     metrics = watched.metrics(tmp_path, watched.now_s)
     assert metrics["effects_given_up_total", "Mail"] == metrics["effects_kept", "Mail"] == 3

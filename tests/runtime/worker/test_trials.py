@@ -1,6 +1,9 @@
 """An effect that kills its workers is tried alone, and named."""
 
+import pytest
+
 from leftfold import Actor, App, Effect, Folded, GaveUp, command, effect, on_result
+from leftfold.actors.protocol.rules import REPEATED_DEATHS_NOTED
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.runtime.worker.trials import PATIENCE_S, Trials
 
@@ -44,6 +47,33 @@ def test_the_cluster_names_the_effects_whose_workers_keep_dying():
         "died while running only this" in fold.ask_system(requests.ListEffects()).rows[0].last_error
     )
     fold.check_replay()
+
+
+@pytest.mark.parametrize("rules", [REPEATED_DEATHS_NOTED - 1, REPEATED_DEATHS_NOTED])
+def test_an_ordinary_error_is_no_death_since_repeated_deaths_noted(rules):
+    fold = Folded(App(actors=[Album]), rules=rules)
+    key = fold.at(Album, "a").upload("small")
+    ready = requests.ReadyEffects([fold.app.id_of(Resize)], 9, [], with_suspects=True)
+    fold.ask_system(requests.LeaseEffect(key))
+    fold.ask_system(requests.FailEffect(key, 1, "unavailable"))
+    suspects = []
+    for _ in range(2):
+        fold.advance(seconds=60)
+        fold.ask_system(requests.LeaseEffect(key))
+        fold.advance(seconds=60)
+        suspects.append(len(fold.ask_system(ready).suspects))
+
+    is_noted = rules == REPEATED_DEATHS_NOTED
+    assert suspects == ([0, 1] if is_noted else [1, 1])
+    [row] = fold.ask_system(requests.ListEffects()).rows
+    assert row.last_error.endswith("in a row") == is_noted
+
+
+def test_a_new_worker_runs_the_other_effects_before_a_trial():
+    trials = Trials()
+    trials.let_others_go_first(100)
+    assert not trials.choose(["a"], True, 0, 100) and not trials.holds_back_others(100)
+    assert trials.choose(["a"], False, 0, 101) == "a"
 
 
 def test_a_trial_waits_for_other_attempts_and_then_leaves_them_as_much_time():

@@ -2,6 +2,7 @@
 upgrades."""
 
 import random
+from contextlib import suppress
 
 import pytest
 from apps import charging
@@ -28,7 +29,7 @@ from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state.pending_effects import Outcome
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.rules import NEWEST, SYSTEM_REQUESTS
+from leftfold.actors.protocol.rules import NEWEST, RETRIES_UNDO_GIVING_UP, SYSTEM_REQUESTS
 from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status, padded
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import system_requests as requests
@@ -308,6 +309,34 @@ def test_damaged_requests_are_answered():
     fold.check_replay(every=500)
 
 
+@pytest.mark.parametrize(
+    ("rules", "result"),
+    [(RETRIES_UNDO_GIVING_UP - 1, "gave up after 1: "), (RETRIES_UNDO_GIVING_UP, "paid")],
+)
+def test_a_running_effect_survives_since_retries_undo_giving_up(rules, result):
+    fold, key, *_ = started(rules=rules)
+    give_up_ns = lease(fold, key).give_up_ns
+    fold.ask_system(requests.GiveUpEffect(key))
+    assert fold.ask_system(requests.RetryEffect(key)).changed
+    fold.advance(seconds=0.1)
+    if rules == RETRIES_UNDO_GIVING_UP:
+        assert lease(fold, key).give_up_ns == give_up_ns
+    finish(fold, key, "paid")
+
+    assert fold.actor(Order, "a").results == [result]
+
+
+def test_a_retry_leaves_the_last_attempt_of_the_retry_period_alone():
+    fold, key, *_ = started()
+    fold.advance(seconds=3_599.5)
+    lease(fold, key)
+    fold.advance(seconds=0.7)
+
+    with pytest.raises(Rejected, match="its retry period has ended"):
+        fold.ask_system(requests.RetryEffect(key))
+    assert finish(fold, key, "paid")
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_random_histories_give_each_effect_one_result_across_snapshots(seed):
     rng = random.Random(seed)
@@ -323,7 +352,8 @@ def test_random_histories_give_each_effect_one_result_across_snapshots(seed):
             case 4:
                 fold.ask_system(requests.FailEffect(key, rng.randint(1, 2), "e"))
             case 5:
-                fold.ask_system(rng.choice([requests.RetryEffect, requests.GiveUpEffect])(key))
+                with suppress(Rejected):  # Its retry period has ended.
+                    fold.ask_system(rng.choice([requests.RetryEffect, requests.GiveUpEffect])(key))
             case 6:
                 finish(fold, key, key)
             case _:
