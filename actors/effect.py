@@ -13,11 +13,11 @@ This file has the declarations; machine/requests/effects.py has what happens in 
 runs the functions.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextvars import ContextVar
 from inspect import iscoroutinefunction
-from math import isfinite
-from typing import Any, Generic, TypeVar, dataclass_transform, overload
+from math import ceil, isfinite
+from typing import Any, Generic, Literal, TypeVar, dataclass_transform, overload
 from uuid import UUID, uuid5
 
 import attrs
@@ -29,8 +29,11 @@ from .message import message
 Result_co = TypeVar("Result_co", covariant=True)
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., object])
+PauseScope = Literal["class", "group", "url"]
+"""Which effects wait along with one that has failed. Only webhooks use `url`."""
 
 SECONDS_MAX = 10 * 366 * 86_400
+PER_SECOND_MIN, PER_SECOND_MAX = 0.00001, 1_000_000
 KEY_NAMESPACE = UUID("6c656674-666f-4c64-a566-666563747321")
 """Providers remember the keys that were made from it, so it can never change."""
 
@@ -105,11 +108,21 @@ class RetryAfter(Exception):
     ```python
     def check(status: int) -> None:
         if status == 429:
-            raise RetryAfter(60, "rate limited")
+            raise RetryAfter(60, "rate limited", pause="class")
     ```
+
+    With `pause`, the other effects of its class, or of its group, wait too: on all workers, and for
+    at most five minutes.
     """
 
-    def __init__(self, seconds: float, reason: str = "") -> None:
+    pause: PauseScope | None = None
+
+    def __init__(
+        self, seconds: float, reason: str = "", *, pause: Literal["class", "group"] | None = None
+    ) -> None:
+        if pause not in ("class", "group", None):
+            raise ValueError(f'RetryAfter(pause={pause!r}): must be "class" or "group"')
+        self.pause = pause
         self.seconds = max(0.0, min(float(seconds), SECONDS_MAX))
         super().__init__(f"{reason}{'; ' if reason else ''}retry after {self.seconds:g} s")
 
@@ -149,6 +162,13 @@ class EffectOptions:
 
     retry: Retry
     lease_s: float
+    group: str | None = None
+    per_second: float | None = None
+
+    @property
+    def interval_ns(self) -> int:
+        """The mean time between the starts of two attempts at its rate; 0 if it has none."""
+        return ceil(SECOND_NS / self.per_second) if self.per_second else 0
 
 
 @overload
@@ -159,6 +179,8 @@ def effect(
     id: int | None = None,
     retry: Retry | None = None,
     lease_s: float = 30,
+    group: str | None = None,
+    per_second: float | None = None,
     version: int = 0,
     oldest: int = 0,
     was: str | Iterable[str] = (),
@@ -171,6 +193,8 @@ def effect(
     id: int | None = None,
     retry: Retry | None = None,
     lease_s: float = 30,
+    group: str | None = None,
+    per_second: float | None = None,
     version: int = 0,
     oldest: int = 0,
     was: str | Iterable[str] = (),
@@ -183,8 +207,18 @@ def effect(
         @effect(lease_s=10)
         class SendMail(Effect[str]):
             to: str
+
+    `group` names a field. Effects with different values in it take turns, so that one tenant's
+    backlog does not delay the others. `per_second` limits how many attempts of this class start in
+    the whole cluster.
+
+        @effect(group="team", per_second=10)
+        class SendText(Effect[str]):
+            team: str
     """
     _check_seconds(f"@effect(id={id}, lease_s=", lease_s)
+    if per_second is not None:
+        _check_rate(per_second)
     as_message = message(id=id, version=version, oldest=oldest, was=was)
 
     def decorate(cls: C) -> C:
@@ -194,7 +228,9 @@ def effect(
                 f"{name}: declare its result type, `class {name}(Effect[Result])`"
             )
         defined: Any = as_message(cls)
-        defined.__effect__ = EffectOptions(retry or Retry(), lease_s)
+        if group is not None:
+            _check_group(defined, group)
+        defined.__effect__ = EffectOptions(retry or Retry(), lease_s, group, per_second)
         return defined
 
     return decorate if cls is None else decorate(cls)
@@ -208,6 +244,11 @@ def is_effect(cls: object) -> bool:
 def options_of(cls: type) -> EffectOptions:
     """The options of an effect class."""
     return vars(cls)["__effect__"]
+
+
+def options_by_id(messages: Mapping[int, type]) -> dict[int, EffectOptions]:
+    """The options of the effect classes among an app's messages."""
+    return {id: options_of(cls) for id, cls in messages.items() if is_effect(cls)}
 
 
 def patience_ns(cls: type) -> int | None:
@@ -319,6 +360,23 @@ def effects_run_by(function: object) -> tuple[type, ...]:
 def concurrency_of(function: object, cls: type) -> int | None:
     """The limit that `@runs` has recorded on a function for this class, if any."""
     return getattr(function, "__concurrency__", {}).get(cls)
+
+
+def _check_rate(per_second: Any) -> None:
+    if type(per_second) not in (int, float) or not PER_SECOND_MIN <= per_second <= PER_SECOND_MAX:
+        raise DefinitionError(
+            f"@effect(per_second={per_second!r}): must be a number from {PER_SECOND_MIN:.5f} to "
+            f"{PER_SECOND_MAX:,}"
+        )
+
+
+def _check_group(cls: Any, group: object) -> None:
+    names = [field.name for field in attrs.fields(cls)]
+    if group not in names:
+        raise DefinitionError(
+            f"{cls.__qualname__}: group={group!r} must name one of its fields: "
+            f"{', '.join(names) or 'it has none'}"
+        )
 
 
 def _check_seconds(where: str, value: Any) -> None:

@@ -27,7 +27,7 @@ struct simple_effect {
     PyObject *declared;        /* the same as a `Route` */
     unsigned short actor_type, id, version;
     long long patience_ns;     /* negative: it is never given up */
-    long long lease_ns;
+    long long lease_ns;        /* negative: its leases are left to Python */
     PyObject *result_codecs;   /* by message id and version */
     int is_boxed, may_return_none;
 };
@@ -256,6 +256,8 @@ static int lease(const struct step *step)
 {
     const struct effect_calls *effects = &step->transaction->effects;
     PyObject *pending = step->new_pending;
+    if (step->simple->lease_ns < 0 || PyDict_Contains(effects->limits, field_of(pending, MESSAGE_ID)))
+        return LEFT_TO_PYTHON;
     int64_t now_ns = step->execution->time_ns, deadline_ns = later_by(now_ns, step->simple->lease_ns);
     int is_ready = field_of(pending, PHASE) == effects->ready && natural_number(field_of(pending, GIVE_UP_NS)) > now_ns;
     if (!is_ready || field_of(step->new_request, IS_ALONE) != Py_False || deadline_ns < 0 || !is_up_to_date(step))
@@ -389,7 +391,7 @@ static int read_simple_effect(const struct transaction *self, PyObject *describe
 
 int read_effect_calls(struct transaction *self, PyObject *described)
 {
-    static char *parameters[] = {"simple",  "index",         "by_key", "id_of",          "ready", "running",
+    static char *parameters[] = {"simple",  "index",         "by_key", "limits",         "id_of", "ready", "running",
                                  "pending", "lease_request", "lease",  "finish_request", "done",  NULL};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
@@ -397,8 +399,9 @@ int read_effect_calls(struct transaction *self, PyObject *described)
     struct effect_calls *effects = &self->effects;
     PyTypeObject *codec = message_codec_type;
     PyObject *all;
-    if (!parse_named(described, "O!OO!OOOO!O!O!O!O!", parameters, &PyTuple_Type, &all, &effects->index, table_type,
-                     &effects->by_key, &effects->id_of, &effects->ready, &effects->running,
+    if (!parse_named(described, "O!OO!O!OOOO!O!O!O!O!", parameters, &PyTuple_Type, &all, &effects->index, table_type,
+                     &effects->by_key, &PyDict_Type, &effects->limits, &effects->id_of,
+                     &effects->ready, &effects->running,
                      codec, &effects->pending, codec, &effects->lease_request, codec, &effects->lease,
                      codec, &effects->finish_request, codec, &effects->done))
         return 0;

@@ -176,6 +176,7 @@ class Machine:
         if state.build and self.app.ids and not self.app.ids.keys() <= state.ids.keys():
             state.ids = assign(state.ids, self.app.claims)
         self.app = self.app.numbered(state.ids)
+        state.timers.group_effects(self.app.messages)
         program = Program.of(
             self.app, state, limits, self.seed, strict=self._strict, checks_calls=self._checks_calls
         )
@@ -256,6 +257,7 @@ class Machine:
                 if state.uuid_key:
                     state.uuid_key = mix_entropy(state.uuid_key, body)
         state.sessions.expire(state.clock_ns)
+        state.timers.throttles.pass_time(state.time_ns)
         timers = DueTimers(self.app, state, self._executor, rules)
         if body and rules.timers_paced:
             self.fired = timers.take_paced(self.limits.timers_per_entry, pace or {})
@@ -555,6 +557,10 @@ class Machine:
         if state.wills.by_owner and (will := state.wills.next_deadline_ns) is not None:
             will += state.jumps_ns
             timer = will if timer is None else min(timer, will)
+        throttles = state.timers.throttles
+        is_throttled = throttles.not_before_ns or throttles.pauses
+        if is_throttled and (turn := throttles.next_deadline_ns(state.time_ns)) is not None:
+            timer = turn if timer is None else min(timer, turn)
         check = state.sessions.next_check_ns
         if state.receipts.by_key:
             expiry = state.receipts.next_expiry_ns

@@ -13,7 +13,8 @@ from ..codec.message_codec import codec_for
 from ..effect import options_of, patience_ns
 from ..fields.constraints import checker
 from ..limits import SECOND_NS
-from ..machine_state.pending_effects import EFFECT_CODEC, NEVER_NS, READY, RUNNING, EffectIndex
+from ..machine_state.effect_index import EffectIndex
+from ..machine_state.pending_effects import EFFECT_CODEC, NEVER_NS, READY, RUNNING
 from ..message import is_boxed
 from ..schema.routes import Route, reply_types
 from ..system_messages.system_requests import Done, FinishEffect, Lease, LeaseEffect
@@ -21,6 +22,7 @@ from ..system_messages.system_requests import Done, FinishEffect, Lease, LeaseEf
 SPAN_S_MAX = NEVER_NS // SECOND_NS
 """C counts nanoseconds in 64 bits."""
 NO_DEADLINE = -1
+LEASED_BY_PYTHON = -1
 
 
 def describe_effects(app: App, index: EffectIndex, numbers: Mapping[Route, int]) -> dict[str, Any]:
@@ -32,6 +34,7 @@ def describe_effects(app: App, index: EffectIndex, numbers: Mapping[Route, int])
         "simple": tuple(_describe(app, route, numbers[route]) for route in routes),
         "index": index,
         "by_key": index.by_key,
+        "limits": index.limits,
         "id_of": app.id_of,
         "ready": READY,
         "running": RUNNING,
@@ -54,6 +57,7 @@ def _is_simple(route: Route) -> bool:
 def _describe(app: App, route: Route, number: int) -> dict[str, Any]:
     """A `struct simple_effect`."""
     promised, span_ns = reply_types(route.message), patience_ns(route.message)
+    options = options_of(route.message)
     return {
         "route": number,
         "declared": route,
@@ -61,7 +65,7 @@ def _describe(app: App, route: Route, number: int) -> dict[str, Any]:
         "id": route.message_id,
         "version": route.versions.current,
         "patience_ns": NO_DEADLINE if span_ns is None else span_ns,
-        "lease_ns": round(options_of(route.message).lease_s * SECOND_NS),
+        "lease_ns": LEASED_BY_PYTHON if options.per_second else round(options.lease_s * SECOND_NS),
         "result_codecs": {
             (id, app.versions.get(id, 0)): codec
             for cls in promised

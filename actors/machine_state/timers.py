@@ -15,21 +15,16 @@ from itertools import chain
 from typing import Any, Self
 
 import msgspec
-from attrs import define, evolve, field, frozen, setters
+from attrs import Factory, define, evolve, field, frozen, setters
 
 from .. import _native
+from ..effect import options_by_id
 from ..limits import LARGE_DROPPED_BYTES_MAX
 from ..protocol.rules import Rules
 from ..table import Table
-from .pending_effects import (
-    CANCELLED_NS,
-    EFFECT,
-    NEVER_NS,
-    EffectIndex,
-    PendingEffect,
-    Phase,
-    decode_effect,
-)
+from .effect_index import EffectIndex
+from .effect_throttles import Throttles
+from .pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phase, decode_effect
 from .timer_causes import cause_of, with_cause
 
 ORDINAL_SHIFT = 14
@@ -191,6 +186,9 @@ class Timers:
     by_id: TimerTable = field(factory=TimerTable)
     """The table of timers and effects. Only the methods below and timer_calls.c change it."""
     effects: EffectIndex = field(factory=EffectIndex, eq=False)
+    throttles: Throttles = field(
+        default=Factory(lambda self: Throttles(self.effects), takes_self=True), kw_only=True
+    )
     schedules: Table[int, Schedule] = field(factory=Table[int, Schedule], kw_only=True)
     """How the recurring timers recur, by timer id."""
     parked: dict[int, Parked] = field(factory=dict[int, Parked])
@@ -386,6 +384,24 @@ class Timers:
             timer = evolve(timer, deadline_ns=CANCELLED_NS)
         body = msgspec.msgpack.encode(evolve(effect, give_up_ns=CANCELLED_NS))
         self.replace(evolve(timer, body=body))
+
+    def effect_with(self, key: str) -> PendingEffect:
+        """A copy of the pending effect with this key."""
+        return decode_effect(self.by_id[self.effects.by_key[key]].body)
+
+    def group_effects(self, messages: Mapping[int, type]) -> None:
+        """Queue effects by the groups that an app with these messages declares. If many are waiting
+        in other groups, the logic process moves the rest with `regroup_effects`."""
+        options = options_by_id(messages)
+        self.effects.group_by({id: each.group for id, each in options.items() if each.group})
+        self.regroup_effects()
+
+    def regroup_effects(self) -> bool:
+        """Move some effects to their new groups. Returns whether there were any."""
+        if not self.effects.misfiled:
+            return False
+        self.effects.regroup_slice(self.effect_with)
+        return True
 
     def of_actor(self, actor_type: int, key: bytes) -> list[Timer]:
         """The timers and effects of one actor."""

@@ -429,6 +429,9 @@ class Rules:
     retries_undo_giving_up = Rule(14)
     """A retry gives a pending effect that was being given up the rest of its retry period, and is
     rejected if there is none, or if the effect was cancelled. Before, it gave the effect up at once."""
+    effects_throttled = Rule(14)
+    """A lease keeps to the rate of its effect's class, and a failed attempt may pause other effects
+    (machine_state/effect_throttles.py). Before, every effect that was ready could be leased."""
 
     open_wills_cancelled = Rule(14)
     """A release also cancels the wills of a withdrawn method that was open to all, unless it has

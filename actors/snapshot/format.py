@@ -21,6 +21,8 @@
     FIRST_EVENTS a msgpack array of ((actor type, key), (index, ordinal, number)); from version 13 on
     DROPPED      a msgpack array of `Dropped`, oldest first; from cluster version 7 on
     SCHEDULES    a msgpack array of `Schedule`; from cluster version 6 on
+    RATES        a msgpack array of (message id, time of the next attempt); from version 14 on
+    PAUSES       a msgpack array of `Pause`; from version 14 on
     JOBS         a msgpack array of (is running, `StoredJob` without its keys); from version 8 on
     JOB_KEYS     a msgpack array of (job id, kind of keys, a run of keys); from version 8 on
     RANDOM_KEY   32 bytes; from cluster version 6 on, if a TIME entry has held entropy
@@ -54,6 +56,7 @@ import msgspec
 from attrs import frozen
 
 from ..errors import SnapshotRefused
+from ..machine_state.effect_throttles import Pause
 from ..machine_state.forgetting import Forgetting
 from ..machine_state.receipts import Receipt
 from ..machine_state.state import AppliedMigration, FormerEventClass, FormerKeyType, Quarantine
@@ -117,6 +120,8 @@ class Kind(IntEnum):
     DROPPED = 18
     FIRST_EVENTS = 19
     FORGETTING = 24
+    RATES = 50
+    PAUSES = 51
 
 
 ORDER: tuple[int, ...] = (
@@ -127,6 +132,8 @@ ORDER: tuple[int, ...] = (
     Kind.FIRST_EVENTS,
     Kind.DROPPED,
     Kind.SCHEDULES,
+    Kind.RATES,
+    Kind.PAUSES,
     Kind.JOBS,
     Kind.JOB_KEYS,
     Kind.RANDOM_KEY,
@@ -218,6 +225,8 @@ decode_first_events = msgspec.msgpack.Decoder(
 ).decode
 decode_dropped = msgspec.msgpack.Decoder(list[Dropped]).decode
 decode_schedules = msgspec.msgpack.Decoder(list[Schedule]).decode
+decode_rates = msgspec.msgpack.Decoder(list[tuple[int, int]]).decode
+decode_pauses = msgspec.msgpack.Decoder(list[Pause]).decode
 decode_streams = msgspec.msgpack.Decoder(Streams).decode
 decode_receipts = msgspec.msgpack.Decoder(list[Receipt]).decode
 decode_wills = msgspec.msgpack.Decoder(list[WillOwner]).decode

@@ -134,6 +134,8 @@ class Reader:
             Kind.FIRST_EVENTS: self._first_events,
             Kind.DROPPED: self._dropped,
             Kind.SCHEDULES: self._schedules,
+            Kind.RATES: self._rates,
+            Kind.PAUSES: self._pauses,
             Kind.JOBS: self._jobs,
             Kind.JOB_KEYS: self._job_keys,
             Kind.RANDOM_KEY: self._random_key,
@@ -235,6 +237,7 @@ class Reader:
         state.digest = header.digest
         state.history = header.history or None
         state.timers.next_id = header.next_timer_id
+        state.timers.group_effects(self.app.messages)
         state.events.floor = header.events_floor
         self._timer_versions = {id: summary.version for id, summary in header.timers.items()}
         self._schema = header.schema
@@ -357,6 +360,13 @@ class Reader:
     def _schedules(self, payload: memoryview) -> None:
         schedules = records.decode_schedules(payload)
         self.state.timers.schedules.extend((each.timer_id for each in schedules), schedules)
+
+    def _rates(self, payload: memoryview) -> None:
+        self.state.timers.throttles.not_before_ns.update(records.decode_rates(payload))
+
+    def _pauses(self, payload: memoryview) -> None:
+        for pause in records.decode_pauses(payload):
+            self.state.timers.throttles.begin_step(pause)
 
     def _jobs(self, payload: memoryview) -> None:
         jobs.read_jobs(self.state.jobs, payload, self.app, self._schema)

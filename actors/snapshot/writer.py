@@ -184,6 +184,10 @@ class Writer:
         yield from self._items(Kind.DROPPED, state.timers.all_dropped(), records.decode_dropped)
         schedules = state.timers.schedules.values()
         yield from self._items(Kind.SCHEDULES, schedules, records.decode_schedules)
+        throttles = state.timers.throttles
+        rates = sorted(throttles.not_before_ns.items())
+        yield from self._items(Kind.RATES, rates, records.decode_rates)
+        yield from self._items(Kind.PAUSES, throttles.all_pauses(), records.decode_pauses)
         yield from self._items(Kind.JOBS, jobs.without_keys(state.jobs), jobs.decode_jobs)
         yield from self._items(Kind.JOB_KEYS, jobs.keys_of(state.jobs), jobs.decode_job_keys)
         if state.random_key:

@@ -14,6 +14,7 @@ from typing import Annotated, Any, Literal, TypeVar, dataclass_transform
 import attrs
 from msgspec import Meta
 
+from ..effect import PauseScope
 from ..limits import HOLD_BYTES_MAX
 from ..machine_state.pending_effects import NEVER_NS, Outcome, PendingEffect
 from ..machine_state.streams import Hold, SinkEnd, Source, Tracking
@@ -77,10 +78,11 @@ class Done:
 
 @attrs.frozen
 class ReadyGroup:
-    """Effects of one class for one host."""
+    """Effects of one class and group."""
 
     message_id: int
     host: str
+    """The name of the group (machine_state/effect_groups.py)."""
     keys: list[str]
 
 
@@ -101,7 +103,7 @@ class ReadyEffects(Command[Keys]):
     message_ids: list[int]
     most: Count
     full_hosts: list[str] | None = None
-    """Leave out the effects for these hosts."""
+    """Leave out the effects of these groups."""
     with_suspects: bool = added(since=8, default=False)
     wait_ms: Count = 0
     """How long the answer may wait until there is one (runtime/logic/long_polls.py). Older releases
@@ -115,7 +117,7 @@ class Lease:
 
 @system_message(2, role="worker")
 class LeaseEffect(Command[Lease]):
-    """Begin an attempt, unless another worker was faster."""
+    """Begin an attempt, unless another worker was faster, or a rate or a pause forbids it."""
 
     key: str
     is_alone: bool = added(since=8, default=False)
@@ -141,6 +143,9 @@ class FailEffect(Command[Done]):
     """In place of the pause that the class declares."""
     permanent: bool = added(since=6, default=False)
     """Allow no further attempts."""
+    others: PauseScope | None = added(since=14, default=None)
+    """Which other effects have to wait too."""
+    others_pause_ns: Count = added(since=14, default=0)
 
 
 @system_message(5)

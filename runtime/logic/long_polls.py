@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from attrs import define, field
 
+from ...actors.machine.requests.effect_offers import first_offer
 from ...actors.machine.requests.system import DECODERS
 from ...actors.machine_state.retained_events import Position
 from ...actors.machine_state.state import State
@@ -42,10 +43,8 @@ class _Effects(NamedTuple):
         """The key of the effect that a worker would lease first."""
         ready = state.timers.effects.ready
         for id in self.message_ids:
-            if hosts := ready.get(id):
-                for host, keys in hosts.items():
-                    if host not in self.full_hosts:
-                        return next(iter(keys))
+            if ready.get(id) and (key := first_offer(state, id, self.full_hosts)):
+                return key
         return None
 
 

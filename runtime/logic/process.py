@@ -205,6 +205,7 @@ class Logic:
         if self.builds.preparer.has_work:
             self.machine.stopwatch.enter(Activity.RELEASE)
         done += self.builds.preparer.work(self.machine)
+        done += self.machine.state.timers.regroup_effects()
         self.machine.stopwatch.enter(Activity.IDLE)
         return done
 

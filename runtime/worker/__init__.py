@@ -5,7 +5,7 @@ functions.py        finds the functions that are marked with @runs
 leased_effects.py   reads an effect with this worker's classes, and refuses one that does not fit
 missing_functions.py  warns of effects that wait, and that this worker cannot run
 cancellations.py    tells running attempts that their effects were cancelled
-slots.py            shares the concurrency between effect classes and hosts
+slots.py            shares the concurrency between effect classes and groups
 lease_timer.py      cancels a coroutine when its lease expires, and notices a call that goes on
 threads.py          the pool of threads for `def` functions
 hung_calls.py       which calls have lost their slots, and when the worker must restart

@@ -13,9 +13,10 @@ import time
 import traceback
 from collections.abc import Callable, Mapping
 from functools import partial
+from math import inf
 from typing import Any, cast
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from ...actors.app import App
 from ...actors.effect import (
@@ -331,7 +332,11 @@ class Worker:
 
     async def _run_and_report(self, pending: PendingEffect, task: asyncio.Task[None]) -> None:
         attempt = Attempt(pending.key, number=pending.attempts)
+        slot, began_s = self._calls[task], time.monotonic()
         outcome = await self._run(pending, attempt, task)
+        if slot.host:
+            has_failed = isinstance(outcome, BaseException)
+            self._slots.note_duration(slot, time.monotonic() - began_s, has_failed=has_failed)
         # The next lease is answered after this report, so reports cannot pile up.
         self._free_slot(task)
         if isinstance(outcome, BaseException) and attempt.is_cancelled:
@@ -371,6 +376,7 @@ class Worker:
         self, pending: PendingEffect, attempt: Attempt, task: asyncio.Task[Any]
     ) -> None:
         self._trials.end(pending.key, time.monotonic())
+        self._slots.note_duration(self._calls[task], inf, has_failed=True)
         self._overdue[attempt] = asyncio.create_task(self._follow_overdue(pending, attempt, task))
 
     async def _follow_overdue(
@@ -460,7 +466,11 @@ class Worker:
         if isinstance(error, RetryAfter):
             pause_ns = max(pause_ns, error.seconds * SECOND_NS * random.uniform(1, 1 + JITTER))
         reason = shortened(reason)
-        return FailEffect(pending.key, pending.attempts, reason, round(pause_ns), permanent)
+        report = FailEffect(pending.key, pending.attempts, reason, round(pause_ns), permanent)
+        if isinstance(error, RetryAfter) and error.pause is not None:
+            others_pause_ns = round(error.seconds * SECOND_NS)
+            return evolve(report, others=error.pause, others_pause_ns=others_pause_ns)
+        return report
 
     def _track(self, pending: PendingEffect, error: BaseException) -> None:
         effect, module = self.app.messages[pending.message_id].__name__, type(error).__module__

@@ -26,6 +26,8 @@ from .webhook_secrets import Secrets
 USER_AGENT = f"leftfold/{VERSION}"
 BODY_BYTES_MAX = 32 << 10
 TRY_AGAIN = frozenset((408, 425, 429))
+PAUSE_MIN_S = 1.0
+"""A 429 pauses its receiver for at least this long."""
 
 
 def new_client() -> httpx.AsyncClient:
@@ -56,9 +58,7 @@ class WebhookSender:
         try:
             self.client.cookies.clear()
             if response.is_server_error or response.status_code in TRY_AGAIN:
-                reason = f"{response.url.host} answered {response.status_code}"
-                seconds = _retry_after_s(response.headers.get("Retry-After", ""))
-                raise RetryAfter(seconds, reason) if seconds > 0 else ConnectionError(reason)
+                raise _error_in(response)
             content = b""
             async for part in response.aiter_raw():
                 content += part
@@ -84,6 +84,17 @@ class WebhookSender:
             headers["webhook-signature"] = " ".join(f"v1,{item.decode()}" for item in signatures)
         # Built here and not by the client, which would add the cookies of earlier responses.
         return httpx.Request(effect.method, url, content=body, headers=headers)
+
+
+def _error_in(response: httpx.Response) -> Exception:
+    """What a response that calls for another attempt is raised as."""
+    reason = f"{response.url.host} answered {response.status_code}"
+    seconds = _retry_after_s(response.headers.get("Retry-After", ""))
+    if response.status_code != httpx.codes.TOO_MANY_REQUESTS:
+        return RetryAfter(seconds, reason) if seconds > 0 else ConnectionError(reason)
+    error = RetryAfter(max(seconds, PAUSE_MIN_S), reason)
+    error.pause = "url"
+    return error
 
 
 def _retry_after_s(header: str) -> float:

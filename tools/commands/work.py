@@ -50,8 +50,8 @@ def work(
     concurrency
         The maximum number of effects that run at once.
     concurrency_per_host
-        The maximum number of concurrent webhooks, or other effects with a `url` field, per host.
-        Default: half of the --concurrency slots not used by other hosts.
+        The maximum number of concurrent webhooks, or other effects with a `url` field and no
+        `group`, per host. Default: half of the --concurrency slots not used by other hosts.
     webhook_secrets
         A file of signing secrets, reloaded when it changes. Each line has a URL prefix and its
         secrets.

@@ -16,6 +16,7 @@ from ...protocol.failure import shortened
 from ...snapshot.writer import named
 from ...system_messages.effect_requests import EffectCount
 from ...system_messages.system_requests import EffectRow
+from .effect_offers import first_offer
 
 
 def class_names(app: App) -> dict[int, str]:
@@ -61,16 +62,15 @@ def _count(app: App, state: State, id: int, name: str) -> EffectCount:
     pending = timers.effects.by_class.get(id, ())
     periods_ns, oldest_ns = [patience_ns(cls) or NEVER_NS], 0
     if pending:
-        oldest = decode_effect(timers.by_id[timers.effects.by_key[next(iter(pending))]].body)
+        oldest = timers.effect_with(next(iter(pending)))
         oldest_ns = oldest.started_ns
         if oldest.give_up_ns not in (CANCELLED_NS, NEVER_NS):  # An earlier build may have set it.
             periods_ns.append(max(1, oldest.give_up_ns - oldest_ns))
-    queues = timers.effects.ready.get(id, {}).values()
     return EffectCount(
         id,
         name,
         pending=len(pending),
-        next_ready=next((key for keys in queues for key in keys), ""),
+        next_ready=first_offer(state, id) or "",
         oldest_ns=oldest_ns,
         period_ns=0 if min(periods_ns) == NEVER_NS else min(periods_ns),
         lease_ns=round(options_of(cls).lease_s * SECOND_NS),

@@ -8,15 +8,15 @@ The result and the removal of the effect are one step of the log, so the actor g
 result for an effect that is gone changes nothing. Delays, leases and deadlines use log time. A
 running attempt is never abandoned, since its result may be on the way. A result for a quarantined
 actor is kept until the quarantine ends. An effect that is given up while its actor has no @on_result
-method for it is kept for an operator (given_up_effects.py).
+method for it is kept for an operator (given_up_effects.py). A rate or a pause may keep an effect that is
+ready from being leased (machine_state/effect_throttles.py).
 
 effect_calls.c repeats the common case of `lease` and `finish`, and a test compares the two.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection
 from contextlib import suppress
-from itertools import chain, islice, zip_longest
-from typing import Any, TypeVar
+from typing import Any
 
 from attrs import define, evolve
 
@@ -25,6 +25,7 @@ from ...effect import Cancelled, GaveUp, options_of, patience_ns
 from ...errors import Rejected
 from ...limit_warnings import RESULT_REMEDY, near_limit
 from ...limits import SECOND_NS
+from ...machine_state.effect_throttles import scopes_of
 from ...machine_state.pending_effects import (
     CANCELLED_NS,
     FINISHED,
@@ -47,13 +48,10 @@ from ...system_messages import system_requests as requests
 from ...system_messages.system_requests import Done
 from ..execution import Executor
 from ..lifetimes import ORPHANED, is_orphaned
+from .effect_offers import KEYS_MAX, Offers
 from .effect_rows import class_names, count_effects, row_of
 from .pages import page_of
 
-T = TypeVar("T")
-
-KEYS_MAX = 1_000
-GROUPS_MAX = 100
 ROWS_MAX = 64
 """This many fit in one answer."""
 LEASE_ENDED = "no worker reported a result before the lease ended"
@@ -62,11 +60,6 @@ TRIED_ALONE = "it is being tried alone, since its workers have died"
 DIED_ALONE = "its worker died while running only this effect"
 DEATHS = (LEASE_ENDED, LEASES_ENDED, DIED_ALONE)
 """The errors of attempts that ended without a word from their workers."""
-SUSPECTS_MAX = 20
-
-
-def _round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
-    return (item for item in chain.from_iterable(zip_longest(*groups)) if item is not None)
 
 
 @define(eq=False)
@@ -78,46 +71,10 @@ class Effects:
     executor: Executor
 
     def ready(self, request: requests.ReadyEffects) -> requests.Keys:
-        """The classes and their hosts take turns, so that many effects of one do not delay the
-        others."""
-        ready, full = self.state.timers.effects.ready, set(request.full_hosts or ())
-
-        def hosts_of(id: int) -> Iterator[tuple[int, str]]:
-            return ((id, host) for host in ready.get(id, ()) if host not in full)
-
-        chosen = list(islice(_round_robin(map(hosts_of, request.message_ids)), GROUPS_MAX))
-        most = min(request.most, KEYS_MAX)
-        if request.full_hosts is None:
-            keys = _round_robin(ready[id][host] for id, host in chosen)
-            return requests.Keys(list(islice(keys, most)))
-        most = min(most, KEYS_MAX // max(1, len(chosen)))
-        groups = (
-            requests.ReadyGroup(id, host, [*islice(ready[id][host], most)]) for id, host in chosen
-        )
-        if request.with_suspects and self.state.timers.effects.retried:
-            return self._with_suspects(groups)
-        return requests.Keys([], (*groups,))
-
-    def _with_suspects(self, groups: Iterable[requests.ReadyGroup]) -> requests.Keys:
-        """Workers report every error, so an attempt that ended without one has lost its worker. Once
-        may be chance."""
-        timers, others = self.state.timers, list[requests.ReadyGroup]()
-        suspects: list[tuple[int, requests.ReadyGroup]] = []
-        signs = (LEASES_ENDED, DIED_ALONE) if self.executor.rules.repeated_deaths_noted else DEATHS
-        for group in groups:
-            others.append(evolve(group, keys=[]))
-            ready = timers.effects.ready[group.message_id][group.host]
-            for key in islice(ready, KEYS_MAX):
-                if key in timers.effects.retried:
-                    effect = decode_effect(timers.by_id[timers.effects.by_key[key]].body)
-                    if effect.last_error in signs:
-                        suspects.append((effect.attempts, evolve(group, keys=[key])))
-                        continue
-                if len(others[-1].keys) == len(group.keys):
-                    break
-                others[-1].keys.append(key)
-        least_tried = sorted(suspects, key=lambda pair: pair[0])[:SUSPECTS_MAX]
-        return requests.Keys([], (*others,), tuple(group for _, group in least_tried))
+        """The effects that a worker should lease next."""
+        rules = self.executor.rules
+        signs = (LEASES_ENDED, DIED_ALONE) if rules.repeated_deaths_noted else DEATHS
+        return Offers(self.app, self.state, rules, signs).answer(request)
 
     def find_cancelled(self, request: requests.FindCancelled) -> requests.Keys:
         """Deleting an actor removes its effects, so one that is gone counts as well."""
@@ -140,12 +97,16 @@ class Effects:
         if effect.give_up_ns <= now_ns:  # Its timer is late, or waits for a quarantined actor.
             self._keep(timer, evolve(effect, phase=Phase.PAUSED), effect.give_up_ns)
             return requests.Lease(None)
+        options = options_of(self.app.messages[effect.message_id])
+        if self.executor.rules.effects_throttled:
+            throttles = self.state.timers.throttles
+            if not throttles.admit(effect, options.group, options.interval_ns, now_ns):
+                return requests.Lease(None)
         effect.phase = RUNNING
         effect.attempts += 1
         if request.is_alone:
             effect.last_error = TRIED_ALONE
-        lease_s = options_of(self.app.messages[effect.message_id]).lease_s
-        self._keep(timer, effect, now_ns + round(lease_s * SECOND_NS))
+        self._keep(timer, effect, now_ns + round(options.lease_s * SECOND_NS))
         # Encoded as the active build writes it: a worker refuses fields that its class lacks.
         message, _ = self.app.decode_effect(timer.actor_type, effect)
         effect.body = encode_body(message)
@@ -190,6 +151,10 @@ class Effects:
         error, now_ns = shortened(request.error), self.state.time_ns
         if request.permanent:
             effect = evolve(effect, give_up_ns=min(effect.give_up_ns, now_ns), last_error=error)
+        if request.others is not None:
+            name = scopes_of(effect, self._group_field(effect))[request.others]
+            throttles = self.state.timers.throttles
+            throttles.pause(effect.message_id, name, request.others_pause_ns, now_ns)
         if is_current:
             self._pause(timer, effect, error, request.pause_ns)
         elif request.permanent:
@@ -204,7 +169,7 @@ class Effects:
         return Done(True)
 
     def retry(self, request: requests.RetryEffect) -> Done:
-        """Release the effect to the next worker."""
+        """Release the effect to the next worker, and end the pauses that cover it."""
         pending = self._find(request.key)
         if pending is None:
             return Done(False)
@@ -212,7 +177,12 @@ class Effects:
         if effect.give_up_ns <= self.state.time_ns and self.executor.rules.retries_undo_giving_up:
             effect.give_up_ns = self._end_of_retries_ns(effect)
         self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
+        throttles = self.state.timers.throttles
+        throttles.end(throttles.pauses_of(effect, self._group_field(effect)))
         return Done(True)
+
+    def _group_field(self, effect: PendingEffect) -> str | None:
+        return options_of(self.app.messages[effect.message_id]).group
 
     def _end_of_retries_ns(self, effect: PendingEffect) -> int:
         """When an effect's retries would end if nobody had cut them short. Raises Rejected if it must

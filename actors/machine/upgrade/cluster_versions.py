@@ -13,6 +13,7 @@ from msgspec import UNSET
 
 from ...app import App
 from ...clock.schedules import follow_new_zones
+from ...effect import options_by_id
 from ...machine_state.first_events import FirstEvents
 from ...machine_state.forgetting import Forgetting
 from ...machine_state.jobs import Jobs
@@ -228,6 +229,18 @@ def _adapt_dropped_orphans(switch: Switch) -> None:
     lifetimes.adapt_dropped(switch.state, switch.rules)
 
 
+def _follow_rates(switch: Switch) -> None:
+    state = switch.state
+    if state.timers.throttles.not_before_ns:
+        options = options_by_id(switch.app.numbered(state.ids).messages)
+        intervals_ns = {id: each.interval_ns for id, each in options.items()}
+        state.timers.throttles.follow_rates(intervals_ns, state.time_ns)
+
+
+def _forget_throttles(switch: Switch) -> None:
+    switch.state.timers.throttles.clear()
+
+
 def _raise_version_of_previous_build(switch: Switch) -> None:
     # An older build keeps its own version, since later rules may refuse what its code does.
     previous = BuildRecord.read(switch.state.previous_build)
@@ -267,6 +280,8 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("class_audiences_marked", When.ENDS, _forget_first_events),
         ("rollbacks_keep_version", When.IS_ON, _raise_version_of_previous_build),
         ("admissions_end_with_actor", When.BEGINS, _end_admissions_to_missing_actors),
+        ("effects_throttled", When.CONTINUES, _follow_rates),
+        ("effects_throttled", When.ENDS, _forget_throttles),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

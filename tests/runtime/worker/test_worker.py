@@ -363,8 +363,8 @@ def test_a_webhook_is_signed_and_retried_only_if_that_may_help():
 
     for status in (200, 302, 404):
         assert send(status) == Response(status, bytes(32 << 10))
-    for status in (429, 503):
-        with pytest.raises(ConnectionError, match=f"answered {status}"):
+    for status, error in (429, RetryAfter), (503, ConnectionError):
+        with pytest.raises(error, match=f"answered {status}"):
             send(status)
     assert seen == [{"ä": 1}] * 5
 
@@ -430,7 +430,10 @@ def test_a_webhook_has_a_user_agent_and_obeys_retry_after():
     for header in ("600", email.utils.formatdate(time.time() + 600, usegmt=True)):
         with pytest.raises(RetryAfter, match="answered 429") as raised:
             sent(response=httpx.Response(429, headers={"Retry-After": header}))
-        assert 500 < raised.value.seconds <= 600
+        assert 500 < raised.value.seconds <= 600 and raised.value.pause == "url"
+    with pytest.raises(RetryAfter) as raised:
+        sent(response=httpx.Response(503, headers={"Retry-After": "5"}))
+    assert raised.value.pause is None
     with pytest.raises(ConnectionError):
         sent(response=httpx.Response(503, headers={"Retry-After": "soon"}))
 

@@ -1,0 +1,105 @@
+"""Names the sets of effects that take turns, or that pause together.
+
+    "api.example:8443"   the group of a class that declares none: the host in its field `url`, if any
+    "40000/acme"         a declared group: the message id, and the value of the field
+    "#<digest><group>"   a receiver: the effects of a group that have the same URL and headers
+    "/"                  the whole class
+
+No host has a "/" or a "#", so the kinds cannot be confused. A name follows from the stored effect
+alone, and none of the app's code runs. Pauses are stored under these names, so changing one takes a rule.
+"""
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from functools import lru_cache
+from hashlib import blake2b
+from typing import Any
+
+import msgspec
+
+from .pending_effects import PendingEffect
+
+WHOLE_CLASS = "/"
+RECEIVER_MARK = "#"
+HOST = re.compile(r"\w+://(?:[^/?#]*@)?([^/?#]*)")
+NAME_BYTES_MAX = 100
+DIGEST_BYTES = 16
+HEADERS_OF_ONE_CALL = frozenset(
+    ("date", "idempotency-key", "traceparent", "tracestate", "x-correlation-id", "x-request-id")
+)
+"""These differ from call to call. Any other header may be a credential."""
+UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
+
+
+class _WithUrl(msgspec.Struct):
+    url: str = ""
+
+
+class _Call(msgspec.Struct):
+    url: str = ""
+    headers: dict[str, str] = {}
+
+
+_decode_url = msgspec.msgpack.Decoder(_WithUrl).decode
+_decode_call = msgspec.msgpack.Decoder(_Call).decode
+_decode_plain_value = msgspec.msgpack.Decoder(str | int).decode
+
+
+def group_of(effect: PendingEffect, field: str | None) -> str:
+    """The name of the effect's group, if its class declares this field, or none."""
+    if field is not None:
+        return f"{effect.message_id}/{_text_of_field(effect.body, field)}"
+    if effect.body.find(b"://") < 0:  # `in` first tries to read it as an integer, which raises.
+        return ""
+    with suppress(*UNREADABLE):
+        if match := HOST.match(_decode_url(effect.body).url):
+            return match[1].lower().encode()[:NAME_BYTES_MAX].decode(errors="ignore")
+    return ""
+
+
+def receiver_of(effect: PendingEffect, group: str) -> str:
+    """The name of the effect's receiver. It reveals neither the URL's path nor the credentials."""
+    try:
+        call = _decode_call(effect.body)
+    except UNREADABLE:
+        call = _Call()
+    headers = sorted((name.lower(), value) for name, value in call.headers.items())
+    credentials = [header for header in headers if header[0] not in HEADERS_OF_ONE_CALL]
+    return RECEIVER_MARK + _digest(msgspec.msgpack.encode((call.url, credentials))) + group
+
+
+def group_in(name: str) -> str:
+    """The group of a receiver; any other name as it is."""
+    is_receiver = name.startswith(RECEIVER_MARK)
+    return name[len(RECEIVER_MARK) + 2 * DIGEST_BYTES :] if is_receiver else name
+
+
+def is_declared(group: str) -> bool:
+    """Whether it comes from `@effect(group=)`, and is no host."""
+    return "/" in group
+
+
+def _text_of_field(body: bytes, field: str) -> str:
+    """A short string or an integer stands for itself, and any other value has a digest. Empty for an
+    effect that was stored before its class had this field."""
+    try:
+        encoded = bytes(_field_decoder(field)(body).value)
+    except UNREADABLE:
+        return ""
+    if len(encoded) > NAME_BYTES_MAX:
+        return _digest(encoded)
+    try:
+        return str(_decode_plain_value(encoded))
+    except UNREADABLE:
+        return _digest(encoded)
+
+
+@lru_cache(maxsize=256)
+def _field_decoder(field: str) -> Callable[[bytes], Any]:
+    cls = msgspec.defstruct("WithField", [("value", msgspec.Raw)], rename={"value": field})
+    return msgspec.msgpack.Decoder(cls).decode
+
+
+def _digest(encoded: bytes) -> str:
+    return blake2b(encoded, digest_size=DIGEST_BYTES).hexdigest()
