@@ -34,6 +34,8 @@ PauseScope = Literal["class", "group", "url"]
 
 SECONDS_MAX = 10 * 366 * 86_400
 PER_SECOND_MIN, PER_SECOND_MAX = 0.00001, 1_000_000
+HEARTBEAT_TIMEOUT_MIN_S = 3
+"""Workers renew their leases every second."""
 KEY_NAMESPACE = UUID("6c656674-666f-4c64-a566-666563747321")
 """Providers remember the keys that were made from it, so it can never change."""
 
@@ -164,6 +166,7 @@ class EffectOptions:
     lease_s: float
     group: str | None = None
     per_second: float | None = None
+    heartbeat_timeout_s: float | None = None
 
     @property
     def interval_ns(self) -> int:
@@ -179,6 +182,7 @@ def effect(
     id: int | None = None,
     retry: Retry | None = None,
     lease_s: float = 30,
+    heartbeat_timeout_s: float | None = None,
     group: str | None = None,
     per_second: float | None = None,
     version: int = 0,
@@ -193,6 +197,7 @@ def effect(
     id: int | None = None,
     retry: Retry | None = None,
     lease_s: float = 30,
+    heartbeat_timeout_s: float | None = None,
     group: str | None = None,
     per_second: float | None = None,
     version: int = 0,
@@ -208,6 +213,9 @@ def effect(
         class SendMail(Effect[str]):
             to: str
 
+    With `heartbeat_timeout_s`, an attempt also ends once its worker has been silent for that long.
+    The worker may only be cut off, so declare this only if two attempts may overlap.
+
     `group` names a field. Effects with different values in it take turns, so that one tenant's
     backlog does not delay the others. `per_second` limits how many attempts of this class start in
     the whole cluster.
@@ -217,6 +225,8 @@ def effect(
             team: str
     """
     _check_seconds(f"@effect(id={id}, lease_s=", lease_s)
+    if heartbeat_timeout_s is not None:
+        _check_heartbeat(heartbeat_timeout_s, lease_s)
     if per_second is not None:
         _check_rate(per_second)
     as_message = message(id=id, version=version, oldest=oldest, was=was)
@@ -230,7 +240,9 @@ def effect(
         defined: Any = as_message(cls)
         if group is not None:
             _check_group(defined, group)
-        defined.__effect__ = EffectOptions(retry or Retry(), lease_s, group, per_second)
+        defined.__effect__ = EffectOptions(
+            retry or Retry(), lease_s, group, per_second, heartbeat_timeout_s
+        )
         return defined
 
     return decorate if cls is None else decorate(cls)
@@ -249,6 +261,11 @@ def options_of(cls: type) -> EffectOptions:
 def options_by_id(messages: Mapping[int, type]) -> dict[int, EffectOptions]:
     """The options of the effect classes among an app's messages."""
     return {id: options_of(cls) for id, cls in messages.items() if is_effect(cls)}
+
+
+def has_heartbeats(messages: Mapping[int, type]) -> bool:
+    """Whether any effect class among an app's messages has a heartbeat timeout."""
+    return any(options.heartbeat_timeout_s for options in options_by_id(messages).values())
 
 
 def patience_ns(cls: type) -> int | None:
@@ -360,6 +377,14 @@ def effects_run_by(function: object) -> tuple[type, ...]:
 def concurrency_of(function: object, cls: type) -> int | None:
     """The limit that `@runs` has recorded on a function for this class, if any."""
     return getattr(function, "__concurrency__", {}).get(cls)
+
+
+def _check_heartbeat(timeout_s: Any, lease_s: float) -> None:
+    if type(timeout_s) not in (int, float) or not HEARTBEAT_TIMEOUT_MIN_S <= timeout_s < lease_s:
+        raise DefinitionError(
+            f"@effect(heartbeat_timeout_s={timeout_s!r}): must be at least "
+            f"{HEARTBEAT_TIMEOUT_MIN_S} seconds, and less than lease_s, which is {lease_s:g}"
+        )
 
 
 def _check_rate(per_second: Any) -> None:

@@ -26,6 +26,7 @@ from .. import _native
 from ..app import App
 from ..context import Context
 from ..determinism.secure_random import mix_entropy
+from ..effect import has_heartbeats
 from ..fields.text_keys import Key
 from ..indexes.indexes import index_one
 from ..limits import Limits
@@ -211,6 +212,8 @@ class Machine:
             sweeps.note_jump(state, index, time_ns)
             state.streams.note_term(index, time_ns, self.active_rules)
             state.jumps_ns += time_ns - state.time_ns
+            if self.active_rules.leases_renewed and has_heartbeats(self.app.messages):
+                state.term_began_ns = time_ns
         state.index = index
         state.time_ns = time_ns
         self._cursor.slots.clear()

@@ -58,6 +58,7 @@ def _describe(app: App, route: Route, number: int) -> dict[str, Any]:
     """A `struct simple_effect`."""
     promised, span_ns = reply_types(route.message), patience_ns(route.message)
     options = options_of(route.message)
+    has_plain_lease = options.per_second is None and options.heartbeat_timeout_s is None
     return {
         "route": number,
         "declared": route,
@@ -65,7 +66,7 @@ def _describe(app: App, route: Route, number: int) -> dict[str, Any]:
         "id": route.message_id,
         "version": route.versions.current,
         "patience_ns": NO_DEADLINE if span_ns is None else span_ns,
-        "lease_ns": LEASED_BY_PYTHON if options.per_second else round(options.lease_s * SECOND_NS),
+        "lease_ns": round(options.lease_s * SECOND_NS) if has_plain_lease else LEASED_BY_PYTHON,
         "result_codecs": {
             (id, app.versions.get(id, 0)): codec
             for cls in promised

@@ -432,6 +432,9 @@ class Rules:
     effects_throttled = Rule(14)
     """A lease keeps to the rate of its effect's class, and a failed attempt may pause other effects
     (machine_state/effect_throttles.py). Before, every effect that was ready could be leased."""
+    leases_renewed = Rule(14)
+    """An effect with a heartbeat timeout gets a lease of that length if its worker renews it, and more
+    time after an outage (machine/requests/effects.py). Before, every lease lasted for `lease_s`."""
 
     open_wills_cancelled = Rule(14)
     """A release also cancels the wills of a withdrawn method that was open to all, unless it has

@@ -189,6 +189,8 @@ class Header:
     schema: bytes
     # Left out while it is unset, as cluster versions before 11 require.
     history: HistoryId | msgspec.UnsetType = msgspec.UNSET
+    # Likewise, before version 14.
+    term_began_ns: int | msgspec.UnsetType = msgspec.UNSET
 
 
 @frozen

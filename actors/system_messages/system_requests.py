@@ -122,6 +122,8 @@ class LeaseEffect(Command[Lease]):
     key: str
     is_alone: bool = added(since=8, default=False)
     """Whether its worker runs nothing else."""
+    renews: bool = added(since=14, default=False)
+    """Whether its worker will send RenewLeases."""
 
 
 @system_message(3, role="worker")
@@ -146,6 +148,16 @@ class FailEffect(Command[Done]):
     others: PauseScope | None = added(since=14, default=None)
     """Which other effects have to wait too."""
     others_pause_ns: Count = added(since=14, default=0)
+
+
+RENEWALS_MAX = 500
+
+
+@system_message(157, since=14, role="worker")
+class RenewLeases(Command[Done]):
+    """These attempts, each a key with its number, are still running."""
+
+    attempts: Annotated[list[tuple[str, int]], Meta(max_length=RENEWALS_MAX)]
 
 
 @system_message(5)

@@ -572,8 +572,11 @@ def _not_unresolved(number: int) -> ValueError:
     )
 
 
-def inherit_addresses(client: ClusterClient, earlier: ClusterClient | None) -> None:
+def inherit_addresses(
+    client: ClusterClient, earlier: ClusterClient | None, *, as_copy: bool = False
+) -> None:
     """Let a client that is not open yet use what a closed one has learned of the same cluster,
-    unless it found another cluster everywhere."""
+    unless it found another cluster everywhere. One that runs in another thread gives a copy."""
     if earlier is not None and not earlier._addresses.none_left:  # pyright: ignore[reportPrivateUsage]
-        client._lookout.addresses = earlier._addresses  # pyright: ignore[reportPrivateUsage]
+        addresses = earlier._addresses  # pyright: ignore[reportPrivateUsage]
+        client._lookout.addresses = addresses.copy() if as_copy else addresses  # pyright: ignore[reportPrivateUsage]

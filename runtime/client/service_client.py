@@ -123,6 +123,8 @@ class ServiceClient:
     _client: Client | None = field(default=None, init=False)
     _last: Client | None = field(default=None, init=False)
     """The last client that was open, which knows the current members."""
+    _main: "ServiceClient | None" = field(default=None, init=False)
+    """The client from which this one first learns the cluster and its members."""
     cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
     _connecting: asyncio.Lock = field(factory=asyncio.Lock, init=False)
     _outage: Outage = field(init=False)
@@ -139,6 +141,12 @@ class ServiceClient:
         client = self._client or self._last
         is_enlarged = client is not None and client.session.frame_bytes_max >= FRAME_BYTES_MAX
         return MESSAGE_BYTES_MAX if is_enlarged else OUTSIDE_BYTES_MAX
+
+    def for_another_loop(self) -> "ServiceClient":
+        """A client of the same cluster, with its own connection. It leaves reports to this one."""
+        other = ServiceClient(self.addresses, lambda *_: None, self.patience_s, self.credentials)
+        other._main = self
+        return other
 
     def outage_of(self, server: str) -> Outage:
         """An outage tracker for this server."""
@@ -233,16 +241,17 @@ class ServiceClient:
 
     async def _connect(self) -> Client:
         async with self._connecting:
+            guide = self._main if self._last is None and self._main is not None else self
             while self._client is None:
                 try:
                     client = Client.connect(
                         self.addresses,
-                        cluster=self.cluster_id,
+                        cluster=guide.cluster_id,
                         authority=self.credentials.authority,
                         token=self.credentials.token,
                     )
                     client.session.kind = SessionKind.SERVICE
-                    inherit_addresses(client, self._last)
+                    inherit_addresses(client, guide._last, as_copy=guide is not self)
                     self._client = self._last = await client.__aenter__()
                     self.cluster_id = client.cluster_id
                 except (WrongCluster, ValueError) as error:

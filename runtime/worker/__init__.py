@@ -7,10 +7,11 @@ missing_functions.py  warns of effects that wait, and that this worker cannot ru
 cancellations.py    tells running attempts that their effects were cancelled
 slots.py            shares the concurrency between effect classes and groups
 lease_timer.py      cancels a coroutine when its lease expires, and notices a call that goes on
+held_leases.py      renews leases, and hands them back when the grace period is over
 threads.py          the pool of threads for `def` functions
 hung_calls.py       which calls have lost their slots, and when the worker must restart
 places.py           the function and the line where a call waits
-watchdog.py         ends the process if its event loop is blocked, or if it cannot exit
+watchdog.py         ends the process if its event loop is blocked, or if it cannot exit in time
 trials.py          when an effect that may kill workers runs alone
 webhook.py          the function of the effect that comes with leftfold
 webhook_secrets.py  the keys that sign a webhook, by its receiver

@@ -2,8 +2,9 @@
 
 import inspect
 import sys
-from collections.abc import Iterable
-from pathlib import PurePath
+import threading
+from collections.abc import Collection, Iterable
+from pathlib import Path, PurePath
 from traceback import walk_stack
 from types import FrameType
 from typing import Any
@@ -27,11 +28,37 @@ def stack_of_coroutine(coroutine: Any) -> Stack:
     return stack
 
 
+def busiest_thread(functions: Collection[Any]) -> int | None:
+    """Of the threads that are in the files of these functions, the one with the most CPU time."""
+    threads = (
+        each for each in threading.enumerate() if is_in(stack_of_thread(each.ident), functions)
+    )
+    busiest = max(threads, key=_cpu_time_ns, default=None)
+    return None if busiest is None else busiest.ident
+
+
+def _cpu_time_ns(thread: threading.Thread) -> int:
+    try:
+        return int(Path(f"/proc/self/task/{thread.native_id}/schedstat").read_text().split()[0])
+    except OSError:  # It has just ended.
+        return 0
+
+
+def is_in(stack: Stack, functions: Iterable[Any]) -> bool:
+    """Whether any frame is in the files of these functions."""
+    files = _files_of(functions)
+    return any(frame.f_code.co_filename in files for frame, _ in stack)
+
+
+def _files_of(functions: Iterable[Any]) -> set[str]:
+    codes = (getattr(inspect.unwrap(function), "__code__", None) for function in functions)
+    return {code.co_filename for code in codes if code is not None}
+
+
 def place_of(stack: Stack, functions: Iterable[Any]) -> str:
     """The first and the last frame in the files of these functions, and the innermost of all, as in
     `send (mail.py:17) > readinto (socket.py:707)`."""
-    codes = (getattr(inspect.unwrap(function), "__code__", None) for function in functions)
-    files = {code.co_filename for code in codes if code is not None}
+    files = _files_of(functions)
     own = [(frame, line) for frame, line in stack if frame.f_code.co_filename in files]
     names = (
         f"{frame.f_code.co_name} ({PurePath(frame.f_code.co_filename).name}:{line})"

@@ -21,6 +21,7 @@ from attrs import define, evolve, field
 from ...actors.app import App
 from ...actors.effect import (
     Attempt,
+    EffectOptions,
     PermanentError,
     RetryAfter,
     concurrency_of,
@@ -49,6 +50,7 @@ from ..error_log import ErrorLog, ErrorReport
 from ..redaction import redact
 from ..trackers.sentry_scopes import own_scopes
 from .cancellations import Cancellations
+from .held_leases import HeldLease
 from .hung_calls import (
     HUNG_LEASES,
     HUNG_MAX,
@@ -89,7 +91,9 @@ class Worker:
     concurrency: int
     concurrency_per_host: int | None = None
     finished: int = field(default=0, init=False)
-    _attempts: set[asyncio.Task[None]] = field(factory=set[asyncio.Task[None]], init=False)
+    _attempts: dict[asyncio.Task[None], HeldLease] = field(
+        factory=dict[asyncio.Task[None], HeldLease], init=False
+    )
     """Each from its lease until the cluster has its report, unless it hangs."""
     _calls: dict[asyncio.Task[None], Slot] = field(
         factory=dict[asyncio.Task[None], Slot], init=False
@@ -116,6 +120,8 @@ class Worker:
     _ids: LogIds = field(init=False)
     _cancellations: Cancellations = field(init=False)
     _by_class: dict[type, Function] = field(init=False)
+    _options: dict[int, EffectOptions] = field(factory=dict[int, EffectOptions], init=False)
+    """By the ids of the cluster's log, including those that it had earlier."""
     _error_log: ErrorLog = field(factory=ErrorLog, init=False)
     _unknown: str = field(default="", init=False)
 
@@ -135,6 +141,11 @@ class Worker:
         """The longest lease of the effects that it runs."""
         return max(options_of(cls).lease_s for cls in self._by_class)
 
+    def leases(self) -> list[HeldLease]:
+        """The leases of its attempts that have not ended. Any thread may call this."""
+        now_s = time.monotonic()
+        return [lease for lease in self._attempts.copy().values() if lease.end_s > now_s]
+
     @property
     def _is_ending(self) -> bool:
         """Whether `run` has ended, or its event loop is cancelling all tasks."""
@@ -147,6 +158,7 @@ class Worker:
         ids = {cls: app.id_of(cls) or 0 for cls in self._by_class}
         known = {id: cls for cls, id in ids.items() if self._ids.has_message(id)}
         self.functions = {id: self._by_class[cls] for id, cls in known.items()}
+        self._options |= {id: options_of(cls) for id, cls in known.items()}
         self._slots.limits = {
             id: concurrency_of(self._by_class[cls], cls) or self.concurrency
             for id, cls in known.items()
@@ -218,8 +230,10 @@ class Worker:
 
     async def _begin_attempts(self, taken: list[Slot], is_alone: bool) -> None:
         self._is_leasing = True
-        leases = await self.cluster.ask_each([LeaseEffect(slot.key, is_alone) for slot in taken])
-        self._is_leasing = False
+        renewed = {id for id, options in self._options.items() if options.heartbeat_timeout_s}
+        requests = [LeaseEffect(slot.key, is_alone, slot.message_id in renewed) for slot in taken]
+        leases = await self.cluster.ask_each(requests)
+        self._is_leasing, now_s = False, time.monotonic()
         for slot, lease in zip(taken, leases, strict=True):
             if lease.effect is None:
                 self._release(slot)
@@ -233,7 +247,9 @@ class Worker:
             if self._slots.by_key[slot.key] > 1:
                 warning = f"An earlier attempt of {self._name(lease.effect)} has not ended."
                 self.cluster.report("warning", warning)
-            self._attempts.add(task := asyncio.create_task(self._attempt(lease.effect)))
+            task = asyncio.create_task(self._attempt(lease.effect))
+            end_s = now_s + self._options[lease.effect.message_id].lease_s
+            self._attempts[task] = HeldLease(lease.effect, end_s, slot.message_id in renewed)
             self._calls[task] = slot
 
     async def _wait_for_effects(self) -> Keys | None:
@@ -299,8 +315,7 @@ class Worker:
             self._end_wait()
         finally:
             self._free_slot(task)
-            if task in self._attempts:
-                self._attempts.remove(task)
+            if self._attempts.pop(task, None):
                 self._trials.end(pending.key, time.monotonic())
 
     async def _run_in_span(self, pending: PendingEffect, task: asyncio.Task[None]) -> None:
@@ -313,7 +328,7 @@ class Worker:
         self, pending: PendingEffect, attempt: Attempt, task: asyncio.Task[None]
     ) -> Outcome | BaseException:
         """What the effect's function returns or raises, whatever that is."""
-        lease_s = options_of(self.app.messages[pending.message_id]).lease_s
+        lease_s = self._options[pending.message_id].lease_s
         lease = LeaseTimer(task, lease_s, partial(self._note_overdue, pending, attempt, task))
         self._cancellations.running.add(attempt)
         try:
@@ -395,7 +410,7 @@ class Worker:
         await asyncio.sleep((HUNG_LEASES - 1) * lease_s)
         place, limit = self._place_of(attempt, function), concurrency_of(function, cls)
         self._release(self._calls.pop(task))
-        self._attempts.remove(task)
+        del self._attempts[task]
         self._hung.add(task, HungCall(pending.message_id, cls.__name__, place, limit))
         self._end_wait()
         warning = f"{self._name(pending)} hangs in {place}, and loses its slot: give it a timeout."

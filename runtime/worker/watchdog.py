@@ -1,9 +1,9 @@
 """Ends a worker's process when a call that hangs keeps the worker from doing so itself.
 
 An async function that makes a blocking call stops the event loop, and with it every lease's timer and
-the handling of signals. Calls of `asyncio.to_thread` that hang use up the loop's few threads. Either
-also keeps Python from exiting. So a thread of its own watches both, and enforces a deadline once the
-worker is stopping. It counts its own ticks and reads no clock: a machine that was paused has not hung.
+the handling of signals. Calls of `asyncio.to_thread` that hang use up the loop's threads. Either also
+keeps Python from exiting. So a thread of its own watches both, names the culprit, and enforces a
+deadline once the worker is stopping. It counts its own ticks and reads no clock: a machine that was paused has not hung.
 """
 
 import asyncio
@@ -19,14 +19,24 @@ from attrs import define, field
 
 from ..client.service_client import Report
 from .hung_calls import LEASE_MIN_S, LOST_LEASES, WorkerHangs
-from .places import place_of, stack_of_thread
+from .places import busiest_thread, is_in, place_of, stack_of_thread
 
 TICK_S = 0.5
 USUAL_TICKS = 3
 """A probe that works answers within this many ticks."""
+WARNING_TICKS = 120
+"""A probe is named in the output at most this often."""
 EXIT_S = 5.0
 """How long the process may take to exit, once it has no attempt to wait for."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+LOOP_REMEDY = (
+    "All other effects wait for it. Make blocking calls in a `def` function, and run effects that "
+    "keep a core busy in workers of their own."
+)
+POOL_REMEDY = (
+    "Other async functions, and lookups of host names, wait for it. Give such calls a timeout, or "
+    "make fewer at once."
+)
 
 
 @define(eq=False)
@@ -36,7 +46,9 @@ class _Probe:
     what: str
     thread: Callable[[], int | None]
     """Returns a thread that shows why it does not answer."""
+    remedy: str
     silent_ticks: int = 0
+    ticks_since_warning: float = inf
 
     @property
     def is_blocked(self) -> bool:
@@ -59,6 +71,10 @@ class Watchdog:
     lease_s: float
     """The longest lease of their effects."""
     report: Report
+    grace_s: float = inf
+    """How long after a signal the process ends at the latest."""
+    before_exit: Callable[[], None] = lambda: None
+    """The last thing that it does if attempts outlast that time."""
     _probes: list[_Probe] = field(factory=list[_Probe], init=False)
     _ticks_left: float = field(default=inf, init=False)
     _is_signalled: bool = field(default=False, init=False)
@@ -67,8 +83,8 @@ class Watchdog:
     @asynccontextmanager
     async def watching(self) -> AsyncGenerator[None]:
         """Watch while the block runs. After that, the process has EXIT_S to end."""
-        loop = _Probe("The event loop", lambda: threading.main_thread().ident)
-        pool = _Probe("Every thread of asyncio.to_thread", _thread_of_the_loop)
+        loop = _Probe("The event loop", self._thread_that_delays_the_loop, LOOP_REMEDY)
+        pool = _Probe("Every thread of asyncio.to_thread", _thread_of_the_loop, POOL_REMEDY)
         self._probes = [loop, pool]
         tasks = (
             asyncio.create_task(loop.repeat(lambda: asyncio.sleep(0))),
@@ -92,7 +108,7 @@ class Watchdog:
 
     def _note_signal(self, signum: int, _: object) -> None:
         is_urgent = self._is_signalled and signum == signal.SIGINT
-        self._end_within(TICK_S * 2 if is_urgent else self.lease_s + EXIT_S)
+        self._end_within(TICK_S * 2 if is_urgent else min(self.lease_s + EXIT_S, self.grace_s))
         self._is_signalled = True
 
     def _end_within(self, seconds: float) -> None:
@@ -106,7 +122,8 @@ class Watchdog:
         if self._failure:
             _exit(1, self._failure)
         blocked = [self._describe(probe) for probe in self._probes if probe.is_blocked][:1]
-        _exit(0, ". ".join([*blocked, "The worker exits without waiting for the calls that hang."]))
+        notice = "The worker exits without waiting for the calls that hang or need more time."
+        _exit(0, ". ".join([*blocked, notice]), self.before_exit)
 
     def _check_probes(self) -> None:
         lease_ticks = ceil(max(self.lease_s, LEASE_MIN_S) / TICK_S)
@@ -114,10 +131,19 @@ class Watchdog:
             probe.silent_ticks += 1
             if probe.silent_ticks > USUAL_TICKS + LOST_LEASES * lease_ticks:
                 _exit(1, str(WorkerHangs(self._describe(probe))))
-            if probe.silent_ticks == USUAL_TICKS + lease_ticks:
-                self.report("warning", f"{self._describe(probe)}.")
+            probe.ticks_since_warning += 1
+            if probe.silent_ticks > USUAL_TICKS and probe.ticks_since_warning >= WARNING_TICKS:
+                probe.ticks_since_warning = 0
+                self.report("warning", f"{self._describe(probe)}. {probe.remedy}")
             if probe.is_blocked:
                 break  # A blocked loop cannot probe its threads.
+
+    def _thread_that_delays_the_loop(self) -> int | None:
+        """Unless the loop is in an effect's function, it is waiting for the GIL."""
+        main = threading.main_thread().ident
+        if is_in(stack_of_thread(main), self.functions):
+            return main
+        return busiest_thread(self.functions) or main
 
     def _describe(self, probe: _Probe) -> str:
         place = place_of(stack_of_thread(probe.thread()), self.functions)
@@ -129,7 +155,7 @@ def _thread_of_the_loop() -> int | None:
     return next((thread.ident for thread in threads), None)
 
 
-def _exit(code: int, message: str) -> None:
+def _exit(code: int, message: str, last_step: Callable[[], None] = lambda: None) -> None:
     """Python's own exit would wait for what hangs. So might a write to a full pipe."""
 
     def write() -> None:
@@ -140,4 +166,5 @@ def _exit(code: int, message: str) -> None:
         writer = threading.Thread(target=write, daemon=True)
         writer.start()
         writer.join(TICK_S)
+        last_step()
     os._exit(code)

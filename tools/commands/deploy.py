@@ -27,7 +27,7 @@ from ..deployment.install_project import obstacle_to_installing
 from ..deployment.kubernetes import STORAGE_GIB, KubernetesOptions, Spread, kubernetes_files
 from ..deployment.services import FIX_MEMBERS, services_of
 from ..deployment.systemd import systemd_files
-from ..deployment.worker import worker_for
+from ..deployment.worker import GRACE_S, worker_for
 from ..replicas.run_settings import SHARED, configured
 from ..replicas.temporary_directory import sibling_directory
 from ..terminal.option_ranges import between
@@ -70,6 +70,7 @@ def deploy(
     prometheus: bool = False,
     worker: Annotated[bool | None, Parameter(negative="--no-worker")] = None,
     worker_module: tuple[str, ...] = (),
+    worker_grace_s: Annotated[int, between(1, 1_000_000)] = GRACE_S,
     web: Annotated[bool | None, Parameter(negative="--no-web")] = None,
     fix: Annotated[bool | None, Parameter(negative="--no-fix")] = None,
     json: bool = False,
@@ -112,6 +113,8 @@ def deploy(
         Run a worker; with systemd, one on each machine. On by default if the app has effects.
     worker_module
         A module with the worker's @runs functions. May be repeated. Default: the app's module.
+    worker_grace_s
+        How long a worker that is stopped lets its attempts run, before it hands them back.
     web
         Run a web server beside each replica, on port 8000. On by default if leftfold.toml has a
         [web] section, whose settings are copied.
@@ -160,7 +163,9 @@ def deploy(
         deployment = evolve(deployment, spare_hosts=spare_hosts, wheels=wheels_folder())
         warnings += filter(None, [obstacle_to_installing()])
     if worker is not False:
-        found = worker_for(app, worker_module, is_required=wants_worker, warn=warnings.append)
+        found = worker_for(
+            app, worker_module, worker_grace_s, is_required=wants_worker, warn=warnings.append
+        )
         deployment = evolve(deployment, worker=found)
     match platform:
         case "systemd":

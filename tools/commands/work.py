@@ -3,15 +3,19 @@
 import asyncio
 import os
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
+from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Annotated
 
-from ...actors.effect import is_effect
+from ...actors.effect import has_heartbeats, is_effect
 from ...actors.webhook import Webhook
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.worker.functions import marked_functions
+from ...runtime.worker.held_leases import HeldLeases
 from ...runtime.worker.missing_functions import warn_of_missing_functions
 from ...runtime.worker.process import Function, Worker
 from ...runtime.worker.watchdog import Watchdog
@@ -19,6 +23,9 @@ from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
 from ..terminal.service import Service
 from ..terminal.spellings import Directory
+
+SPARE_THREADS = 32
+"""`asyncio.to_thread` and lookups of host names have a thread for each slot, and this many more."""
 
 
 def work(
@@ -29,6 +36,7 @@ def work(
     connect: str | None = None,
     concurrency: Annotated[int, between(1, 10_000)] = 100,
     concurrency_per_host: Annotated[int | None, between(1, 10_000)] = None,
+    grace_s: Annotated[int | None, between(1, 1_000_000)] = None,
     webhook_secrets: Path | None = None,
     json: bool = False,
 ) -> int:
@@ -52,6 +60,9 @@ def work(
     concurrency_per_host
         The maximum number of concurrent webhooks, or other effects with a `url` field and no
         `group`, per host. Default: half of the --concurrency slots not used by other hosts.
+    grace_s
+        After SIGTERM, give running attempts this long, then hand them back to the cluster and exit.
+        That takes up to 5 s more. Default: wait until their leases end.
     webhook_secrets
         A file of signing secrets, reloaded when it changes. Each line has a URL prefix and its
         secrets.
@@ -86,15 +97,26 @@ def work(
         remainder = f" Other workers have to run {others}." if others else ""
         service.report("info", f"Running {names} for {connect}.{remainder}")
 
-        async def run() -> None:
-            watchdog = Watchdog(functions.values(), worker.lease_s, service.report)
-            async with watchdog.watching(), resources:
-                reminder = asyncio.create_task(warn_of_missing_functions(worker))
-                resources.callback(reminder.cancel)
-                await worker.run()
-
+        run = partial(_run, worker, resources, grace_s or inf)
         service.run(run, "Effects finished: {finished}.", lambda: {"finished": worker.finished})
     return 0
+
+
+async def _run(worker: Worker, resources: AsyncExitStack, grace_s: float) -> None:
+    cluster, leases = worker.cluster, HeldLeases(worker.leases)
+    # With Python's few threads, one effect's slow calls would hold up those of all others.
+    threads = ThreadPoolExecutor(worker.concurrency + SPARE_THREADS, thread_name_prefix="asyncio")
+    asyncio.get_running_loop().set_default_executor(threads)
+    if has_heartbeats(worker.app.messages):
+        leases.renew_in_thread(cluster)
+    hand_back = partial(leases.hand_back_before_exit, cluster)
+    watchdog = Watchdog(
+        worker.functions.values(), worker.lease_s, cluster.report, grace_s, hand_back
+    )
+    async with watchdog.watching(), resources:
+        reminder = asyncio.create_task(warn_of_missing_functions(worker))
+        resources.callback(reminder.cancel)
+        await worker.run()
 
 
 def _webhook_function(resources: AsyncExitStack, file: Path | None, service: Service) -> Function:

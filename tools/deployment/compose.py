@@ -12,7 +12,8 @@ def compose_files(deployment: Deployment, folder: Path) -> dict[str, str]:
     services = [_replica(deployment, host, folder) for host in deployment.all_hosts]
     if deployment.worker:
         arguments = json.dumps(deployment.worker_arguments)
-        services.append(deployment.fill("compose-worker.yaml", arguments=arguments))
+        stop_s = str(deployment.worker.stop_s)
+        services.append(deployment.fill("compose-worker.yaml", arguments=arguments, stop_s=stop_s))
     compose = deployment.fill(
         "compose.yaml",
         user=f"{os.geteuid() or IMAGE_USER}:{os.getegid() or IMAGE_USER}",

@@ -109,7 +109,8 @@ class Deployment:
     def worker_arguments(self) -> list[str]:
         """The worker's command, without `leftfold`."""
         assert self.worker is not None
-        return ["work", self.app, *self.worker.modules, "--connect", ",".join(self.addresses)]
+        options = ["--grace-s", str(self.worker.grace_s), "--connect", ",".join(self.addresses)]
+        return ["work", self.app, *self.worker.modules, *options]
 
     def container_files(self, backups: str, **paths: str) -> dict[str, str]:
         """The image's files, and the settings that all containers share."""

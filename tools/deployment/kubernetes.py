@@ -54,7 +54,8 @@ def kubernetes_files(deployment: Deployment, options: KubernetesOptions) -> dict
         objects += fill("kubernetes-service.yaml", service=service.name, port=str(service.port))
     if deployment.worker:
         arguments = json.dumps(deployment.worker_arguments)
-        objects += fill("kubernetes-worker.yaml", image=image, arguments=arguments)
+        stop_s = str(deployment.worker.stop_s)
+        objects += fill("kubernetes-worker.yaml", image=image, arguments=arguments, stop_s=stop_s)
     resources = {"kubernetes.yaml": objects}
     if options.prometheus:
         rules = textwrap.indent(ALERTS.read_text().rstrip(), "  ")

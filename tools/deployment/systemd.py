@@ -23,7 +23,10 @@ def systemd_files(deployment: Deployment) -> dict[str, str]:
     }
     if deployment.worker:
         arguments = shlex.join(deployment.worker_arguments)
-        files[f"{name}-worker.service"] = deployment.fill("worker.service", arguments=arguments)
+        unit = deployment.fill(
+            "worker.service", arguments=arguments, stop_s=str(deployment.worker.stop_s)
+        )
+        files[f"{name}-worker.service"] = unit
     state = f"/var/lib/{name}"
     for host in deployment.hosts:
         per_host = (

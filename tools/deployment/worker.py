@@ -3,14 +3,19 @@
 import contextlib
 import sys
 from collections.abc import Callable
+from math import ceil
 
 from attrs import frozen
 
-from ...actors.effect import is_effect
+from ...actors.effect import is_effect, options_of
 from ...actors.webhook import Webhook
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.worker.functions import marked_functions
+
+GRACE_S = 60
+EXIT_S = 10
+"""What the platform adds to a worker's grace period, so that it can hand its attempts back."""
 
 
 @frozen
@@ -19,10 +24,21 @@ class WorkerService:
 
     modules: tuple[str, ...]
     sends_webhooks: bool = False
+    grace_s: int = GRACE_S
+
+    @property
+    def stop_s(self) -> int:
+        """How long after SIGTERM the platform kills it."""
+        return self.grace_s + EXIT_S
 
 
 def worker_for(
-    app: str, modules: tuple[str, ...], *, is_required: bool, warn: Callable[[str], None]
+    app: str,
+    modules: tuple[str, ...],
+    grace_s: int,
+    *,
+    is_required: bool,
+    warn: Callable[[str], None],
 ) -> WorkerService | None:
     """The worker for the @runs functions in these modules; None if it would have nothing to run."""
     try:
@@ -32,13 +48,24 @@ def worker_for(
     except OperatorError as error:
         advice = "" if is_required else " For a worker, pass --worker."
         warn(f"The effects of {app} are unknown, since it cannot be loaded here.{advice} {error}")
-        return WorkerService(modules) if is_required else None
+        return WorkerService(modules, grace_s=grace_s) if is_required else None
     unmarked = [
         cls for id, cls in loaded.messages.items() if is_effect(cls) and id not in functions
     ]
     if names := ", ".join(cls.__name__ for cls in unmarked if cls is not Webhook):
         warn(f"No worker runs {names}: name the modules with @runs functions in --worker-module.")
+    _warn_of_long_leases([loaded.messages[id] for id in functions], grace_s, warn)
     sends_webhooks = Webhook in unmarked
     if functions or sends_webhooks or is_required:
-        return WorkerService(modules, sends_webhooks)
+        return WorkerService(modules, sends_webhooks, grace_s)
     return None
+
+
+def _warn_of_long_leases(classes: list[type], grace_s: int, warn: Callable[[str], None]) -> None:
+    leases_s = {cls.__name__: options_of(cls).lease_s for cls in classes}
+    if names := [name for name, lease_s in leases_s.items() if lease_s > grace_s]:
+        warn(
+            f"The lease_s of {', '.join(names)} exceeds the worker's grace period of {grace_s} s, so "
+            "a release may interrupt an attempt, which then starts again. To let it finish, pass "
+            f"--worker-grace-s {ceil(max(leases_s.values()))}."
+        )

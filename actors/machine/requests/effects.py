@@ -11,6 +11,9 @@ actor is kept until the quarantine ends. An effect that is given up while its ac
 method for it is kept for an operator (given_up_effects.py). A rate or a pause may keep an effect that is
 ready from being leased (machine_state/effect_throttles.py).
 
+An effect with a heartbeat timeout gets a lease of only that length, which its worker renews until the
+attempt ends or has lasted for `lease_s`. A worker that does not offer this gets the whole lease.
+
 effect_calls.c repeats the common case of `lease` and `finish`, and a test compares the two.
 """
 
@@ -21,7 +24,7 @@ from typing import Any
 from attrs import define, evolve
 
 from ...app import App
-from ...effect import Cancelled, GaveUp, options_of, patience_ns
+from ...effect import Cancelled, EffectOptions, GaveUp, options_of, patience_ns
 from ...errors import Rejected
 from ...limit_warnings import RESULT_REMEDY, near_limit
 from ...limits import SECOND_NS
@@ -54,12 +57,19 @@ from .pages import page_of
 
 ROWS_MAX = 64
 """This many fit in one answer."""
+STALL_NS = SECOND_NS // 4
+"""A timer that fires this late shows that the cluster has stalled, and renewals may be waiting."""
 LEASE_ENDED = "no worker reported a result before the lease ended"
 LEASES_ENDED = "no worker reported a result before the lease ended, several times in a row"
 TRIED_ALONE = "it is being tried alone, since its workers have died"
 DIED_ALONE = "its worker died while running only this effect"
 DEATHS = (LEASE_ENDED, LEASES_ENDED, DIED_ALONE)
 """The errors of attempts that ended without a word from their workers."""
+
+
+def _lease_ns(options: EffectOptions, *, is_renewed: bool) -> int:
+    timeout_s = options.heartbeat_timeout_s if is_renewed else None
+    return round((timeout_s or options.lease_s) * SECOND_NS)
 
 
 @define(eq=False)
@@ -97,7 +107,7 @@ class Effects:
         if effect.give_up_ns <= now_ns:  # Its timer is late, or waits for a quarantined actor.
             self._keep(timer, evolve(effect, phase=Phase.PAUSED), effect.give_up_ns)
             return requests.Lease(None)
-        options = options_of(self.app.messages[effect.message_id])
+        options = self._options(effect)
         if self.executor.rules.effects_throttled:
             throttles = self.state.timers.throttles
             if not throttles.admit(effect, options.group, options.interval_ns, now_ns):
@@ -106,12 +116,25 @@ class Effects:
         effect.attempts += 1
         if request.is_alone:
             effect.last_error = TRIED_ALONE
-        self._keep(timer, effect, now_ns + round(options.lease_s * SECOND_NS))
+        self._keep(timer, effect, now_ns + _lease_ns(options, is_renewed=request.renews))
         # Encoded as the active build writes it: a worker refuses fields that its class lacks.
         message, _ = self.app.decode_effect(timer.actor_type, effect)
         effect.body = encode_body(message)
         effect.version = self.app.versions.get(effect.message_id, 0)
         return requests.Lease(effect)
+
+    def renew(self, request: requests.RenewLeases) -> Done:
+        """Extend the leases of the attempts that still have one."""
+        changed = False
+        for key, attempt in request.attempts:
+            if (pending := self._find(key)) is None:
+                continue
+            timer, effect = pending
+            if effect.phase is RUNNING and effect.attempts == attempt:
+                lease_ns = _lease_ns(self._options(effect), is_renewed=True)
+                self._keep(timer, effect, self.state.time_ns + lease_ns)
+                changed = True
+        return Done(changed)
 
     def finish(self, request: requests.FinishEffect) -> Done:
         """Give the actor the result."""
@@ -152,7 +175,7 @@ class Effects:
         if request.permanent:
             effect = evolve(effect, give_up_ns=min(effect.give_up_ns, now_ns), last_error=error)
         if request.others is not None:
-            name = scopes_of(effect, self._group_field(effect))[request.others]
+            name = scopes_of(effect, self._options(effect).group)[request.others]
             throttles = self.state.timers.throttles
             throttles.pause(effect.message_id, name, request.others_pause_ns, now_ns)
         if is_current:
@@ -178,11 +201,8 @@ class Effects:
             effect.give_up_ns = self._end_of_retries_ns(effect)
         self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
         throttles = self.state.timers.throttles
-        throttles.end(throttles.pauses_of(effect, self._group_field(effect)))
+        throttles.end(throttles.pauses_of(effect, self._options(effect).group))
         return Done(True)
-
-    def _group_field(self, effect: PendingEffect) -> str | None:
-        return options_of(self.app.messages[effect.message_id]).group
 
     def _end_of_retries_ns(self, effect: PendingEffect) -> int:
         """When an effect's retries would end if nobody had cut them short. Raises Rejected if it must
@@ -238,7 +258,7 @@ class Effects:
         if (timer.actor_type, timer.key) in self.state.quarantined:
             return  # Since an earlier timer of this entry. This one is woken with the actor.
         if effect.phase is Phase.RUNNING:
-            self._pause(timer, effect, self._error_of_silence(effect))
+            self._end_lease(timer, effect)
         elif effect.phase is Phase.FINISHED:
             self._deliver(timer, effect, *self.app.decode_effect(timer.actor_type, effect))
         elif effect.give_up_ns <= self.state.time_ns:
@@ -250,6 +270,18 @@ class Effects:
                 self._note_given_up(timer, effect)
         else:
             self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
+
+    def _end_lease(self, timer: Timer, effect: PendingEffect) -> None:
+        """No lease can be renewed during an outage, so its worker gets a whole timeout after one."""
+        options, now_ns = self._options(effect), self.state.time_ns
+        if options.heartbeat_timeout_s and self.executor.rules.leases_renewed:
+            has_stalled = now_ns - timer.deadline_ns > STALL_NS
+            resumed_ns = now_ns if has_stalled else self.state.term_began_ns
+            end_ns = resumed_ns + _lease_ns(options, is_renewed=True)
+            if end_ns > now_ns:
+                self._keep(timer, effect, end_ns)
+                return
+        self._pause(timer, effect, self._error_of_silence(effect))
 
     def _error_of_silence(self, effect: PendingEffect) -> str:
         """The error of an attempt whose lease has ended. `effect` still has that of the one before."""
@@ -268,6 +300,9 @@ class Effects:
             item = Dropped(kept, "", is_given_up=True)
             timers.drop(item, bounds_bytes=self.executor.rules.messages_enlarged)
 
+    def _options(self, effect: PendingEffect) -> EffectOptions:
+        return options_of(self.app.messages[effect.message_id])
+
     def _find(self, key: str) -> tuple[Timer, PendingEffect] | None:
         """The effect with this key, unless it has its result. It is a copy, which the caller may
         change."""
@@ -281,8 +316,7 @@ class Effects:
         return None if effect.phase is FINISHED else (timer, effect)
 
     def _pause(self, timer: Timer, effect: PendingEffect, error: str, pause_ns: int = 0) -> None:
-        retry = options_of(self.app.messages[effect.message_id]).retry
-        pause_ns = pause_ns or retry.pause_ns(effect.attempts)
+        pause_ns = pause_ns or self._options(effect).retry.pause_ns(effect.attempts)
         until_ns = min(self.state.time_ns + pause_ns, effect.give_up_ns)
         self._keep(timer, evolve(effect, phase=Phase.PAUSED, last_error=error), until_ns)
 

@@ -236,6 +236,7 @@ COMMANDS: Methods = {
     requests.LeaseEffect: (Effects, Effects.lease),
     requests.FinishEffect: (Effects, Effects.finish),
     requests.FailEffect: (Effects, Effects.fail),
+    requests.RenewLeases: (Effects, Effects.renew),
     requests.RetryEffect: (Effects, Effects.retry),
     requests.GiveUpEffect: (Effects, Effects.give_up),
     effect_requests.RetryEffects: (Effects, Effects.retry_many),

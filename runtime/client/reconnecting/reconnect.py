@@ -21,9 +21,10 @@ The clients own the sockets, and pass the time to each call.
 import random
 from collections.abc import Iterable
 from contextlib import suppress
+from copy import copy
 from typing import Any
 
-from attrs import define, field
+from attrs import define, field, fields
 
 from ...errors import OperatorError
 from ...protocol.client_frames import ANY_CLUSTER, Roster, Welcome
@@ -89,6 +90,13 @@ class Addresses:
 
     def __attrs_post_init__(self) -> None:
         self.given = tuple(self.known)
+
+    def copy(self) -> "Addresses":
+        """What is known so far, for a client that runs beside this one."""
+        other = copy(self)
+        for each in fields(Addresses):
+            setattr(other, each.name, copy(getattr(self, each.name)))
+        return other
 
     @property
     def spare(self) -> list[Address]:

@@ -7,7 +7,9 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 import types
+from unittest import mock
 
 import pytest
 from apps.charging import Buy, Charge, Charged, Order, app
@@ -16,7 +18,7 @@ from services.external_services import FoldedCluster, until
 from leftfold import runs
 from leftfold.actors.system_messages.system_requests import ListEffects
 from leftfold.runtime.errors import OperatorError
-from leftfold.runtime.worker import process
+from leftfold.runtime.worker import places, process
 from leftfold.runtime.worker.hung_calls import WorkerHangs
 
 
@@ -155,6 +157,27 @@ def test_sigterm_ends_it_in_bounded_time(work):
             worker.kill()
 
     assert worker.returncode == 0 and b"without waiting for the calls that hang" in errors
+
+
+def test_the_thread_that_keeps_a_core_busy_is_found():
+    def compute():
+        while not is_done.is_set():
+            if time.thread_time() > 0.02:
+                has_computed.set()
+
+    def wait():
+        is_done.wait()
+
+    is_done, has_computed = threading.Event(), threading.Event()
+    threads = [threading.Thread(target=function) for function in (wait, compute, wait)]
+    for thread in threads:
+        thread.start()
+    has_computed.wait()
+    with mock.patch.object(threading, "enumerate", lambda: threads):
+        found = places.busiest_thread([compute])
+    is_done.set()
+
+    assert found == threads[1].ident
 
 
 def test_an_httpx_without_an_async_client_is_named(monkeypatch):

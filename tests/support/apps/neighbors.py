@@ -15,6 +15,11 @@ class Text(Effect[None]):
     team: str
 
 
+@effect(lease_s=60, heartbeat_timeout_s=3)
+class Export(Effect[None]):
+    pass
+
+
 class Team(Actor[str]):
     @command
     def mail(self, count: int = 1, region: str = "") -> list[str]:
@@ -23,6 +28,10 @@ class Team(Actor[str]):
     @command
     def text(self, count: int = 1) -> list[str]:
         return [self.context.start(Text(self.key)) for _ in range(count)]
+
+    @command
+    def export(self) -> str:
+        return self.context.start(Export())
 
     @command
     def call(self, url: str, headers: dict[str, str], count: int = 1) -> list[str]:

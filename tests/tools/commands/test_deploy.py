@@ -357,3 +357,23 @@ def test_an_app_with_effects_gets_a_worker_with_its_token(capsys):
     token = Path("d/certificates/worker.token").read_text()
     assert Path("d", worker["env_file"]).read_text() == f"LEFTFOLD_TOKEN={token}"
     assert Path(worker["env_file"]).name in Path("d/.gitignore").read_text().split()
+
+
+@pytest.mark.parametrize(
+    ("platform", "setting"),
+    [
+        ("systemd", "TimeoutStopSec={}\n"),
+        ("compose", "stop_grace_period: {}s\n"),
+        ("kubernetes", "terminationGracePeriodSeconds: {}\n"),
+    ],
+)
+def test_one_option_sets_both_grace_periods_and_a_longer_lease_is_named(capsys, platform, setting):
+    Path("deployed_letters.py").write_text(LETTERS)
+    Path("deployed_courier.py").write_text(COURIER)
+    command = f"{platform} deployed_letters:app --worker-module deployed_courier --worker-grace-s"
+    short, enough = (generated(capsys, f"{command} {seconds}") for seconds in (17, 30))
+
+    text = "".join(short["files"].values())
+    assert setting.format(27) in text and re.search(r"--grace-s\W+17", text)
+    assert re.search("lease_s of Letter .* --worker-grace-s 30", short["warnings"][-1])
+    assert not any("lease_s" in warning for warning in enough["warnings"])

@@ -1,5 +1,6 @@
 """Which signals stop `leftfold work`: not those of a function's children, and no duplicates."""
 
+import json
 import signal
 from types import SimpleNamespace
 
@@ -14,7 +15,7 @@ APP = """
 import multiprocessing, os, time
 from leftfold import Actor, App, Effect, command, effect, runs
 
-@effect(lease_s=600)
+@effect(lease_s=600, heartbeat_timeout_s=3)
 class Call(Effect[None]):
     name: str
 
@@ -44,6 +45,13 @@ def wait():
         time.sleep(0.01)
     time.sleep(2)  # The watchdog ends a worker sooner than this after a second Ctrl-C.
 
+def hang():
+    print("hanging")
+    time.sleep(600)
+
+async def hang_in_the_loop():
+    hang()
+
 @runs(Call)
 def run(call, key):
     return globals()[call.name]()
@@ -51,7 +59,7 @@ def run(call, key):
 
 
 @pytest.fixture
-def site(tmp_path):
+def site(tmp_path, request):
     (tmp_path / "callers.py").write_text(APP)
     with replica(tmp_path / "data", "callers:app", app_directory=str(tmp_path)) as running:
         connect = "--connect", f"127.0.0.1:{running.port}"
@@ -64,8 +72,12 @@ def site(tmp_path):
         def wait_for(text, times=1):
             wait_until(lambda: log.read_text().count(text) >= times, text)
 
-        with leftfold(log, "work", "callers:app", *connect, cwd=tmp_path) as worker:
-            yield SimpleNamespace(worker=worker, call=call, wait_for=wait_for)
+        def effects():
+            return json.loads(command.leftfold("effects", *connect, "--json").stdout)["effects"]
+
+        options = getattr(request, "param", ())
+        with leftfold(log, "work", "callers:app", *connect, *options, cwd=tmp_path) as worker:
+            yield SimpleNamespace(worker=worker, call=call, wait_for=wait_for, effects=effects)
 
 
 def test_a_forked_child_can_be_terminated_and_the_worker_carries_on(site):
@@ -92,3 +104,16 @@ def test_only_ctrl_c_interrupts_a_worker_that_is_stopping(site, tmp_path, signal
 
     assert site.worker.process.wait(DEADLINE_S) == 0
     assert f"Effects finished: {finished}." in site.worker.log.read_text()
+
+
+@pytest.mark.parametrize("site", [("--grace-s", "4")], indirect=True)
+def test_a_worker_with_a_blocked_loop_renews_its_leases_and_then_hands_them_back(site):
+    for times, name in enumerate(["hang", "hang_in_the_loop"], 1):
+        site.call(name)
+        site.wait_for("hanging", times)
+    site.worker.process.terminate()
+
+    assert site.worker.process.wait(DEADLINE_S) == 0
+    endings = [(row["attempts"], row["last_error"]) for row in site.effects()]
+    assert endings == [(1, "its worker was stopped before the attempt ended")] * 2
+    assert "Make blocking calls in a `def` function" in site.worker.log.read_text()

@@ -6,8 +6,8 @@
       LEFTFOLD_TLS_AUTHORITY: /etc/leftfold/ca.pem
     # Its token. Add the secrets that the effects need.
     env_file: certificates/worker.env
-    # For the effects that are running.
-    stop_grace_period: 60s
+    # Longer than --grace-s, after which it hands back the effects that are running.
+    stop_grace_period: @{stop_s}s
     tmpfs: [/tmp]
     volumes:
       - ./leftfold.toml:/etc/leftfold/leftfold.toml:ro,z

@@ -16,8 +16,8 @@ spec:
       labels:
         app.kubernetes.io/name: "@name-worker"
     spec:
-      # For the effects that are running.
-      terminationGracePeriodSeconds: 60
+      # Longer than --grace-s, after which it hands back the effects that are running.
+      terminationGracePeriodSeconds: @stop_s
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
