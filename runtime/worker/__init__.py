@@ -14,6 +14,7 @@ places.py           the function and the line where a call waits
 watchdog.py         ends the process if its event loop is blocked, or if it cannot exit in time
 trials.py          when an effect that may kill workers runs alone
 webhook.py          the function of the effect that comes with leftfold
+fast_http.py        its HTTP client, if aiohttp is installed
 webhook_secrets.py  the keys that sign a webhook, by its receiver
 
 A worker is stateless: a pending effect is stored as a timer of its actor. The worker's requests have

@@ -1,23 +1,26 @@
-"""Runs the `Webhook` effect (actors/webhook.py) with httpx.
+"""Runs the `Webhook` effect (actors/webhook.py) with httpx, which aiohttp speeds up (fast_http.py).
 
 Each attempt has the effect's key in `Idempotency-Key`. With a secret it is signed as Standard Webhooks
 specifies, so that the receiver can check it with one of their libraries. Secrets are the worker's,
-and never get into the log. Redirects are not followed.
+and never get into the log. Redirects are not followed. Once a status has arrived, nothing that follows
+it causes another attempt.
 """
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hmac
 import time
 from contextlib import suppress
 from datetime import UTC
 from email.utils import parsedate_to_datetime
+from importlib.metadata import PackageNotFoundError, version
 
 import httpx
 from attrs import frozen
 
-from ...actors.effect import PermanentError, RetryAfter
+from ...actors.effect import PermanentError, RetryAfter, options_of
 from ...actors.webhook import Response, Webhook
 from ..errors import OperatorError
 from ..protocol.release import VERSION
@@ -26,6 +29,9 @@ from .webhook_secrets import Secrets
 USER_AGENT = f"leftfold/{VERSION}"
 BODY_BYTES_MAX = 32 << 10
 TRY_AGAIN = frozenset((408, 425, 429))
+BODY_END_S = options_of(Webhook).lease_s - 5
+"""This long after an attempt has begun, it takes the body as it is, to report it within the lease."""
+AIOHTTP_MIN = (3, 14)
 PAUSE_MIN_S = 1.0
 """A 429 pauses its receiver for at least this long."""
 
@@ -37,7 +43,28 @@ def new_client() -> httpx.AsyncClient:
             f"Webhooks need an async client, which httpx {httpx.__version__} lacks: install "
             "'httpx<1', or leftfold with its extra [webhooks]."
         )
-    return httpx.AsyncClient(timeout=None, limits=httpx.Limits(max_connections=None))
+    cls = httpx.AsyncClient
+    if has_aiohttp():
+        from .fast_http import FastClient
+
+        cls = FastClient
+    limits, hooks = httpx.Limits(max_connections=None), {"response": [_drop_location]}
+    return cls(timeout=None, limits=limits, event_hooks=hooks)
+
+
+def has_aiohttp() -> bool:
+    """Whether it is installed, and new enough."""
+    try:
+        major, minor, *_ = version("aiohttp").split(".")
+    except PackageNotFoundError:
+        return False
+    return (int(major), int(minor)) >= AIOHTTP_MIN
+
+
+async def _drop_location(response: httpx.Response) -> None:
+    """httpx raises for an invalid one, even if it follows no redirect."""
+    if response.is_redirect:
+        response.headers.pop("Location", None)
 
 
 @frozen
@@ -49,6 +76,7 @@ class WebhookSender:
 
     async def send(self, effect: Webhook, key: str) -> Response:
         """One attempt. Raises if there has to be another, or PermanentError if none can succeed."""
+        body_end_s = asyncio.get_running_loop().time() + BODY_END_S
         try:
             response = await self.client.send(self._request(effect, key), stream=True)
         except (httpx.InvalidURL, httpx.UnsupportedProtocol, UnicodeError):
@@ -59,12 +87,7 @@ class WebhookSender:
             self.client.cookies.clear()
             if response.is_server_error or response.status_code in TRY_AGAIN:
                 raise _error_in(response)
-            content = b""
-            async for part in response.aiter_raw():
-                content += part
-                if len(content) >= BODY_BYTES_MAX:
-                    break
-            return Response(response.status_code, content[:BODY_BYTES_MAX])
+            return Response(response.status_code, await _body_of(response, body_end_s))
         finally:
             await response.aclose()
 
@@ -84,6 +107,18 @@ class WebhookSender:
             headers["webhook-signature"] = " ".join(f"v1,{item.decode()}" for item in signatures)
         # Built here and not by the client, which would add the cookies of earlier responses.
         return httpx.Request(effect.method, url, content=body, headers=headers)
+
+
+async def _body_of(response: httpx.Response, end_s: float) -> bytes:
+    """As much of the body as arrives until this time of the event loop."""
+    content = b""
+    with suppress(httpx.TransportError, OSError):  # That includes TimeoutError.
+        async with asyncio.timeout_at(end_s):
+            async for part in response.aiter_raw():
+                content += part
+                if len(content) >= BODY_BYTES_MAX:
+                    break
+    return content[:BODY_BYTES_MAX]
 
 
 def _error_in(response: httpx.Response) -> Exception:

@@ -128,6 +128,9 @@ def _webhook_function(resources: AsyncExitStack, file: Path | None, service: Ser
             f"{error.name} is not installed: install leftfold with its extra [webhooks]."
         ) from None
     client = webhook.new_client()
+    if not webhook.has_aiohttp():
+        advice = "install leftfold with its extra [webhooks]"
+        service.report("warning", f"Webhooks are slow without a recent aiohttp: {advice}.")
     default = signing_keys(os.environ.get(SECRET_VARIABLE, ""))
     secrets = Secrets(default, file, lambda text: service.report("warning", text))
     resources.push_async_callback(client.aclose)

@@ -1,0 +1,159 @@
+"""An httpx client that sends plain requests with aiohttp, whose cost does not grow with concurrency.
+
+httpx still reads the environment, chooses the proxy for each URL, and builds the request. Each transport
+that it creates, direct or for one proxy, gets a twin that takes the same route. Whatever is unusual
+stays with httpx's own: a proxy that speaks TLS or SOCKS, and a request that the two might frame or
+judge differently. If httpx stops calling the methods that are overridden here, it is only slower.
+
+No error quotes a URL or a header.
+"""
+
+import re
+import ssl
+import time
+from collections.abc import AsyncIterator
+from functools import cached_property
+from typing import Any
+
+import aiohttp
+import httpx
+from aiohttp.http import HttpProcessingError
+from attrs import define, field
+from yarl import URL
+
+KEEP_ALIVE_S = 5.0
+KEPT_HOSTS_MAX = 100
+"""Connections to further hosts within KEEP_ALIVE_S are closed after use, since each is an open file."""
+HEADER_BYTES_MAX = 100 << 10
+"""As in httpx."""
+METHODS = frozenset(("GET", "POST", "PUT", "PATCH", "DELETE"))
+PLAIN_NAME = re.compile(rb"[\w-]+")
+PLAIN_VALUE = re.compile(rb"(?:[!-~]+(?: +[!-~]+)*)?")
+FRAMING_HEADERS = frozenset(
+    (b"connection", b"content-encoding", b"expect", b"transfer-encoding", b"upgrade")
+)
+AUTOMATIC_HEADERS = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
+
+
+class FastClient(httpx.AsyncClient):
+    """It must be used by one event loop."""
+
+    def _init_transport(self, *arguments: Any, **options: Any) -> httpx.AsyncBaseTransport:
+        return _Transport(super()._init_transport(*arguments, **options), self._tls)
+
+    def _init_proxy_transport(
+        self, proxy: httpx.Proxy, *arguments: Any, **options: Any
+    ) -> httpx.AsyncBaseTransport:
+        usual = super()._init_proxy_transport(proxy, *arguments, **options)
+        if proxy.url.scheme != "http" or not "".join(proxy.auth or ()).isascii():
+            return usual
+        url = _without_credentials(proxy.url)
+        if proxy.auth is not None:
+            user, password = proxy.auth
+            if not user or ":" in user:
+                return usual
+            url = url.with_user(user).with_password(password)
+        return _Transport(usual, self._tls, url)
+
+    @cached_property
+    def _tls(self) -> ssl.SSLContext:
+        return httpx.create_ssl_context()
+
+
+@define(eq=False)
+class _Transport(httpx.AsyncBaseTransport):
+    """One route: through this proxy, or direct."""
+
+    usual: httpx.AsyncBaseTransport
+    tls: ssl.SSLContext
+    proxy: URL | None = None
+    _session: aiohttp.ClientSession | None = field(default=None, init=False)
+    _kept_hosts: set[bytes] = field(factory=set[bytes], init=False)
+    _kept_since_s: float = field(default=0.0, init=False)
+
+    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+        if not _is_plain(request):
+            return await self.usual.handle_async_request(request)
+        headers = [(name.decode(), value.decode()) for name, value in request.headers.raw]
+        if not self._keeps_connection(request.url.netloc):
+            headers.append(("Connection", "close"))
+        self._session = self._session or self._new_session()
+        try:
+            response = await self._session.request(
+                request.method,
+                _without_credentials(request.url),
+                headers=headers,
+                data=request.content or None,
+                proxy=self.proxy,
+                allow_redirects=False,
+            )
+        except (aiohttp.ClientError, OSError) as error:
+            raise _translated(error) from None
+        status, stream = response.status, _Body(response)
+        return httpx.Response(status, headers=response.raw_headers, stream=stream)
+
+    async def aclose(self) -> None:
+        if self._session is not None:
+            await self._session.close()
+        await self.usual.aclose()
+
+    def _new_session(self) -> aiohttp.ClientSession:
+        return aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0, ssl=self.tls, keepalive_timeout=KEEP_ALIVE_S),
+            timeout=aiohttp.ClientTimeout(),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            auto_decompress=False,
+            skip_auto_headers=AUTOMATIC_HEADERS,
+            max_line_size=HEADER_BYTES_MAX,
+            max_field_size=HEADER_BYTES_MAX,
+        )
+
+    def _keeps_connection(self, host: bytes) -> bool:
+        if (now_s := time.monotonic()) > self._kept_since_s + KEEP_ALIVE_S:
+            self._kept_hosts, self._kept_since_s = set(), now_s
+        if len(self._kept_hosts) < KEPT_HOSTS_MAX:
+            self._kept_hosts.add(host)
+        return host in self._kept_hosts
+
+
+@define(eq=False)
+class _Body(httpx.AsyncByteStream):
+    """The body of a response, as it arrives."""
+
+    response: aiohttp.ClientResponse
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        try:
+            while part := await self.response.content.readany():
+                yield part
+        except (aiohttp.ClientError, HttpProcessingError, OSError) as error:
+            raise _translated(error) from None
+
+    async def aclose(self) -> None:
+        self.response.release()
+
+
+def _is_plain(request: httpx.Request) -> bool:
+    length = b"%d" % len(request.content)
+    return request.method in METHODS and all(
+        PLAIN_NAME.fullmatch(name)
+        and PLAIN_VALUE.fullmatch(value)
+        and name.lower() not in FRAMING_HEADERS
+        and (name.lower() != b"content-length" or value == length)
+        for name, value in request.headers.raw
+    )
+
+
+def _without_credentials(url: httpx.URL) -> URL:
+    """The URL exactly as httpx has encoded it. httpx puts its credentials into a header."""
+    return URL(f"{url.scheme}://{url.netloc.decode()}{url.raw_path.decode()}", encoded=True)
+
+
+def _translated(error: Exception) -> httpx.TransportError:
+    if isinstance(error, aiohttp.ClientHttpProxyError):
+        return httpx.ProxyError(f"the proxy answered {error.status}")
+    if isinstance(error, aiohttp.ClientConnectorError):
+        return httpx.ConnectError(str(error))  # It names only the host, the port and the cause.
+    if isinstance(error, aiohttp.ClientConnectionError | OSError):
+        return httpx.ReadError("the connection was lost")
+    return httpx.RemoteProtocolError(f"the exchange is not valid HTTP ({type(error).__name__})")

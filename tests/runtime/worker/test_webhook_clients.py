@@ -1,0 +1,242 @@
+"""A webhook takes the same route and has the same outcome, with aiohttp and with httpx alone.
+
+Every receiver and every proxy is a mock on loopback.
+"""
+
+import asyncio
+import base64
+import contextlib
+import gzip
+import os
+import ssl
+
+import httpx
+import pytest
+from processes.command import leftfold
+
+from leftfold import PermanentError
+from leftfold.actors.webhook import Response, Webhook
+from leftfold.runtime.worker import fast_http, webhook
+from leftfold.runtime.worker.webhook_secrets import Secrets
+
+OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+REFUSED = b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
+
+
+@pytest.fixture(params=["aiohttp", "httpx"], autouse=True)
+def library(request, monkeypatch):
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    if request.param == "httpx":
+        monkeypatch.setattr(webhook, "AIOHTTP_MIN", (99, 0))
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def certificates(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("webhooks") / "certificates"
+    assert leftfold("certificates", folder, "--name", "127.0.0.1").returncode == 0
+    return folder
+
+
+@pytest.fixture(autouse=True)
+def tls(certificates, monkeypatch):
+    """The context of a server that the client trusts."""
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificates / "ca.pem"))
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(certificates / "127.0.0.1.pem", certificates / "127.0.0.1.key")
+    return context
+
+
+class Mock:
+    """A server that gives one answer to each request. With `tunnels`, it then becomes the receiver."""
+
+    def __init__(self, answer=OK, *, tls=None, closes=True, tunnels=None):
+        self.answer, self.tls, self.closes, self.tunnels = answer, tls, closes, tunnels
+        self.requests, self.connections = [], 0
+
+    async def __aenter__(self):
+        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0, ssl=self.tls)
+        self.address = f"127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+        return self
+
+    async def __aexit__(self, *_):
+        self._server.close()
+
+    async def _serve(self, reader, writer):
+        self.connections += 1
+        with contextlib.suppress(OSError, EOFError), contextlib.closing(writer):
+            while True:
+                first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
+                headers = {
+                    line.partition(":")[0].lower(): line.partition(": ")[2] for line in lines
+                }
+                body = await reader.readexactly(int(headers.get("content-length", 0)))
+                self.requests.append((first, headers, body))
+                if self.tunnels and first.startswith("CONNECT"):
+                    writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+                    await writer.start_tls(self.tunnels)
+                    continue
+                writer.write(self.answer)
+                if self.closes:
+                    return
+
+
+async def send(*effects):
+    """The response to the last of these, or its error."""
+    async with webhook.new_client() as client, asyncio.timeout(20):
+        for effect in effects:
+            try:
+                outcome = await webhook.WebhookSender(client, Secrets()).send(effect, "key")
+            except (httpx.TransportError, PermanentError) as error:
+                outcome = error
+        return outcome
+
+
+def exchange(mock, url="http://{}/", times=1, **fields):
+    async def main():
+        async with mock:
+            return await send(*[Webhook(url.format(mock.address), **fields)] * times)
+
+    return asyncio.run(main())
+
+
+def basic(credentials):
+    return f"Basic {base64.b64encode(credentials.encode()).decode()}"
+
+
+def test_the_request_has_exactly_these_parts(library, tmp_path, monkeypatch):
+    (tmp_path / ".netrc").write_text("machine 127.0.0.1 login eve password other")
+    monkeypatch.setenv("NETRC", str(tmp_path / ".netrc"))
+    mock = Mock(OK.replace(b"OK", b"OK\r\nSet-Cookie: a=b"), closes=False)
+    url = "http://ann:p%40ss@{}/a%2Fb/ä?x=%41+1#part"
+
+    assert exchange(mock, url, 2, body='{"ä": 1}', headers={"X-Key": "a b"}) == Response(200, b"ok")
+    headers = {
+        "host": mock.address,
+        "content-type": "application/json",
+        "accept-encoding": "identity",
+        "user-agent": webhook.USER_AGENT,
+        "x-key": "a b",
+        "idempotency-key": "key",
+        "content-length": "9",
+        "authorization": basic("ann:p@ss"),
+    }
+    request = "POST /a%2Fb/%C3%A4?x=%41+1 HTTP/1.1", headers, '{"ä": 1}'.encode()
+    assert mock.requests == [request] * 2 and mock.connections == 1
+    assert isinstance(webhook.new_client(), fast_http.FastClient) == (library == "aiohttp")
+    exchange(mock := Mock())
+    assert "authorization" not in mock.requests[0][1]
+
+
+PACKED = gzip.compress(b"text")
+
+
+@pytest.mark.parametrize(
+    ("answer", "closes", "result"),
+    [
+        (b"200 OK\r\nContent-Length: 99\r\n\r\npart", True, Response(200, b"part")),
+        (b"200 OK\r\nContent-Length: 99\r\n\r\npart", False, Response(200, b"part")),
+        (b"200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n", True, Response(200, b"ab")),
+        (b"200 OK\r\n\r\n" + bytes(99_999), False, Response(200, bytes(32 << 10))),
+        (b"200 OK\r\nContent-Encoding: gzip\r\n\r\n" + PACKED, True, Response(200, PACKED)),
+        (b"200 OK\r\nX-Long: %s\r\n\r\n" % (b"x" * 20_000), True, Response(200)),
+        (b"307 Moved\r\nLocation: /other\r\n\r\n", True, Response(307)),
+        (b"307 Moved\r\nLocation: http://:x:\r\n\r\n", True, Response(307)),
+    ],
+    ids=["cut", "stalled", "chunks", "large", "packed", "header", "redirect", "wrong redirect"],
+)
+def test_a_status_is_the_result_whatever_follows_it(answer, closes, result, monkeypatch):
+    if not closes and result.body == b"part":
+        monkeypatch.setattr(webhook, "BODY_END_S", 0.3)
+    mock = Mock(b"HTTP/1.1 " + answer, closes=closes)
+
+    assert exchange(mock) == result and len(mock.requests) == 1
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"headers": {"Authorization": "secret\r\nX: y"}},
+        {"headers": {"A secret": "b"}},
+        {"headers": {"X": "secret é"}},
+        {"headers": {"Content-Length": "1"}, "body": "secret"},
+        {"method": "A secret"},
+    ],
+)
+def test_an_invalid_request_fails_for_good_and_quotes_nothing(fields):
+    error = exchange(Mock(), **fields)
+
+    assert isinstance(error, PermanentError) and "secret" not in str(error).lower()
+
+
+@pytest.mark.parametrize("answer", [b"", b"nonsense\r\n\r\n"])
+def test_a_broken_exchange_quotes_no_url(answer):
+    error = exchange(Mock(answer), "http://ann:secret@{}/secret?secret")
+
+    assert isinstance(error, httpx.TransportError) and "secret" not in repr(error)
+
+
+def test_only_a_trusted_certificate_for_the_host_is_accepted(tls, monkeypatch):
+    assert exchange(Mock(tls=tls), "https://{}/") == Response(200, b"ok")
+    monkeypatch.delenv("SSL_CERT_FILE")
+    error = exchange(mock := Mock(tls=tls), "https://{}/secret")
+
+    assert isinstance(error, httpx.ConnectError) and not mock.requests
+    assert "secret" not in str(error)
+
+
+@pytest.mark.parametrize(
+    ("variables", "scheme", "route"),
+    [
+        ({"HTTP_PROXY": "http://{}"}, "http", "proxy"),
+        ({"HTTP_PROXY": "http://{}"}, "https", "direct"),
+        ({"https_proxy": "{}"}, "https", "proxy"),
+        ({"HTTPS_PROXY": "https://{}"}, "https", "proxy"),
+        ({"ALL_PROXY": "http://{}"}, "http", "proxy"),
+        ({"ALL_PROXY": "http://{}"}, "https", "proxy"),
+        ({"ALL_PROXY": "http://:password@{}"}, "https", "proxy"),
+        ({"ALL_PROXY": "http://{}", "NO_PROXY": "other.test,127.0.0.0/8"}, "https", "proxy"),
+        ({"ALL_PROXY": "http://{}", "NO_PROXY": "127.0.0.1"}, "https", "direct"),
+        ({"ALL_PROXY": "http://{}", "NO_PROXY": "*"}, "http", "direct"),
+    ],
+)
+def test_the_environment_decides_the_route(variables, scheme, route, tls, monkeypatch):
+    async def main():
+        async with proxy, receiver:
+            for name, value in variables.items():
+                monkeypatch.setenv(name, value.format(proxy.address))
+            for method in "POST", "OPTIONS":  # Only httpx sends the second.
+                await send(Webhook(f"{scheme}://{receiver.address}/", method=method))
+
+    proxy = Mock(REFUSED, tls=tls if "https://{}" in variables.values() else None)
+    receiver = Mock(tls=tls if scheme == "https" else None)
+    asyncio.run(main())
+
+    assert (len(proxy.requests), receiver.connections) == ((2, 0) if route == "proxy" else (0, 2))
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_only_the_proxy_gets_its_credentials_and_none_is_bypassed(scheme, tls, monkeypatch):
+    async def main():
+        async with receiver:
+            effect = Webhook(f"{scheme}://{receiver.address}/hook")
+            async with proxy:
+                monkeypatch.setenv("ALL_PROXY", f"http://ann:se%2Fcret@{proxy.address}")
+                assert await send(effect) == Response(200, b"ok")
+            return await send(effect)
+
+    proxy, receiver = Mock(tunnels=tls), Mock()
+    error = asyncio.run(main())
+
+    credentials = [headers.get("proxy-authorization") for _, headers, _ in proxy.requests]
+    assert credentials == [basic("ann:se/cret")] + [None] * (scheme == "https")
+    assert isinstance(error, httpx.ConnectError) and "cret" not in str(error)
+    assert not receiver.connections
+
+
+def test_connections_are_kept_for_only_so_many_hosts(library, monkeypatch):
+    monkeypatch.setattr(fast_http, "KEPT_HOSTS_MAX", 0)
+    exchange(mock := Mock())
+
+    assert (mock.requests[0][1].get("connection") == "close") == (library == "aiohttp")
