@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from ..effect import PauseScope
 from .pending_effects import PendingEffect
 
 WHOLE_CLASS = "/"
@@ -73,6 +74,13 @@ def group_in(name: str) -> str:
     """The group of a receiver; any other name as it is."""
     is_receiver = name.startswith(RECEIVER_MARK)
     return name[len(RECEIVER_MARK) + 2 * DIGEST_BYTES :] if is_receiver else name
+
+
+def scope_of(name: str) -> PauseScope:
+    """The kind of a name."""
+    if name == WHOLE_CLASS:
+        return "class"
+    return "url" if name.startswith(RECEIVER_MARK) else "group"
 
 
 def is_declared(group: str) -> bool:

@@ -8,6 +8,7 @@ from typing import Annotated
 import attrs
 from msgspec import Meta
 
+from ..limits import SECOND_NS
 from ..message import Command
 from .system_requests import Affected, Count, EffectRows, system_message
 
@@ -32,6 +33,25 @@ class EffectCount:
     lease_ns: int = 0
     given_up: int = 0
     """How many are kept for a retry."""
+    groups: int = 0
+    """How many queues have effects that are ready."""
+    pauses: int = 0
+    paused: int = 0
+    """How many effects the pauses hold back. With a pause of the whole class, all that are pending."""
+    per_second: float = 0
+    """0: it has no rate."""
+    turn_ns: int = 0
+    """When the rate allows another attempt; 0 if the oldest effect has failed, and so waits for more."""
+
+    @property
+    def backlog_s(self) -> float | None:
+        """How long the pending effects take at the rate, if there is one."""
+        return self.pending / self.per_second if self.per_second else None
+
+    @property
+    def outlasts_period(self) -> bool:
+        """Whether some will be given up before their turn."""
+        return 0 < self.period_ns / SECOND_NS < (self.backlog_s or 0)
 
 
 @system_message()

@@ -194,6 +194,10 @@ class EffectRow:
     last_error: str
     obstacle: str = ""
     """Why an effect that was given up cannot be retried now; empty if it can."""
+    held_by: str = ""
+    """What keeps one that is ready from starting: `rate`, or the `PauseScope` of a pause."""
+    held_until_ns: int = 0
+    """When that allows further attempts."""
 
 
 @system_message()

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from attrs import define, field
 
 from ...actors.limits import SECOND_NS
-from ...actors.machine.requests.effect_rows import count_effects
+from ...actors.machine.requests.effect_rows import backlog_warning, count_effects
 from ...actors.machine_state.state import State
 from ...actors.machine_state.streams import Hold
 from ...actors.machine_state.timers import GIVEN_UP_MAX
@@ -49,6 +49,7 @@ class BacklogReports:
     """By message id, since this process started."""
     _unannounced: Counter[int] = field(factory=Counter[int], init=False)
     _warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
+    _backlog_warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
 
     def ignore(self, machine: "Machine") -> None:
         """Forget the effects that a replay has given up: they were reported when that happened."""
@@ -84,6 +85,7 @@ class BacklogReports:
         if summary != self._reported:
             self._reported = summary
             self.report({"backlogs": summary})
+        self._warn_of_backlogs(counts, now_ns)
         unannounced, self._unannounced = self._unannounced, Counter()
         for count in counts:
             id = count.message_id
@@ -95,6 +97,13 @@ class BacklogReports:
                 self._warning_due_ns[id] = now_ns + WARNING_NS
                 self.report({"warning": _given_up_text(count, unannounced[id])})
 
+    def _warn_of_backlogs(self, counts: list[EffectCount], now_ns: int) -> None:
+        due_ns = self._backlog_warning_due_ns
+        for count in counts:
+            if count.outlasts_period and now_ns >= due_ns.get(count.message_id, 0):
+                due_ns[count.message_id] = now_ns + WARNING_NS
+                self.report({"warning": backlog_warning(count)})
+
     def _effect_fields(self, count: EffectCount) -> Fields:
         return {
             "pending": count.pending,
@@ -103,6 +112,12 @@ class BacklogReports:
             "lease_s": count.lease_ns / SECOND_NS,
             "given_up": self._given_up[count.message_id],
             "kept": count.given_up,
+            "groups": count.groups,
+            "pauses": count.pauses,
+            "paused": count.paused,
+            "per_second": count.per_second or None,
+            "backlog_s": count.backlog_s,
+            "turn_s": count.turn_ns / SECOND_NS or None,
         }
 
 

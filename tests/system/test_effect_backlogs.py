@@ -3,11 +3,14 @@
 import json
 
 import pytest
+from neighbors import Team
 from processes.command import leftfold
 from processes.replica import replica, wait_until
 from unheard import User
 
 from leftfold import BlockingClient
+from leftfold.actors.system_messages.system_requests import NO_KEY, FailEffect
+from leftfold.tools.console.live import Live
 from leftfold.tools.metrics.prometheus import Collector
 
 pytestmark = pytest.mark.campaign
@@ -60,3 +63,22 @@ def test_a_class_is_given_up_retried_and_discarded(tmp_path):
         assert metric(directory, "leftfold_effects_given_up_total") == 2 * MAILS - 1
         assert "Discarded 1,201 Mail effects." in effects("--discard", "all", "--class", "Mail")
         assert effects() == "No effects are pending.\n"
+
+
+def test_an_operator_sees_a_pause_and_ends_it(tmp_path):
+    def effects(*options):
+        return leftfold("effects", "--dir", directory, *options).stdout
+
+    def console():
+        return "".join(Live(directory).report([])["effects"])
+
+    directory = tmp_path / "data"
+    with replica(directory, "neighbors:app") as running:
+        with BlockingClient.connect(f"127.0.0.1:{running.port}") as client:
+            key, _ = client.at(Team, "acme").mail(2)
+            client.ask(NO_KEY, FailEffect(key, 1, "429", 0, False, "group", 300 * 10**9))
+
+        assert effects().count("waits for a pause of its group, until 2") == 2
+        wait_until(lambda: "Mail: 2 held back by 1 pause" in console(), "the console shows it")
+        effects("--retry", key)
+        assert effects().count("waits for a worker") == 2

@@ -11,6 +11,7 @@ from cyclopts import Parameter
 
 from ...actors.errors import Rejected
 from ...actors.limits import SECOND_NS
+from ...actors.machine.requests.effect_rows import backlog_warning
 from ...actors.message import Command
 from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages import effect_requests
@@ -35,6 +36,7 @@ WAITS_FOR = {
     "finished": "its actor, which is quarantined or has failed to take the result (`leftfold parked`)",
     "given up": "--retry or --discard",
 }
+PAUSED_SCOPES = {"class": "its class", "group": "its group", "url": "its URL, which answered 429"}
 MAY_HAVE_RUN = "may already have run: an attempt can reach the other side and still fail."
 
 Bulk = Callable[[list[str]], Command[Affected]]
@@ -197,10 +199,13 @@ def _list(
         if count.given_up and len(kept) < limit:
             request = partial(effect_requests.ListGivenUp, count.message_id)
             kept += first_rows(client, request, limit - len(kept))[0]
+    warnings = [backlog_warning(count) for count in counts or () if count.outlasts_period]
     if as_json:
         listed = {"total": total, "effects": [*map(attrs.asdict, rows)]}
         if kept_total or only_given_up:
             listed |= {"given_up_total": kept_total, "given_up": [*map(attrs.asdict, kept)]}
+        if warnings:
+            listed |= {"warnings": warnings}
         print(json_module.dumps(listed, indent=2))
         return
     if not rows and not (only_given_up and kept):
@@ -209,6 +214,17 @@ def _list(
     if kept:
         print(f"Given up. Each {MAY_HAVE_RUN}")
         _show(kept, kept_total, "were given up")
+    for warning in warnings:
+        print(warning)
+
+
+def _waits_for(row: EffectRow) -> str:
+    if row.held_by == "rate":
+        return "its turn at the rate of its class"
+    if row.held_by:
+        until = time_text(row.held_until_ns / SECOND_NS)
+        return f"a pause of {PAUSED_SCOPES[row.held_by]}, until {until}"
+    return WAITS_FOR[row.phase]
 
 
 def _show(rows: list[EffectRow], total: int, state: str) -> None:
@@ -216,7 +232,7 @@ def _show(rows: list[EffectRow], total: int, state: str) -> None:
     for row in rows:
         since = time_text(row.started_ns / SECOND_NS)
         print(f"{row.key}  {row.effect} of {one_line(row.actor)}")
-        print(f"    since {since}, attempts: {row.attempts}, waits for {WAITS_FOR[row.phase]}")
+        print(f"    since {since}, attempts: {row.attempts}, waits for {_waits_for(row)}")
         if row.last_error:
             print(f"    last error: {one_line(row.last_error)}")
         if row.obstacle:

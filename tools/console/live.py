@@ -16,6 +16,7 @@ from ..metrics.diagnosis import UNSEEN, busy_share, diagnosis, longest_request_n
 from ..metrics.durations import NOTICEABLE_NS, SLOW_NS
 from ..metrics.handler_times import measure_logic
 from ..metrics.sample import HOPS, Hop, Reading, Window, take_reading
+from ..replicas.backlog_lines import effect_lines
 from .values import Row
 
 ROLES = ("follower", "pre-candidate", "candidate", "leader")
@@ -93,6 +94,9 @@ class Live:
                 "members": [attrs.asdict(row) for row in window.after.members],
                 "recent": is_busy,
                 "jobs": [*job_lines(status.get("jobs"))],
+                "effects": [*effect_lines(status.get("backlogs"), time.time())]
+                if now.alive
+                else [],
                 "history_s": HISTORY_S,
                 "history": [
                     point | {"age_s": time.monotonic() - at_s} for at_s, point in self._history

@@ -111,6 +111,7 @@ groups:
         expr: >-
           max by (job, effect) (
             leftfold_effects_oldest_age_seconds - leftfold_effects_lease_seconds > 600
+            unless leftfold_effects_rate_limited == 1
             and on (job, instance) leftfold_leads == 1
           )
         labels: {severity: warning}
@@ -128,6 +129,16 @@ groups:
         annotations:
           summary: "An effect {{ $labels.effect }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of the time until it is given up."
           runbook: docs/operations/monitoring.md#leftfoldeffectsneardeadline
+      - alert: LeftfoldEffectsOverRate
+        expr: >-
+          max by (job, effect) (
+            leftfold_effects_backlog_seconds > leftfold_effects_retry_period_seconds
+            and on (job, instance) leftfold_leads == 1
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: "More effects {{ $labels.effect }} of {{ $labels.job }} are waiting than their rate can start before they are given up."
+          runbook: docs/operations/monitoring.md#leftfoldeffectsoverrate
       - alert: LeftfoldEffectsGivenUp
         expr: >-
           max by (job, effect) (leftfold_effects_kept > 0 and on (job, instance) leftfold_leads == 1)

@@ -18,6 +18,8 @@ Fields = dict[str, Any]
 Gauge = tuple[str, str, Callable[[Fields], float | None]]
 """Name, help text, and the value for one item; None if it has no sample."""
 
+UNUSED_TURN_S = 30
+"""Longer than a report's delay, or a failover."""
 EFFECT_GAUGES: tuple[Gauge, ...] = (
     ("pending", "Effects that have no result yet.", lambda each: each["pending"]),
     ("oldest_age_seconds", "Age of the oldest pending effect.", lambda each: each["age_s"]),
@@ -31,6 +33,18 @@ EFFECT_GAUGES: tuple[Gauge, ...] = (
         "kept",
         "Effects that were given up, have no @on_result method, and are kept for an operator.",
         lambda each: each["kept"],
+    ),
+    ("waiting_groups", "Groups that wait for their turn.", lambda each: each.get("groups")),
+    ("paused", "Effects that a pause holds back.", lambda each: each.get("paused")),
+    (
+        "backlog_seconds",
+        "The time that the pending effects take at their rate. No sample without a rate.",
+        lambda each: each.get("backlog_s"),
+    ),
+    (
+        "rate_limited",
+        "1 while workers use the whole rate, and the oldest effect has never failed.",
+        lambda each: each["is_rate_limited"],
     ),
 )
 HOLD_GAUGES: tuple[Gauge, ...] = (
@@ -59,7 +73,10 @@ def backlog_metrics(reading: Reading, now_s: float) -> "Iterator[Metric]":
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
     report: Fields = (reading.alive and reading.status.get("backlogs")) or {}
-    effects: dict[str, Fields] = report.get("effects", {})
+    effects: dict[str, Fields] = {
+        name: each | {"is_rate_limited": _is_rate_limited(each, now_s)}
+        for name, each in report.get("effects", {}).items()
+    }
     yield from _gauges("leftfold_effects", "effect", EFFECT_GAUGES, effects, now_s)
     given_up = CounterMetricFamily(
         "leftfold_effects_given_up",
@@ -77,6 +94,11 @@ def backlog_metrics(reading: Reading, now_s: float) -> "Iterator[Metric]":
         letters.add_metric([source], count)
     yield letters
     yield _certificates(reading, now_s)
+
+
+def _is_rate_limited(effects: Fields, now_s: float) -> bool:
+    """A turn that nobody takes shows that the effects wait for a worker, and not for the rate."""
+    return effects["pending"] > 0 and (effects.get("turn_s") or 0) > now_s - UNUSED_TURN_S
 
 
 def _gauges(

@@ -16,11 +16,25 @@ def effect_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
             if period_s := effects["retry_period_s"]:
                 line += f"; given up after {_duration(period_s)}"
             yield line
+            yield from (f"{name}: {reason}" for reason in _reasons_to_wait(effects))
         if effects["given_up"]:
             yield f"{name}: {effects['given_up']:,} given up since this replica started"
         if effects["kept"]:
             kept = counted(effects["kept"], "given-up effect")
             yield f"{name}: {kept} kept: see `leftfold effects --given-up`"
+
+
+def _reasons_to_wait(effects: dict[str, Any]) -> Iterator[str]:
+    """A replica of an older release reports none."""
+    if (groups := effects.get("groups", 0)) > 1:
+        yield f"{groups:,} groups take turns"
+    if effects.get("paused"):
+        pauses = counted(effects["pauses"], "pause")
+        yield f"{effects['paused']:,} held back by {pauses}: see `leftfold effects`"
+    if backlog_s := effects.get("backlog_s"):
+        line = f"at {effects['per_second']:g} a second, they take {_duration(backlog_s)}"
+        is_too_long = backlog_s > (effects["retry_period_s"] or backlog_s)
+        yield f"{line}, so some will be given up untried" if is_too_long else line
 
 
 def hold_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:

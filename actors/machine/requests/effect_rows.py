@@ -6,10 +6,19 @@ The counts take a constant time per class, however many effects are pending.
 from collections import Counter
 from collections.abc import Mapping
 
+from attrs import evolve
+
 from ...app import App
 from ...effect import is_effect, options_of, patience_ns
 from ...limits import SECOND_NS
-from ...machine_state.pending_effects import CANCELLED_NS, NEVER_NS, decode_effect
+from ...machine_state.effect_groups import WHOLE_CLASS, scope_of
+from ...machine_state.pending_effects import (
+    CANCELLED_NS,
+    NEVER_NS,
+    READY,
+    PendingEffect,
+    decode_effect,
+)
 from ...machine_state.state import State
 from ...machine_state.timers import Timer
 from ...protocol.failure import shortened
@@ -43,11 +52,37 @@ def row_of(app: App, names: Mapping[int, str], timer: Timer) -> EffectRow:
     )
 
 
+def pending_row_of(app: App, state: State, names: Mapping[int, str], timer: Timer) -> EffectRow:
+    """Like `row_of`, with the rate or the pause that the effect waits for."""
+    held_by, until_ns = _hold_on(app, state, decode_effect(timer.body))
+    return evolve(row_of(app, names, timer), held_by=held_by, held_until_ns=until_ns)
+
+
+def _hold_on(app: App, state: State, effect: PendingEffect) -> tuple[str, int]:
+    if effect.phase is READY:
+        throttles, id = state.timers.throttles, effect.message_id
+        for pause in throttles.pauses_of(effect, options_of(app.messages[id]).group):
+            if not pause.left:
+                return scope_of(pause.name), pause.until_ns
+        if throttles.blocks(id, state.time_ns):
+            return "rate", throttles.not_before_ns[id]
+    return "", 0
+
+
 def count_effects(app: App, state: State) -> list[EffectCount]:
     """A count for each effect class of the app, and for each former one that has effects left."""
     names = class_names(app)
     ids = {id for id in names if is_effect(app.messages[id])} | state.timers.given_up.keys()
     return [_count(app, state, id, _name(names, id)) for id in sorted(ids)]
+
+
+def backlog_warning(count: EffectCount) -> str:
+    """What to tell operators if `count.outlasts_period`."""
+    return (
+        f"{count.pending:,} {count.name} effects take {count.backlog_s:,.0f} s at "
+        f"{count.per_second:g} a second, so some will be given up untried after "
+        f"{count.period_ns / SECOND_NS:,.0f} s. Raise per_second, or start fewer."
+    )
 
 
 def _name(names: Mapping[int, str], id: int) -> str:
@@ -59,11 +94,13 @@ def _count(app: App, state: State, id: int, name: str) -> EffectCount:
     given_up = len(timers.given_up.get(id, ()))
     if cls is None or not is_effect(cls):
         return EffectCount(id, name, given_up=given_up)
-    pending = timers.effects.by_class.get(id, ())
+    index, turn_ns = timers.effects, timers.throttles.not_before_ns.get(id, 0)
+    pending = index.by_class.get(id, ())
     periods_ns, oldest_ns = [patience_ns(cls) or NEVER_NS], 0
     if pending:
         oldest = timers.effect_with(next(iter(pending)))
         oldest_ns = oldest.started_ns
+        turn_ns = 0 if oldest.last_error else turn_ns
         if oldest.give_up_ns not in (CANCELLED_NS, NEVER_NS):  # An earlier build may have set it.
             periods_ns.append(max(1, oldest.give_up_ns - oldest_ns))
     return EffectCount(
@@ -75,4 +112,9 @@ def _count(app: App, state: State, id: int, name: str) -> EffectCount:
         period_ns=0 if min(periods_ns) == NEVER_NS else min(periods_ns),
         lease_ns=round(options_of(cls).lease_s * SECOND_NS),
         given_up=given_up,
+        groups=len(index.ready.get(id, ())),
+        pauses=len(index.limits.get(id, ())),
+        paused=len(pending) if index.limit_of(id, WHOLE_CLASS) == 0 else index.held_counts[id],
+        per_second=float(options_of(cls).per_second or 0),
+        turn_ns=turn_ns,
     )

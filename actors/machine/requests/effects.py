@@ -52,7 +52,7 @@ from ...system_messages.system_requests import Done
 from ..execution import Executor
 from ..lifetimes import ORPHANED, is_orphaned
 from .effect_offers import KEYS_MAX, Offers
-from .effect_rows import class_names, count_effects, row_of
+from .effect_rows import class_names, count_effects, pending_row_of
 from .pages import page_of
 
 ROWS_MAX = 64
@@ -344,4 +344,5 @@ class Effects:
     def _page(self, keys: Collection[str], skip: int, count: int) -> requests.EffectRows:
         timers, names = self.state.timers, class_names(self.app)
         page = (timers.by_id[timers.effects.by_key[key]] for key in page_of(keys, skip, count))
-        return requests.EffectRows([row_of(self.app, names, timer) for timer in page], len(keys))
+        rows = [pending_row_of(self.app, self.state, names, timer) for timer in page]
+        return requests.EffectRows(rows, len(keys))

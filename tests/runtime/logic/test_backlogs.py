@@ -1,10 +1,12 @@
 """Logic reports what waits, and `status` and the metrics show it."""
 
 import pytest
+from apps import neighbors
 from apps.unheard import User, app
 
 from leftfold import Folded
 from leftfold.actors.machine_state.streams import Hold, Source, Tracking
+from leftfold.actors.system_messages.system_requests import FailEffect, LeaseEffect, ListEffects
 from leftfold.runtime.logic.backlogs import BacklogReports
 from leftfold.runtime.replica.certificate_records import DIRECTORY_VARIABLE, record_certificate_end
 from leftfold.tools.metrics.backlogs import backlog_metrics
@@ -17,7 +19,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*W209")
 class Watched:
     """A machine whose reports are paced by its log time."""
 
-    def __init__(self):
+    def __init__(self, app=app):
         self.fold, self.reports = Folded(app), []
         self.backlogs = BacklogReports(self.reports.append, lambda: self.fold.time_ns)
 
@@ -77,6 +79,63 @@ def test_every_loss_is_counted_and_announced_at_most_once_a_minute(tmp_path):
         1,
         0,
     )
+
+
+def test_pauses_are_counted_and_explained_without_their_names(tmp_path):
+    watched = Watched(neighbors.app)
+    fold = watched.fold
+    refused, _ = fold.at(neighbors.Team, "acme").mail(2)
+    for team in "ann", "bob":
+        fold.at(neighbors.Team, team).mail()
+    fold.ask_system(LeaseEffect(refused))
+    fold.ask_system(FailEffect(refused, 1, "429", 99 * 10**9, False, "group", 60 * 10**9))
+    watched.after(1)
+
+    rows = fold.ask_system(ListEffects()).rows
+    assert [row.held_by for row in rows] == ["", "group", "", ""]
+    assert rows[1].held_until_ns == fold.time_ns + 59 * 10**9
+    assert [*effect_lines(watched.all("backlogs")[-1], watched.now_s)][1:] == [
+        "Mail: 2 groups take turns",
+        "Mail: 1 held back by 1 pause: see `leftfold effects`",
+    ]
+    metrics = watched.metrics(tmp_path, watched.now_s)
+    assert (metrics["effects_paused", "Mail"], metrics["effects_waiting_groups", "Mail"]) == (1, 2)
+    assert "acme" not in repr((metrics, watched.reports))
+
+
+def test_a_queue_counts_as_rate_limited_only_while_it_moves_and_nothing_fails(tmp_path):
+    def is_limited(after_s=0):
+        watched.after(1)
+        return watched.metrics(tmp_path, watched.now_s + after_s)["effects_rate_limited", "Text"]
+
+    watched = Watched(neighbors.app)
+    keys = watched.fold.at(neighbors.Team, "acme").text(40)
+    assert not is_limited()
+    for key in keys[:10]:
+        watched.fold.ask_system(LeaseEffect(key))
+
+    assert watched.fold.ask_system(ListEffects()).rows[10].held_by == "rate"
+    assert is_limited() and not is_limited(after_s=60)
+    watched.fold.ask_system(FailEffect(keys[0], 1, "closed"))
+    assert not is_limited()
+
+
+def test_a_queue_that_will_outlast_its_retry_period_is_announced(tmp_path):
+    watched = Watched(neighbors.app)
+    team = watched.fold.at(neighbors.Team, "acme")
+    for _ in range(12):
+        team.text(1_000)
+    watched.after(1)
+    assert not watched.all("warning")
+    team.text(200)
+    watched.after(1)
+    watched.after(1)
+
+    [warning] = watched.all("warning")
+    assert warning.startswith("12,200 Text effects take 610 s at 20 a second, so some will be")
+    assert watched.metrics(tmp_path, watched.now_s)["effects_backlog_seconds", "Text"] == 610
+    *_, line = effect_lines(watched.all("backlogs")[-1], watched.now_s)
+    assert line == "Text: at 20 a second, they take 10 min, so some will be given up untried"
 
 
 def test_holds_dead_letters_and_the_certificates_of_servers(tmp_path, monkeypatch):

@@ -151,6 +151,8 @@ tests:
       - {series: 'leftfold_effects_oldest_age_seconds{job="bad", instance="1", effect="Mail"}', values: "0+60x70"}
       - {series: 'leftfold_effects_lease_seconds{job="bad", instance="1", effect="Mail"}', values: "30x70"}
       - {series: 'leftfold_effects_retry_period_seconds{job="bad", instance="1", effect="Mail"}', values: "7200x70"}
+      - {series: 'leftfold_effects_rate_limited{job="bad", instance="1", effect="Mail"}', values: "0x70"}
+      - {series: 'leftfold_effects_backlog_seconds{job="bad", instance="1", effect="Mail"}', values: "9000x70"}
       - {series: 'leftfold_effects_kept{job="bad", instance="1", effect="Text"}', values: "1x70"}
       - {series: 'leftfold_hold_oldest_age_seconds{job="bad", instance="1", hold="old"}', values: "0+60x70"}
       - {series: 'leftfold_hold_limit_seconds{job="bad", instance="1", hold="old"}', values: "7200x70"}
@@ -172,6 +174,11 @@ tests:
       - {series: 'leftfold_effects_lease_seconds{job="good", instance="1", effect="Render"}', values: "7200x70"}
       - {series: 'leftfold_effects_oldest_age_seconds{job="good", instance="2", effect="Mail"}', values: "0+60x70"}
       - {series: 'leftfold_effects_lease_seconds{job="good", instance="2", effect="Mail"}', values: "30x70"}
+      - {series: 'leftfold_effects_oldest_age_seconds{job="good", instance="1", effect="Text"}', values: "0+60x70"}
+      - {series: 'leftfold_effects_lease_seconds{job="good", instance="1", effect="Text"}', values: "30x70"}
+      - {series: 'leftfold_effects_retry_period_seconds{job="good", instance="1", effect="Text"}', values: "86400x70"}
+      - {series: 'leftfold_effects_rate_limited{job="good", instance="1", effect="Text"}', values: "1x70"}
+      - {series: 'leftfold_effects_backlog_seconds{job="good", instance="1", effect="Text"}', values: "9000x70"}
       - {series: 'leftfold_logic_build_waiting{job="good", instance="1"}', values: "0x40 1x30"}
       - {series: 'leftfold_certificate_left_seconds{job="good", instance="1", server="replica"}', values: "2000000x70"}
     promql_expr_test:
@@ -181,6 +188,7 @@ tests:
           - {labels: '{alertname="LeftfoldItemsDropped", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldEffectsWaiting", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldEffectsNearDeadline", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldEffectsOverRate", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldEffectsGivenUp", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldExportStalled", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldHoldNearLimit", job="bad"}', value: 2}

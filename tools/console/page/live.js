@@ -25,6 +25,7 @@ export function liveCards(live, failures, openStep) {
     cpuCard(live.processes),
     live.members.length > 1 && membersCard(live.members),
     live.jobs.length > 0 && card("Jobs", live.jobs.map((line) => h("p", {}, line))),
+    live.effects.length > 0 && card("Effects", live.effects.map((line) => h("p", {}, line))),
     failuresCard(failures, openStep),
   ];
 }
