@@ -1,0 +1,102 @@
+"""Workers and replicas of 0.8.0 work with the current ones, and its stored effects get their groups."""
+
+import json
+import os
+import re
+import sys
+
+import pytest
+from processes.command import leftfold
+from processes.replica import wait_until
+from services.external_services import Process, free_ports
+from stores import unpack_code
+
+APP = """
+import time
+from leftfold import Actor, App, Effect, Retry, RetryAfter, command, effect, effect_attempt, runs
+
+@effect(retry=Retry(first_s=0.01), {mail})
+class Mail(Effect[None]):
+    team: str
+
+@effect(lease_s=60, {export})
+class Export(Effect[None]):
+    pass
+
+class Team(Actor[str]):
+    @command
+    def mail(self, count: int) -> None:
+        for _ in range(count):
+            self.context.start(Mail(self.key))
+
+    @command
+    def export(self) -> None:
+        self.context.start(Export())
+
+@runs(Mail)
+def send(mail, key):
+    if mail.team == "refused" and effect_attempt() == 1:
+        raise RetryAfter(0.01, {pause})
+    print("sent", mail.team, time.monotonic())
+
+@runs(Export)
+def export(export, key):
+    print("export", effect_attempt())
+    time.sleep(4.5)
+
+app = App(actors=[Team], strict_releases=True)
+"""
+OLD_APP = APP.format(mail="", export="", pause="")
+NEW_APP = APP.format(
+    mail='group="team", per_second=10', export="heartbeat_timeout_s=3", pause='pause="class"'
+)
+
+
+@pytest.mark.campaign
+def test_workers_of_either_release_serve_through_an_upgrade(tmp_path):
+    def program(is_old, *arguments):
+        folder, name = tmp_path / ("old" if is_old else "new"), arguments[0]
+        folder.mkdir(exist_ok=True)
+        (folder / "teams.py").write_text(OLD_APP if is_old else NEW_APP)
+        command = [sys.executable, "-m", "leftfold.tools", name, "teams:app", *arguments[1:]]
+        variables = os.environ | ({"PYTHONPATH": str(release)} if is_old else {})
+        return Process(command, folder / f"{name}.log", cwd=folder, env=variables)
+
+    def wait_for(process, text, times=1):
+        wait_until(lambda: process.check() and process.log.read_text().count(text) >= times, text)
+
+    def call(team, *arguments):
+        assert leftfold("call", "Team", team, *arguments, *connect).returncode == 0
+
+    def pending():
+        return json.loads(leftfold("effects", "--json", *connect).stdout)["effects"]
+
+    release = unpack_code("1a4afdb", tmp_path / "release")
+    [port] = free_ports("127.0.0.1", 1)
+    connect, run = (
+        ("--connect", f"127.0.0.1:{port}"),
+        ("run", "--dir", tmp_path / "data", "--port", port),
+    )
+    with program(True, *run) as replica:
+        wait_for(replica, "Ready on")
+        with program(False, "work", *connect, "--grace-s", 1) as worker:
+            call("refused", "mail", "count=2")
+            call("acme", "export")
+            wait_for(worker, "sent refused", 2)
+            wait_for(worker, "export 1")
+            assert worker.stop() == 0
+        assert "its worker was stopped" in pending()[0]["last_error"]
+        call("acme", "mail", "count=20")
+        call("other", "mail", "count=1")
+        assert replica.stop() == 0
+
+    with program(False, *run) as replica:
+        wait_for(replica, "Ready on")
+        with program(True, "work", *connect) as worker:
+            wait_until(lambda: worker.check() and not pending(), "all effects have ended")
+
+    output = worker.log.read_text()
+    sent = re.findall(r"sent (acme|other) ([\d.]+)", output)
+    assert [team for team, _ in sent].index("other") < 8, "it takes its turn"
+    assert float(sent[-1][1]) - float(sent[0][1]) > 1, "the rate holds"
+    assert len(sent) == 21 and output.count("export ") == 1, "the whole lease is granted"
