@@ -386,6 +386,9 @@ class _Actor:
         cls, result = later_type(actor, field, route), reply_type(actor, field).annotation()
         was = later_type(self.former, former, route).name
         options = {"was": was * (was != cls.name)} if actor.is_plain else {"id": next(module.ids)}
+        if len(cls.name) % 2:  # The other effects keep to the paths in C.
+            options |= {"group": field.argument, "per_second": 1_000_000}
+            options |= {"heartbeat_timeout_s": 1_800}
         # No attempt may time out, however busy the machine is.
         decorator = f"@effect{_options(**options, lease_s=3_600)}"
         module.define(decorator, cls.name, f"Effect[{result}]", _annotated(cls))
