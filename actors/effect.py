@@ -217,8 +217,8 @@ def effect(
     The worker may only be cut off, so declare this only if two attempts may overlap.
 
     `group` names a field. Effects with different values in it take turns, so that one tenant's
-    backlog does not delay the others. `per_second` limits how many attempts of this class start in
-    the whole cluster.
+    backlog does not delay the others. `per_second` is the mean rate at which attempts of this class
+    may start in the whole cluster. Half a second's worth may start at once.
 
         @effect(group="team", per_second=10)
         class SendText(Effect[str]):

@@ -213,7 +213,7 @@ class Machine:
             state.streams.note_term(index, time_ns, self.active_rules)
             state.jumps_ns += time_ns - state.time_ns
             if self.active_rules.leases_renewed and has_heartbeats(self.app.messages):
-                state.term_began_ns = time_ns
+                state.resumed_ns = time_ns
         state.index = index
         state.time_ns = time_ns
         self._cursor.slots.clear()

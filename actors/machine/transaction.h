@@ -100,7 +100,7 @@ struct effect_calls {
     struct simple_effect *simple; /* owned */
     Py_ssize_t simple_count;
     PyObject *index, *by_key; /* the `EffectIndex`, and its table */
-    PyObject *limits;         /* of the index: it has the message id of each class with a pause */
+    PyObject *limits;         /* the index's dict whose keys are the classes with a pause */
     PyObject *id_of;          /* of the App */
     PyObject *ready, *running; /* phases */
     struct output_class pending_class;

@@ -1,7 +1,7 @@
 """Names the sets of effects that take turns, or that pause together.
 
     "api.example:8443"   the group of a class that declares none: the host in its field `url`, if any
-    "40000/acme"         a declared group: the message id, and the value of the field
+    "40000/team=acme"    a declared group: the message id, the field and its value
     "#<digest><group>"   a receiver: the effects of a group that have the same URL and headers
     "/"                  the whole class
 
@@ -50,7 +50,7 @@ _decode_plain_value = msgspec.msgpack.Decoder(str | int).decode
 def group_of(effect: PendingEffect, field: str | None) -> str:
     """The name of the effect's group, if its class declares this field, or none."""
     if field is not None:
-        return f"{effect.message_id}/{_text_of_field(effect.body, field)}"
+        return f"{effect.message_id}/{field}={_text_of_field(effect.body, field)}"
     if effect.body.find(b"://") < 0:  # `in` first tries to read it as an integer, which raises.
         return ""
     with suppress(*UNREADABLE):

@@ -15,7 +15,7 @@ from typing import TypeVar
 from attrs import Factory, define
 
 from ..table import Table
-from .effect_groups import group_in, group_of
+from .effect_groups import group_in, group_of, receiver_of
 from .pending_effects import FINISHED, READY, PendingEffect
 
 T = TypeVar("T")
@@ -25,7 +25,8 @@ Queues = Table[str, Table[str, None]]
 FULL_GROUPS_MAX = 400
 """As many groups as a worker's request can leave out."""
 QUEUES_SEEN_MAX = 1_000
-"""A search looks at this many queues from either end of a class."""
+"""A search looks at this many queues of a class, and at the newest."""
+NEWEST_QUEUES = 50
 REGROUPED_MAX = 500
 """The effects that one slice moves, in a few milliseconds."""
 
@@ -54,8 +55,8 @@ class EffectIndex:
     """The keys of the effects that are not finished, oldest first."""
     newly_given_up: Counter[int] = Factory(Counter[int])
     """Until they are reported to the operator. Cancelled effects do not count."""
-    misfiled: dict[int, list[str]] = Factory(dict[int, list[str]])
-    """The queues that `regroup_slice` has yet to empty."""
+    misfiled: dict[int, dict[str, None]] = Factory(dict[int, dict[str, None]])
+    """The queues whose first effects may belong elsewhere, until `regroup_slice` has moved those."""
     _group_fields: Mapping[int, str] = Factory(dict[int, str])
     _queue_names: Table[str, str] = Factory(Table[str, str])
     """The queue of each effect that is ready or held, by key."""
@@ -114,22 +115,31 @@ class EffectIndex:
         if keys:
             queues[name] = keys
 
-    def move(self, effect: PendingEffect, name: str) -> None:
-        """Put an effect that is ready at the end of this queue."""
+    def set_aside(self, effect: PendingEffect, name: str) -> None:
+        """Move an effect that is ready to the queue of the pause that holds it back. Nothing finds a
+        receiver's effects in their group's queue, so they leave it as they reach its head."""
+        self.misfiled.setdefault(effect.message_id, {})[self._queue_names[effect.key]] = None
+        self._move(effect, name)
+
+    def _move(self, effect: PendingEffect, name: str) -> None:
         self.remove_ready(effect)
         self._enqueue(effect, name)
 
-    def next_queues(self, id: int, full_groups: Collection[str]) -> Iterator[str]:
-        """The queues of a class in the order of their turns, without those of these groups."""
+    def next_queues(self, id: int, full_groups: Collection[str], skip: int = 0) -> Iterator[str]:
+        """The queues of a class in the order of their turns, without those of these groups. The first
+        `skip` come last."""
         queues = self.ready[id]
-        # A worker with more full groups than it can name would not get past the others. But a group
-        # that is new, or was just served, is at the end.
-        takes_both_ends = len(full_groups) >= FULL_GROUPS_MAX
-        count = min(QUEUES_SEEN_MAX, len(queues) // 2 if takes_both_ends else len(queues))
-        names: Iterator[str] = islice(queues, count)
-        if count < len(queues):
-            last = islice(reversed(queues), min(QUEUES_SEEN_MAX, len(queues) - count))
-            names = round_robin((names, last)) if takes_both_ends else chain(names, last)
+        # A worker with more full groups than it can name needs a while to get past the others. But a
+        # group that is new, or was just served, is at the end.
+        is_crowded = len(full_groups) >= FULL_GROUPS_MAX and len(queues) > NEWEST_QUEUES
+        newest_count = NEWEST_QUEUES if is_crowded or len(queues) > QUEUES_SEEN_MAX else 0
+        end = len(queues) - newest_count
+        start = skip % end
+        older = chain(islice(queues, start, end), islice(queues, start))
+        names: Iterator[str] = islice(older, QUEUES_SEEN_MAX)
+        if newest_count:
+            newest = islice(reversed(queues), newest_count)
+            names = round_robin((names, newest)) if is_crowded else chain(names, newest)
         if not full_groups:
             return names
         return (name for name in names if group_in(name) not in full_groups)
@@ -159,35 +169,39 @@ class EffectIndex:
     def _is_held(self, id: int, name: str) -> bool:
         return self.limit_of(id, name) == 0
 
-    # A build that declares other groups
+    # Effects that belong in another queue
 
     def group_by(self, fields: Mapping[int, str]) -> None:
         """Use these fields from now on. The effects that are waiting move in slices."""
         for id in self.ready.keys() | self.held.keys():
             if fields.get(id) != self._group_fields.get(id):
-                self.misfiled[id] = [*self.ready.get(id, ()), *self.held.get(id, ())]
+                names = chain(self.ready.get(id, ()), self.held.get(id, ()))
+                self.misfiled[id] = dict.fromkeys(names)
         self._group_fields = fields
 
     def regroup_slice(self, effect_with: Callable[[str], PendingEffect]) -> None:
-        """Move some effects to the queues of their new groups. `effect_with` takes a key."""
+        """Move some effects to the queues of their new groups, or of their paused receivers.
+        `effect_with` takes a key."""
         for _ in range(REGROUPED_MAX):
             if not self.misfiled:
                 return
             id, names = next(iter(self.misfiled.items()))
             if not names:
                 del self.misfiled[id]
-            elif not self._regroup_first(id, names[-1], effect_with):
-                names.pop()
+            elif not self._regroup_first(id, next(reversed(names)), effect_with):
+                names.popitem()
 
     def _regroup_first(
         self, id: int, name: str, effect_with: Callable[[str], PendingEffect]
     ) -> bool:
-        """Returns whether this queue had an effect of another group."""
+        """Returns whether this queue began with an effect that belongs in another."""
         shelf = self.held if self._is_held(id, name) else self.ready
         if name not in shelf.get(id, ()):
             return False
         effect = effect_with(next(iter(shelf[id][name])))
-        group = group_of(effect, self._group_fields.get(id))
-        if group != name:
-            self.move(effect, group)
-        return group != name
+        target = group_of(effect, self._group_fields.get(id))
+        if id in self.limits and self._is_held(id, receiver := receiver_of(effect, target)):
+            target = receiver
+        if target != name:
+            self._move(effect, target)
+        return target != name

@@ -81,6 +81,10 @@ class Throttles:
             allowance = min(allowance, max(0, unused_ns // interval_ns + 1))
         return allowance
 
+    def is_spent(self, id: int, interval_ns: int, now_ns: int) -> bool:
+        """Whether attempts have lately started as fast as the rate of this class allows."""
+        return now_ns - self.not_before_ns.get(id, 0) < max(interval_ns, BURST_NS // 2)
+
     def _next_turn_ns(self, id: int, interval_ns: int, now_ns: int) -> int:
         earliest_ns = now_ns - max(0, BURST_NS - interval_ns)
         return max(self.not_before_ns.get(id, 0), earliest_ns)
@@ -101,8 +105,7 @@ class Throttles:
             return False
         for pause in pauses:
             if not pause.left:
-                # Nothing finds a receiver's effects in their group's queue, so each leaves it here.
-                self._index.move(effect, pause.name)
+                self._index.set_aside(effect, pause.name)
                 return False
         for pause in pauses:
             self._keep(evolve(pause, used=pause.used + 1))

@@ -93,8 +93,8 @@ class State:
     time_ns: int = 0
     # The sum of the jumps of log time at term starts; they do not age sessions.
     jumps_ns: int = 0
-    # The time of the latest term's start, if the app then had effects with a heartbeat timeout.
-    term_began_ns: int = field(default=0, repr=False, kw_only=True)
+    # When the latest election or stall ended, if that mattered to effects with a heartbeat timeout.
+    resumed_ns: int = field(default=0, repr=False, kw_only=True)
     # CRC-32 chained over every output slot.
     digest: int = 0
     # The records of the active build and of the previous one (build_record.py); empty in logs

@@ -397,7 +397,7 @@ class Timers:
         self.regroup_effects()
 
     def regroup_effects(self) -> bool:
-        """Move some effects to their new groups. Returns whether there were any."""
+        """Move some effects that belong in other queues. Returns whether there were any."""
         if not self.effects.misfiled:
             return False
         self.effects.regroup_slice(self.effect_with)

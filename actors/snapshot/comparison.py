@@ -13,7 +13,7 @@ with a `Group` for a table.
 from array import array
 from collections.abc import Iterator
 from hashlib import blake2b
-from itertools import islice
+from itertools import chain, islice
 from struct import Struct
 from zlib import crc32
 
@@ -158,6 +158,12 @@ def _table(state: State, group: Group) -> Table:
     rest = crc32(state.unchecked_build.encode() + state.random_key + state.uuid_key, rest)
     for part in _sessions(state):
         rest = crc32(part, rest)
+    throttles = state.timers.throttles
+    if not state.quarantined:
+        for item in chain(sorted(throttles.not_before_ns.items()), throttles.all_pauses()):
+            rest = crc32(encode_body(item), rest)
+    if state.resumed_ns:
+        rest = crc32(encode_body(state.resumed_ns), rest)
     values[REST] = crc32(jobs.positions(state.jobs), rest)
     return result
 
@@ -202,4 +208,7 @@ def _timers(state: State) -> Timers:
         if (timer.actor_type, timer.key) not in state.quarantined:
             healthy.put(timer)
     schedules = StateTable((id, each) for id, each in timers.schedules.items() if id in healthy)
-    return Timers(0, healthy, schedules=schedules)
+    compared = Timers(0, healthy, schedules=schedules)
+    if not state.quarantined:  # The effects of an actor that has diverged may have left their mark.
+        compared.throttles = timers.throttles
+    return compared

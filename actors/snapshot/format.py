@@ -190,7 +190,7 @@ class Header:
     # Left out while it is unset, as cluster versions before 11 require.
     history: HistoryId | msgspec.UnsetType = msgspec.UNSET
     # Likewise, before version 14.
-    term_began_ns: int | msgspec.UnsetType = msgspec.UNSET
+    resumed_ns: int | msgspec.UnsetType = msgspec.UNSET
 
 
 @frozen

@@ -236,7 +236,7 @@ class Reader:
         state.jumps_ns = header.jumps_ns
         state.digest = header.digest
         state.history = header.history or None
-        state.term_began_ns = header.term_began_ns or 0
+        state.resumed_ns = header.resumed_ns or 0
         state.timers.next_id = header.next_timer_id
         state.timers.group_effects(self.app.messages)
         state.events.floor = header.events_floor

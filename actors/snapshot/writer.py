@@ -239,7 +239,7 @@ class Writer:
             timers,
             app.schema_json(),
             state.history or UNSET,
-            state.term_began_ns or UNSET,
+            state.resumed_ns or UNSET,
         )
 
     def _items(self, kind: Kind, items: Iterable[Any], decode: Any) -> Iterator[bytes]:

@@ -41,7 +41,8 @@ class EffectCount:
     per_second: float = 0
     """0: it has no rate."""
     turn_ns: int = 0
-    """When the rate allows another attempt; 0 if the oldest effect has failed, and so waits for more."""
+    """When the rate allows another attempt. 0 if workers do not use all of it, or if the oldest effect
+    has failed: then the rate does not explain its age."""
 
     @property
     def backlog_s(self) -> float | None:

@@ -108,6 +108,8 @@ class ReadyEffects(Command[Keys]):
     wait_ms: Count = 0
     """How long the answer may wait until there is one (runtime/logic/long_polls.py). Older releases
     answer at once."""
+    skip: Count = 0
+    """Pass over this many groups of each class, which the worker could not take. Older releases do not."""
 
 
 @system_message()

@@ -309,10 +309,13 @@ class Logic:
     @property
     def more(self) -> bool:
         """Whether there may be work that no ring shows: a child that exited just before the wait,
-        a failure or a quarantine to report, or a slice of an upgrade or a subscription."""
+        a failure or a quarantine to report, effects to regroup, or a slice of an upgrade or a
+        subscription."""
         if self.reads.subscriptions and not self.replay.verdict.is_wrong:
             return True
         if self.reports.is_pending(self.machine) or self.builds.preparer.has_work:
+            return True
+        if self.machine.state.timers.effects.misfiled:
             return True
         return self.snapshots.has_children or self.digest_child.pid != 0
 

@@ -26,7 +26,9 @@ KEPT_HOSTS_MAX = 100
 """Connections to further hosts within KEEP_ALIVE_S are closed after use, since each is an open file."""
 HEADER_BYTES_MAX = 100 << 10
 """As in httpx."""
-METHODS = frozenset(("GET", "POST", "PUT", "PATCH", "DELETE"))
+HEADERS_MAX = 256
+METHODS = frozenset(("POST", "PATCH"))
+"""aiohttp would repeat any other by itself, if its connection is lost."""
 PLAIN_NAME = re.compile(rb"[\w-]+")
 PLAIN_VALUE = re.compile(rb"(?:[!-~]+(?: +[!-~]+)*)?")
 FRAMING_HEADERS = frozenset(
@@ -106,6 +108,7 @@ class _Transport(httpx.AsyncBaseTransport):
             skip_auto_headers=AUTOMATIC_HEADERS,
             max_line_size=HEADER_BYTES_MAX,
             max_field_size=HEADER_BYTES_MAX,
+            max_headers=HEADERS_MAX,
         )
 
     def _keeps_connection(self, host: bytes) -> bool:

@@ -6,6 +6,7 @@ provider, and it is no death. Its effect starts again only after this process ha
 """
 
 import asyncio
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import suppress
@@ -31,6 +32,8 @@ CONFIRM_S = 0.5
 """It exits at most this long after it has sent its attempts back."""
 RESTART_NS = SECOND_NS
 """The cluster holds their effects back for longer than that."""
+SWITCH_S = 0.0001
+"""Threads take turns this often meanwhile, or busy functions would leave too little time for it."""
 HANDED_BACK = "its worker was stopped before the attempt ended"
 
 
@@ -82,6 +85,7 @@ class HeldLeases:
             await self.hand_back(cluster)
 
         if any(self.current()):
+            sys.setswitchinterval(SWITCH_S)
             thread = _start_thread("hand-back", _with_own_client(main, connect_and_hand_back))
             is_connected.wait(CONNECT_S)
             thread.join(CONFIRM_S)

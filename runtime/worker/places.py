@@ -3,6 +3,7 @@
 import inspect
 import sys
 import threading
+import time
 from collections.abc import Collection, Iterable
 from pathlib import Path, PurePath
 from traceback import walk_stack
@@ -11,6 +12,7 @@ from typing import Any
 
 Stack = list[tuple[FrameType, int]]
 """Each frame with its line, the innermost last."""
+SAMPLE_S = 0.1
 
 
 def stack_of_thread(ident: int | None) -> Stack:
@@ -29,11 +31,14 @@ def stack_of_coroutine(coroutine: Any) -> Stack:
 
 
 def busiest_thread(functions: Collection[Any]) -> int | None:
-    """Of the threads that are in the files of these functions, the one with the most CPU time."""
-    threads = (
-        each for each in threading.enumerate() if is_in(stack_of_thread(each.ident), functions)
-    )
-    busiest = max(threads, key=_cpu_time_ns, default=None)
+    """Of the threads that are in the files of these functions, the one that uses the most CPU time."""
+    before_ns = {
+        thread: _cpu_time_ns(thread)
+        for thread in threading.enumerate()
+        if is_in(stack_of_thread(thread.ident), functions)
+    }
+    time.sleep(SAMPLE_S)
+    busiest = max(before_ns, key=lambda each: _cpu_time_ns(each) - before_ns[each], default=None)
     return None if busiest is None else busiest.ident
 
 

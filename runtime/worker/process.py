@@ -32,6 +32,7 @@ from ...actors.effect import (
 from ...actors.errors import Rejected, UnreadableVersion
 from ...actors.limits import SECOND_NS
 from ...actors.machine.failures import stack_of
+from ...actors.machine_state.effect_index import FULL_GROUPS_MAX
 from ...actors.machine_state.pending_effects import Outcome, PendingEffect
 from ...actors.protocol.failure import describe_error, shortened
 from ...actors.system_messages.system_requests import (
@@ -124,6 +125,8 @@ class Worker:
     """By the ids of the cluster's log, including those that it had earlier."""
     _error_log: ErrorLog = field(factory=ErrorLog, init=False)
     _unknown: str = field(default="", init=False)
+    _skipped: int = field(default=0, init=False)
+    """How many groups the next query passes over, since those before them were of no use."""
 
     def __attrs_post_init__(self) -> None:
         self._ids = LogIds(self.app)
@@ -223,6 +226,7 @@ class Worker:
             if (ready := await self._wait_for_effects()) is None:
                 continue
             taken, is_alone = self._take(ready)
+            self._note_offer(len(ready.groups), is_taken=bool(taken))
             if taken:
                 await self._begin_attempts(taken, is_alone)
                 await asyncio.sleep(0)  # The functions start before the next query is made.
@@ -256,7 +260,8 @@ class Worker:
         """The ready effects for which there is room. None if the worker has to look again first."""
         slots, wait_s = self._slots, IDS_S if self._unknown else WAIT_S
         classes, full_hosts = slots.open_classes(), slots.full_hosts()
-        request = ReadyEffects(classes, self.concurrency, full_hosts, True, round(wait_s * 1e3))
+        wait_ms = round(wait_s * 1e3)
+        request = ReadyEffects(classes, self.concurrency, full_hosts, True, wait_ms, self._skipped)
         wait = asyncio.timeout(None)
         try:
             async with wait:
@@ -285,6 +290,14 @@ class Worker:
                 trials.end(key, now_s)
             return taken, not busy
         return [] if trials.holds_back_others(now_s) else [*slots.take(groups)], False
+
+    def _note_offer(self, groups: int, *, is_taken: bool) -> None:
+        """A query cannot name every group that the worker has no slot for, and these must not hide
+        the others. Half of an offer may be from the end of the queue."""
+        if groups and not is_taken:
+            self._skipped += max(1, groups // 2)
+        elif self._skipped and len(self._slots.full_hosts()) < FULL_GROUPS_MAX:
+            self._skipped = 0
 
     def _release(self, slot: Slot) -> None:
         self._slots.release(slot)

@@ -7,7 +7,7 @@ Each effect class keeps a reserve of slots that the others cannot take. Within a
 - The groups whose last attempt was slow together leave a tenth of their slots. Those whose last attempt
   timed out together leave half.
 
-No share is ever empty: what runs nothing may take any slot that is free for its class.
+The groups within such a share take turns at it, however many they are.
 """
 
 from collections import Counter, OrderedDict
@@ -27,6 +27,8 @@ SAME_EFFECT_MAX = 2
 SPARE_SHARE = 10
 """A small reserve is one slot in this many."""
 SLOW_S = 1.0
+TIMEOUT_MIN_S = 5.0
+"""Any error after this long counts as a timeout, since a function may have one of its own."""
 SLOW_GROUPS_MAX = 10_000
 """Beyond this many, the one with the oldest attempt is forgotten."""
 
@@ -36,7 +38,6 @@ class Delay(Enum):
 
     SLOW = auto()
     TIMED_OUT = auto()
-    """With any error, since a function may have a timeout of its own."""
 
 
 class Slot(NamedTuple):
@@ -123,7 +124,8 @@ class Slots:
         """Remember how an attempt of a group has ended."""
         self._delays.pop(slot.host, None)
         if slot.host and seconds > SLOW_S:
-            self._delays[slot.host] = slot.message_id, Delay.TIMED_OUT if has_failed else Delay.SLOW
+            delay = Delay.TIMED_OUT if has_failed and seconds >= TIMEOUT_MIN_S else Delay.SLOW
+            self._delays[slot.host] = slot.message_id, delay
             if len(self._delays) > SLOW_GROUPS_MAX:
                 self._delays.popitem(last=False)
 

@@ -3,7 +3,8 @@
 An async function that makes a blocking call stops the event loop, and with it every lease's timer and
 the handling of signals. Calls of `asyncio.to_thread` that hang use up the loop's threads. Either also
 keeps Python from exiting. So a thread of its own watches both, names the culprit, and enforces a
-deadline once the worker is stopping. It counts its own ticks and reads no clock: a machine that was paused has not hung.
+deadline once the worker is stopping. It counts its own ticks, since a machine that was paused has not
+hung. Only the grace period goes by the clock, as it does for the platform that kills the worker.
 """
 
 import asyncio
@@ -77,6 +78,7 @@ class Watchdog:
     """The last thing that it does if attempts outlast that time."""
     _probes: list[_Probe] = field(factory=list[_Probe], init=False)
     _ticks_left: float = field(default=inf, init=False)
+    _grace_end_s: float = field(default=inf, init=False)
     _is_signalled: bool = field(default=False, init=False)
     _failure: str = field(default="", init=False)
 
@@ -108,14 +110,15 @@ class Watchdog:
 
     def _note_signal(self, signum: int, _: object) -> None:
         is_urgent = self._is_signalled and signum == signal.SIGINT
-        self._end_within(TICK_S * 2 if is_urgent else min(self.lease_s + EXIT_S, self.grace_s))
+        self._end_within(TICK_S * 2 if is_urgent else self.lease_s + EXIT_S)
+        self._grace_end_s = min(self._grace_end_s, time.monotonic() + self.grace_s)
         self._is_signalled = True
 
     def _end_within(self, seconds: float) -> None:
         self._ticks_left = min(self._ticks_left, seconds / TICK_S)
 
     def _watch(self) -> None:
-        while self._ticks_left > 0:
+        while self._ticks_left > 0 and time.monotonic() < self._grace_end_s:
             time.sleep(TICK_S)
             self._ticks_left -= 1
             self._check_probes()
@@ -162,9 +165,10 @@ def _exit(code: int, message: str, last_step: Callable[[], None] = lambda: None)
         with suppress(OSError):
             os.write(2, f"leftfold: {message}\n".encode(errors="replace"))
 
-    with suppress(RuntimeError):  # No thread can start while Python shuts down.
+    try:
         writer = threading.Thread(target=write, daemon=True)
         writer.start()
         writer.join(TICK_S)
         last_step()
-    os._exit(code)
+    finally:  # No thread can start while Python shuts down.
+        os._exit(code)

@@ -2,8 +2,8 @@
 
 Each attempt has the effect's key in `Idempotency-Key`. With a secret it is signed as Standard Webhooks
 specifies, so that the receiver can check it with one of their libraries. Secrets are the worker's,
-and never get into the log. Redirects are not followed. Once a status has arrived, nothing that follows
-it causes another attempt.
+and never get into the log. Redirects are not followed. A body that is cut short, or that stalls,
+causes no further attempt.
 """
 
 from __future__ import annotations

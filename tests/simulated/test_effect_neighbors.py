@@ -5,6 +5,7 @@ import contextlib
 from types import SimpleNamespace
 
 import pytest
+from campaign_length import rounds
 from paths import APPS
 from simulated_cluster import Cluster, build_of
 from simulated_cluster.backups import back_up, restore
@@ -139,7 +140,7 @@ def test_a_rate_and_a_renewed_lease_hold_through_a_fault(site, fault):
     timers = [replica.machine.state.timers for replica in site.cluster]
     assert all(each.throttles.not_before_ns for each in timers)
     site.cluster.run_until(
-        lambda: not site.cluster.leader().machine.state.timers.by_id, "all end", 90
+        lambda: not any(each.machine.state.timers.by_id for each in site.cluster), "all end", 90
     )
 
     assert refused(site.times(lambda effect: isinstance(effect, site.build.Text))) == 0
@@ -176,6 +177,30 @@ def test_a_restored_cluster_keeps_a_pause_and_a_rate_and_ends_a_silent_lease(sit
     assert texts_s[0] - refusal_s == pytest.approx(8, abs=AT_ONCE_S) and refused(texts_s) == 0
     _, export_s = site.times(lambda effect: isinstance(effect, site.build.Export))
     assert export_s - restored_s < 3 + 1 + AT_ONCE_S
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("seed", range(rounds(10)))
+def test_a_rate_holds_through_random_faults_and_refusals(seed):
+    async def behave(effect):
+        await asyncio.sleep(cluster.rng.random() / 5)
+        if cluster.rng.random() < 0.02:
+            raise RetryAfter(cluster.rng.random(), pause=cluster.rng.choice(["class", "group"]))
+
+    with Cluster(build_of(SOURCE), seed=seed) as cluster, contextlib.ExitStack() as stack:
+        site = Site(cluster, stack)
+        site.behave = behave
+        site.add_worker(), site.add_worker()
+        for _ in range(3):
+            site.start(cluster.rng.choice("abc"), "text", 40)
+            cluster.run(cluster.rng.random())
+            cluster.rng.choice([*FAULTS, lambda site: site.workers[0].service.restart()])(site)
+        cluster.run_until(
+            lambda: not any(each.machine.state.timers.by_id for each in cluster), "all end", 120
+        )
+
+        assert len(site.calls) >= 120 and refused(site.times()) == 0
+        cluster.converge()
 
 
 def test_a_dead_workers_export_starts_again_after_its_heartbeat_timeout(site):

@@ -113,12 +113,12 @@ def _change_one(client: BlockingClient, action: str, key: str) -> tuple[dict[str
         if client.ask(NO_KEY, requests.GiveUpEffect(key)).changed:
             return {"key": key}, f"Effect {key} will not be retried."
     else:
-        text = f"Effect {key} will be retried by the next free worker."
+        text = f"Effect {key} will be retried by the next free worker"
         try:
             if client.ask(NO_KEY, requests.RetryEffect(key)).changed:
-                return {"key": key}, text
+                return {"key": key}, f"{text}, unless a running attempt succeeds first."
             if _ask_if_known(client, effect_requests.RetryGivenUp([key])):
-                text += f" It had been given up, and {MAY_HAVE_RUN}"
+                text += f". It had been given up, and {MAY_HAVE_RUN}"
                 return {"key": key, "may_have_run": True}, text
         except Rejected as rejected:
             raise OperatorError(f"Effect {key} cannot be retried: {rejected.reason}.") from None

@@ -54,8 +54,9 @@ def worker_for(
     ]
     if names := ", ".join(cls.__name__ for cls in unmarked if cls is not Webhook):
         warn(f"No worker runs {names}: name the modules with @runs functions in --worker-module.")
-    _warn_of_long_leases([loaded.messages[id] for id in functions], grace_s, warn)
     sends_webhooks = Webhook in unmarked
+    classes = [loaded.messages[id] for id in functions]
+    _warn_of_long_leases([*classes, Webhook] if sends_webhooks else classes, grace_s, warn)
     if functions or sends_webhooks or is_required:
         return WorkerService(modules, sends_webhooks, grace_s)
     return None

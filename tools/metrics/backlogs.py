@@ -18,7 +18,7 @@ Fields = dict[str, Any]
 Gauge = tuple[str, str, Callable[[Fields], float | None]]
 """Name, help text, and the value for one item; None if it has no sample."""
 
-UNUSED_TURN_S = 30
+UNUSED_TURN_S = 5
 """Longer than a report's delay, or a failover."""
 EFFECT_GAUGES: tuple[Gauge, ...] = (
     ("pending", "Effects that have no result yet.", lambda each: each["pending"]),

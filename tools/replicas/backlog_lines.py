@@ -32,7 +32,7 @@ def _reasons_to_wait(effects: dict[str, Any]) -> Iterator[str]:
         pauses = counted(effects["pauses"], "pause")
         yield f"{effects['paused']:,} held back by {pauses}: see `leftfold effects`"
     if backlog_s := effects.get("backlog_s"):
-        line = f"at {effects['per_second']:g} a second, they take {_duration(backlog_s)}"
+        line = f"at {effects['per_second']:g} a second, they take at least {_duration(backlog_s)}"
         is_too_long = backlog_s > (effects["retry_period_s"] or backlog_s)
         yield f"{line}, so some will be given up untried" if is_too_long else line
 

@@ -74,7 +74,8 @@ class Offers:
         allowances = {id: self._allowance(id) for id in request.message_ids if index.ready.get(id)}
 
         def queues_of(id: int) -> Iterator[tuple[int, str]]:
-            return ((id, name) for name in islice(index.next_queues(id, full), allowances[id]))
+            names = index.next_queues(id, full, request.skip)
+            return ((id, name) for name in islice(names, allowances[id]))
 
         chosen = list(islice(round_robin(map(queues_of, allowances)), GROUPS_MAX))
         sharing = Counter(id for id, _ in chosen)

@@ -94,13 +94,15 @@ def _count(app: App, state: State, id: int, name: str) -> EffectCount:
     given_up = len(timers.given_up.get(id, ()))
     if cls is None or not is_effect(cls):
         return EffectCount(id, name, given_up=given_up)
-    index, turn_ns = timers.effects, timers.throttles.not_before_ns.get(id, 0)
+    index, throttles, turn_ns = timers.effects, timers.throttles, 0
     pending = index.by_class.get(id, ())
     periods_ns, oldest_ns = [patience_ns(cls) or NEVER_NS], 0
     if pending:
         oldest = timers.effect_with(next(iter(pending)))
         oldest_ns = oldest.started_ns
-        turn_ns = 0 if oldest.last_error else turn_ns
+        interval_ns = options_of(cls).interval_ns
+        if not oldest.last_error and throttles.is_spent(id, interval_ns, state.time_ns):
+            turn_ns = throttles.not_before_ns.get(id, 0)
         if oldest.give_up_ns not in (CANCELLED_NS, NEVER_NS):  # An earlier build may have set it.
             periods_ns.append(max(1, oldest.give_up_ns - oldest_ns))
     return EffectCount(

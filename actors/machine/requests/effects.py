@@ -199,6 +199,9 @@ class Effects:
         timer, effect = pending
         if effect.give_up_ns <= self.state.time_ns and self.executor.rules.retries_undo_giving_up:
             effect.give_up_ns = self._end_of_retries_ns(effect)
+            if effect.phase is RUNNING:  # A second attempt would overlap with this one.
+                self._keep(timer, effect, timer.deadline_ns)
+                return Done(True)
         self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
         throttles = self.state.timers.throttles
         throttles.end(throttles.pauses_of(effect, self._options(effect).group))
@@ -275,10 +278,13 @@ class Effects:
         """No lease can be renewed during an outage, so its worker gets a whole timeout after one."""
         options, now_ns = self._options(effect), self.state.time_ns
         if options.heartbeat_timeout_s and self.executor.rules.leases_renewed:
-            has_stalled = now_ns - timer.deadline_ns > STALL_NS
-            resumed_ns = now_ns if has_stalled else self.state.term_began_ns
-            end_ns = resumed_ns + _lease_ns(options, is_renewed=True)
-            if end_ns > now_ns:
+            timeout_ns = _lease_ns(options, is_renewed=True)
+            # Only a lease that was renewed since the last outage counts, or lateness could keep a dead
+            # worker's lease forever.
+            was_renewed = timer.deadline_ns - timeout_ns > self.state.resumed_ns
+            if was_renewed and now_ns - timer.deadline_ns > STALL_NS:
+                self.state.resumed_ns = now_ns
+            if (end_ns := self.state.resumed_ns + timeout_ns) > now_ns:
                 self._keep(timer, effect, end_ns)
                 return
         self._pause(timer, effect, self._error_of_silence(effect))

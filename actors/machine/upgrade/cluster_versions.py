@@ -241,8 +241,8 @@ def _forget_throttles(switch: Switch) -> None:
     switch.state.timers.throttles.clear()
 
 
-def _forget_start_of_term(switch: Switch) -> None:
-    switch.state.term_began_ns = 0
+def _forget_end_of_outage(switch: Switch) -> None:
+    switch.state.resumed_ns = 0
 
 
 def _raise_version_of_previous_build(switch: Switch) -> None:
@@ -286,7 +286,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("admissions_end_with_actor", When.BEGINS, _end_admissions_to_missing_actors),
         ("effects_throttled", When.CONTINUES, _follow_rates),
         ("effects_throttled", When.ENDS, _forget_throttles),
-        ("leases_renewed", When.ENDS, _forget_start_of_term),
+        ("leases_renewed", When.ENDS, _forget_end_of_outage),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

@@ -104,20 +104,22 @@ def test_pauses_are_counted_and_explained_without_their_names(tmp_path):
 
 
 def test_a_queue_counts_as_rate_limited_only_while_it_moves_and_nothing_fails(tmp_path):
-    def is_limited(after_s=0):
-        watched.after(1)
-        return watched.metrics(tmp_path, watched.now_s + after_s)["effects_rate_limited", "Text"]
+    def is_limited(leased):
+        watched.fold.advance(seconds=1)
+        for key in leased:
+            watched.fold.ask_system(LeaseEffect(key))
+        watched.after(0)
+        return watched.metrics(tmp_path, watched.now_s)["effects_rate_limited", "Text"]
 
     watched = Watched(neighbors.app)
     keys = watched.fold.at(neighbors.Team, "acme").text(40)
-    assert not is_limited()
-    for key in keys[:10]:
-        watched.fold.ask_system(LeaseEffect(key))
+    assert not is_limited(keys[:1]), "a slow worker is the cause"
 
-    assert watched.fold.ask_system(ListEffects()).rows[10].held_by == "rate"
-    assert is_limited() and not is_limited(after_s=60)
+    assert is_limited(keys[1:11])
+    assert watched.fold.ask_system(ListEffects()).rows[11].held_by == "rate"
+    assert not watched.metrics(tmp_path, watched.now_s + 60)["effects_rate_limited", "Text"]
     watched.fold.ask_system(FailEffect(keys[0], 1, "closed"))
-    assert not is_limited()
+    assert not is_limited(keys[11:21])
 
 
 def test_a_queue_that_will_outlast_its_retry_period_is_announced(tmp_path):
@@ -135,7 +137,9 @@ def test_a_queue_that_will_outlast_its_retry_period_is_announced(tmp_path):
     assert warning.startswith("12,200 Text effects take 610 s at 20 a second, so some will be")
     assert watched.metrics(tmp_path, watched.now_s)["effects_backlog_seconds", "Text"] == 610
     *_, line = effect_lines(watched.all("backlogs")[-1], watched.now_s)
-    assert line == "Text: at 20 a second, they take 10 min, so some will be given up untried"
+    assert (
+        line == "Text: at 20 a second, they take at least 10 min, so some will be given up untried"
+    )
 
 
 def test_holds_dead_letters_and_the_certificates_of_servers(tmp_path, monkeypatch):

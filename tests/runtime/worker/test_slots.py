@@ -75,6 +75,14 @@ def test_a_dead_host_is_still_tried_beside_a_greedy_tenant_and_recovers():
     assert [slot.delay for slot in take(slots, "1/dead", each=1)] == [None]
 
 
+def test_one_bad_moment_does_not_put_a_host_among_the_dead():
+    slots = after_one_attempt_each(Slots(100, {1: 100}), HOSTS, 30, has_failed=True)
+    after_one_attempt_each(slots, ["healthy"], 1.1, has_failed=True)
+    take(slots, *HOSTS)
+
+    assert take(slots, "healthy")
+
+
 def test_only_the_latest_slow_groups_are_remembered(monkeypatch):
     monkeypatch.setattr(module, "SLOW_GROUPS_MAX", 2)
     slots = after_one_attempt_each(Slots(100, {1: 100}), "abc", 30, has_failed=True)

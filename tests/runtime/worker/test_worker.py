@@ -41,7 +41,7 @@ from leftfold.actors.system_messages.system_requests import (
 from leftfold.actors.webhook import Response, Webhook
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.worker.process import Worker
-from leftfold.runtime.worker.slots import Slots
+from leftfold.runtime.worker.slots import Slot, Slots
 from leftfold.runtime.worker.webhook import WebhookSender
 from leftfold.runtime.worker.webhook_secrets import Secrets, signing_keys
 
@@ -301,6 +301,24 @@ def test_dead_hosts_with_a_long_queue_do_not_delay_another_host():
     asyncio.run(main())
 
     assert len(hanging) == 75
+
+
+def test_a_healthy_host_is_found_amid_more_dead_ones_than_a_query_can_name():
+    async def send(effect, key):
+        if "dead" in effect.url:
+            await asyncio.Event().wait()
+        return Response(200)
+
+    cluster = FoldedCluster(App(actors=[Caller]), strict=False)
+    worker = Worker(cluster.fold.app, {65_001: send}, cluster, 10)
+    for number in range(800):
+        host = "healthy" if number == 600 else f"dead-{number}"
+        cluster.fold.ask("a", Call(f"http://{host}/"))
+        if number != 600:
+            worker._slots.note_duration(Slot("", 65_001, host), 30, has_failed=True)
+
+    run_until(worker, lambda: worker.finished)
+    assert worker.finished == 1
 
 
 def test_each_class_keeps_a_reserve_and_stays_within_its_limit():

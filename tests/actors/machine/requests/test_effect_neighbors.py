@@ -54,7 +54,7 @@ def offered(fold, cls, full=()):
     request = requests.ReadyEffects([neighbors_id(fold, cls)], 1_000, [*full], with_suspects=True)
     groups = {}
     for group in fold.ask_system(request).groups:
-        groups.setdefault(group.host.rpartition("/")[2], []).extend(group.keys)
+        groups.setdefault(group.host.rpartition("=")[2], []).extend(group.keys)
     return groups
 
 
@@ -228,6 +228,30 @@ def test_a_receivers_pause_spares_other_urls_and_credentials(fold):
     assert work(fold, Webhook) == spared
     assert "secret" not in repr([*fold.machine.state.timers.throttles.all_pauses()])
     assert {fold.machine.state.timers.effect_with(key).attempts for key in waiting} == {0}
+
+
+def test_one_refused_lease_clears_a_paused_receiver_out_of_its_hosts_queue(fold):
+    team = fold.at(Team, "acme")
+    refused, first, *_ = team.call(URL, {}, count=900)
+    spared = team.call(f"{URL}b", {})
+    refuse(fold, refused, "url", 120)
+    assert not lease(fold, first)
+    while fold.machine.state.timers.regroup_effects():
+        pass
+
+    assert offered(fold, Webhook) == {"hooks.test": spared}
+
+
+def test_replicas_compare_rates_and_pauses(fold):
+    refuse(fold, fold.at(Team, "acme").text()[0], "group", 60)
+    for lose in (
+        (lambda each: each.not_before_ns.clear()),
+        (lambda each: each.end([*each.all_pauses()])),
+    ):
+        other = restored(fold)
+        assert other.comparable_digest() == fold.machine.comparable_digest()
+        lose(other.state.timers.throttles)
+        assert other.comparable_digest() != fold.machine.comparable_digest()
 
 
 @pytest.mark.parametrize("others", ["class", "group", "url"])

@@ -320,7 +320,8 @@ def test_a_running_effect_survives_since_retries_undo_giving_up(rules, result):
     assert fold.ask_system(requests.RetryEffect(key)).changed
     fold.advance(seconds=0.1)
     if rules == RETRIES_UNDO_GIVING_UP:
-        assert lease(fold, key).give_up_ns == give_up_ns
+        assert lease(fold, key) is None, "no second attempt begins beside the first"
+        assert fold.machine.state.timers.effect_with(key).give_up_ns == give_up_ns
     finish(fold, key, "paid")
 
     assert fold.actor(Order, "a").results == [result]

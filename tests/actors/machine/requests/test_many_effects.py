@@ -37,7 +37,7 @@ def test_no_step_takes_long():
 
     fold, longest_ms = Folded(app, strict=False), defaultdict(float)
     id, timers = fold.app.id_of(Mail), fold.machine.state.timers
-    full = [f"{id}/{number}" for number in range(400)]
+    full = [f"{id}/team={number}" for number in range(400)]
     gc.disable()  # As in the logic process, which collects between entries.
     try:
         mail = Team.mail(EFFECTS_PER_GROUP)

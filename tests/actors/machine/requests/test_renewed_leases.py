@@ -68,14 +68,25 @@ def test_the_timeout_starts_over_after_an_outage(kind, outage_s):
     fold.check_replay()
 
 
-def test_an_older_cluster_version_stores_no_start_of_a_term():
+def test_timers_that_are_always_late_do_not_keep_a_dead_workers_lease():
+    fold, key = running()
+    phases = []
+    for _ in range(2):
+        fold.time_ns += 4 * 10**9
+        fold.apply(EntryKind.TIME, b"")
+        phases.append(fold.machine.state.timers.effect_with(key).phase)
+
+    assert phases == ["running", "paused"]
+
+
+def test_an_older_cluster_version_stores_no_end_of_an_outage():
     fold, _ = running()
     fold.apply(EntryKind.TERM_START, b"")
-    assert b"term_began_ns" in b"".join(fold.machine.snapshot())
+    assert b"resumed_ns" in b"".join(fold.machine.snapshot())
     fold.apply(EntryKind.UPGRADE, BuildRecord("", LEASES_RENEWED - 1).encode())
     fold.apply(EntryKind.TERM_START, b"")
 
-    assert b"term_began_ns" not in b"".join(fold.machine.snapshot())
+    assert b"resumed_ns" not in b"".join(fold.machine.snapshot())
 
 
 @pytest.mark.parametrize("seconds", [2, 30, "5", True])
