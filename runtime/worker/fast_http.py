@@ -137,12 +137,10 @@ class _Body(httpx.AsyncByteStream):
 
 
 def _is_plain(request: httpx.Request) -> bool:
-    length = b"%d" % len(request.content)
     return request.method in METHODS and all(
         PLAIN_NAME.fullmatch(name)
         and PLAIN_VALUE.fullmatch(value)
         and name.lower() not in FRAMING_HEADERS
-        and (name.lower() != b"content-length" or value == length)
         for name, value in request.headers.raw
     )
 

@@ -98,6 +98,8 @@ class WebhookSender:
         headers = httpx.Headers({"Content-Type": "application/json"} if body else {})
         headers["Accept-Encoding"], headers["User-Agent"] = "identity", USER_AGENT
         headers.update(effect.headers)
+        if headers.get("Content-Length", str(len(body))) != str(len(body)):
+            raise httpx.LocalProtocolError("")
         now = str(int(time.time()))
         headers["Idempotency-Key"] = key
         if keys := self.secrets.keys_for(url):

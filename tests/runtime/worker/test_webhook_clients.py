@@ -12,12 +12,12 @@ import ssl
 
 import httpx
 import pytest
-from processes.command import leftfold
 
 from leftfold import PermanentError
 from leftfold.actors.webhook import Response, Webhook
 from leftfold.runtime.worker import fast_http, webhook
 from leftfold.runtime.worker.webhook_secrets import Secrets
+from leftfold.tools.commands.certificates import certificates as write_certificates
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 REFUSED = b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
@@ -35,7 +35,7 @@ def library(request, monkeypatch):
 @pytest.fixture(scope="module")
 def certificates(tmp_path_factory):
     folder = tmp_path_factory.mktemp("webhooks") / "certificates"
-    assert leftfold("certificates", folder, "--name", "127.0.0.1").returncode == 0
+    write_certificates(folder, name=("127.0.0.1",))
     return folder
 
 

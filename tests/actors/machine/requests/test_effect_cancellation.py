@@ -10,6 +10,7 @@ from leftfold import (
     Effect,
     Folded,
     GaveUp,
+    Rejected,
     actor,
     effect,
     handler,
@@ -17,7 +18,7 @@ from leftfold import (
     on_result,
 )
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.rules import EFFECTS_CANCELLED
+from leftfold.actors.protocol.rules import EFFECTS_CANCELLED, NEWEST, RETRIES_UNDO_GIVING_UP
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.actors.testing import CommandFailed
@@ -64,8 +65,8 @@ class Order:
         self.results.append(f"cancelled after {result.attempts}" if is_cancelled else str(result))
 
 
-def started(**fields):
-    fold = Folded(App(actors=[Order]))
+def started(rules=NEWEST, **fields):
+    fold = Folded(App(actors=[Order]), rules=rules)
     fold.ask("a", Buy(**fields))
     return fold, fold.actor(Order, "a").charge
 
@@ -95,11 +96,16 @@ def test_the_command_that_starts_an_effect_can_cancel_it():
     assert results(started(regret=True)[0]) == ["cancelled after 0"]
 
 
-def test_an_operator_cannot_revive_a_cancelled_effect():
-    fold, key = started()
+@pytest.mark.parametrize("rules", [RETRIES_UNDO_GIVING_UP - 1, RETRIES_UNDO_GIVING_UP])
+def test_an_operator_cannot_revive_a_cancelled_effect(rules):
+    fold, key = started(rules)
     fold.ask_system(requests.FailEffect(key, lease(fold, key).attempts, "closed"))
     fold.ask("a", Cancel(key))
-    fold.ask_system(requests.RetryEffect(key))
+    if rules < RETRIES_UNDO_GIVING_UP:
+        fold.ask_system(requests.RetryEffect(key))
+    else:
+        with pytest.raises(Rejected, match="its actor has cancelled it"):
+            fold.ask_system(requests.RetryEffect(key))
 
     assert lease(fold, key) is None
     assert results(fold) == ["cancelled after 1"]

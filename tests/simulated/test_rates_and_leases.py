@@ -5,7 +5,7 @@ import contextlib
 from types import SimpleNamespace
 
 import pytest
-from campaign_length import rounds
+from campaign_length import in_long
 from paths import APPS
 from simulated_cluster import Cluster, build_of
 from simulated_cluster.backups import back_up, restore
@@ -126,7 +126,7 @@ def test_two_workers_use_the_whole_rate_and_no_more(site):
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault", [FAULTS[0], *in_long(*FAULTS[1:])])
 def test_a_rate_and_a_renewed_lease_hold_through_a_fault(site, fault):
     def behave(effect):
         return asyncio.sleep(25 if isinstance(effect, site.build.Export) else 0.01)
@@ -179,8 +179,8 @@ def test_a_restored_cluster_keeps_a_pause_and_a_rate_and_ends_a_silent_lease(sit
     assert export_s - restored_s < 3 + 1 + AT_ONCE_S
 
 
-@pytest.mark.campaign
-@pytest.mark.parametrize("seed", range(rounds(10)))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
 def test_a_rate_holds_through_random_faults_and_refusals(seed):
     async def behave(effect):
         await asyncio.sleep(cluster.rng.random() / 5)
@@ -231,7 +231,7 @@ def test_an_attempt_that_is_handed_back_starts_again_after_a_second(site):
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("seconds", [0.05, 5, 99], ids=["greedy", "slow", "dead"])
+@pytest.mark.parametrize("seconds", [0.05, 5, *in_long(99)], ids=["greedy", "slow", "dead"])
 @pytest.mark.parametrize("neighbor", ["class", "group", "receivers"])
 def test_a_healthy_effect_starts_at_once_beside_any_neighbor(site, neighbor, seconds):
     def is_healthy(effect):
