@@ -54,6 +54,10 @@ class NotUnderstood(OperatorError):
     """The cluster's version or release does not have this request."""
 
 
+def _ignore_report(level: str, message: str) -> None:
+    pass
+
+
 def _raise_if_cancelled() -> None:
     """Before Python 3.12, `wait_for` swallows a cancellation that comes together with its result. The
     streams' libraries use it, and the process would then ignore SIGTERM."""
@@ -144,7 +148,7 @@ class ServiceClient:
 
     def for_another_loop(self) -> "ServiceClient":
         """A client of the same cluster, with its own connection. It leaves reports to this one."""
-        other = ServiceClient(self.addresses, lambda *_: None, self.patience_s, self.credentials)
+        other = ServiceClient(self.addresses, _ignore_report, self.patience_s, self.credentials)
         other._main = self
         return other
 

@@ -15,6 +15,7 @@ import time
 from contextlib import suppress
 from datetime import UTC
 from email.utils import parsedate_to_datetime
+from http import HTTPStatus
 from importlib.metadata import PackageNotFoundError, version
 
 import httpx
@@ -127,7 +128,7 @@ def _error_in(response: httpx.Response) -> Exception:
     """What a response that calls for another attempt is raised as."""
     reason = f"{response.url.host} answered {response.status_code}"
     seconds = _retry_after_s(response.headers.get("Retry-After", ""))
-    if response.status_code != httpx.codes.TOO_MANY_REQUESTS:
+    if response.status_code != HTTPStatus.TOO_MANY_REQUESTS:
         return RetryAfter(seconds, reason) if seconds > 0 else ConnectionError(reason)
     error = RetryAfter(max(seconds, PAUSE_MIN_S), reason)
     error.pause = "url"

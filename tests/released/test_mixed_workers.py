@@ -37,11 +37,11 @@ class Team(Actor[str]):
 def send(mail, key):
     if mail.team == "refused" and effect_attempt() == 1:
         raise RetryAfter(0.01, {pause})
-    print("sent", mail.team, time.monotonic())
+    print(f"sent {{mail.team}} {{time.monotonic()}};")  # In one piece, since threads print at once.
 
 @runs(Export)
 def export(export, key):
-    print("export", effect_attempt())
+    print(f"export {{effect_attempt()}};")
     time.sleep(4.5)
 
 app = App(actors=[Team], strict_releases=True)
@@ -52,7 +52,7 @@ NEW_APP = APP.format(
 )
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_workers_of_either_release_serve_through_an_upgrade(tmp_path):
     def program(is_old, *arguments):
         folder, name = tmp_path / ("old" if is_old else "new"), arguments[0]
@@ -93,6 +93,7 @@ def test_workers_of_either_release_serve_through_an_upgrade(tmp_path):
     with program(False, *run) as replica:
         wait_for(replica, "Ready on")
         with program(True, "work", *connect) as worker:
+            wait_for(worker, "sent ", 21)
             wait_until(lambda: worker.check() and not pending(), "all effects have ended")
 
     output = worker.log.read_text()
