@@ -184,10 +184,7 @@ class Writer:
         yield from self._items(Kind.DROPPED, state.timers.all_dropped(), records.decode_dropped)
         schedules = state.timers.schedules.values()
         yield from self._items(Kind.SCHEDULES, schedules, records.decode_schedules)
-        throttles = state.timers.throttles
-        rates = sorted(throttles.not_before_ns.items())
-        yield from self._items(Kind.RATES, rates, records.decode_rates)
-        yield from self._items(Kind.PAUSES, throttles.all_pauses(), records.decode_pauses)
+        yield from self._throttles()
         yield from self._items(Kind.JOBS, jobs.without_keys(state.jobs), jobs.decode_jobs)
         yield from self._items(Kind.JOB_KEYS, jobs.keys_of(state.jobs), jobs.decode_job_keys)
         if state.random_key:
@@ -252,6 +249,12 @@ class Writer:
         # These classes are leftfold's own, so a difference is a bug in leftfold.
         assert not self.verify or encode_body(decode(payload)) == payload, type(items[0])
         return Items(payload)
+
+    def _throttles(self) -> Iterator[bytes]:
+        throttles = self.state.timers.throttles
+        rates = sorted(throttles.not_before_ns.items())
+        yield from self._items(Kind.RATES, rates, records.decode_rates)
+        yield from self._items(Kind.PAUSES, throttles.all_pauses(), records.decode_pauses)
 
     def _timers(self) -> Iterator[bytes]:
         """The records of the timers. What C writes needs no check, since it has fixed types."""
