@@ -37,8 +37,19 @@ FRAMING_HEADERS = frozenset(
 AUTOMATIC_HEADERS = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
 
 
+class _NoCookies(httpx.Cookies):
+    """Looking for cookies takes a seventh of a request's time, even if there are none."""
+
+    def extract_cookies(self, response: httpx.Response) -> None:
+        pass
+
+
 class FastClient(httpx.AsyncClient):
-    """It must be used by one event loop."""
+    """It must be used by one event loop, and keeps no cookies."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self._cookies = _NoCookies()
 
     def _init_transport(self, *arguments: Any, **options: Any) -> httpx.AsyncBaseTransport:
         return _Transport(super()._init_transport(*arguments, **options), self._tls)

@@ -15,6 +15,7 @@ import time
 from contextlib import suppress
 from datetime import UTC
 from email.utils import parsedate_to_datetime
+from functools import lru_cache
 from http import HTTPStatus
 from importlib.metadata import PackageNotFoundError, version
 
@@ -28,6 +29,8 @@ from ..protocol.release import VERSION
 from .webhook_secrets import Secrets
 
 USER_AGENT = f"leftfold/{VERSION}"
+HEADERS = {"Accept-Encoding": "identity", "User-Agent": USER_AGENT}
+JSON_HEADERS = {"Content-Type": "application/json"} | HEADERS
 BODY_BYTES_MAX = 32 << 10
 TRY_AGAIN = frozenset((408, 425, 429))
 BODY_END_S = options_of(Webhook).lease_s - 5
@@ -93,14 +96,12 @@ class WebhookSender:
             await response.aclose()
 
     def _request(self, effect: Webhook, key: str) -> httpx.Request:
-        url, body = httpx.URL(effect.url), effect.body.encode()
-        if url.scheme not in ("http", "https") or not url.host or (url.port or 0) > 65_535:
-            raise httpx.InvalidURL("")
-        headers = httpx.Headers({"Content-Type": "application/json"} if body else {})
-        headers["Accept-Encoding"], headers["User-Agent"] = "identity", USER_AGENT
-        headers.update(effect.headers)
-        if headers.get("Content-Length", str(len(body))) != str(len(body)):
-            raise httpx.LocalProtocolError("")
+        url, body = _parse_url(effect.url), effect.body.encode()
+        headers = httpx.Headers(JSON_HEADERS if body else HEADERS)
+        if effect.headers:
+            headers.update(effect.headers)
+            if headers.get("Content-Length", str(len(body))) != str(len(body)):
+                raise httpx.LocalProtocolError("")
         now = str(int(time.time()))
         headers["Idempotency-Key"] = key
         if keys := self.secrets.keys_for(url):
@@ -110,6 +111,14 @@ class WebhookSender:
             headers["webhook-signature"] = " ".join(f"v1,{item.decode()}" for item in signatures)
         # Built here and not by the client, which would add the cookies of earlier responses.
         return httpx.Request(effect.method, url, content=body, headers=headers)
+
+
+@lru_cache(maxsize=256)
+def _parse_url(text: str) -> httpx.URL:
+    url = httpx.URL(text)
+    if url.scheme not in ("http", "https") or not url.host or (url.port or 0) > 65_535:
+        raise httpx.InvalidURL("")
+    return url
 
 
 async def _body_of(response: httpx.Response, end_s: float) -> bytes:
