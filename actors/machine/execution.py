@@ -215,8 +215,8 @@ class Executor(ABC):
 
     def _not_allowed(self, target: Target) -> Answer:
         status, id, reason = self.answers.not_allowed(target)
-        if cause := OLD_TIME.cause:
-            reason += f": {cause}".encode()
+        if OLD_TIME.obstacle:
+            reason += f": {OLD_TIME.cause}".encode()
         return status, id, reason
 
     @property

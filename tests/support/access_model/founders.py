@@ -27,6 +27,7 @@ def found_projects(stage):
     for _ in range(BURSTS):
         stage.rng.choice(actions)(stage.rng.choice((2, ACTORS_MAX // 2, ACTORS_MAX + 1)))
     founder.create(2)
+    founder.branch(1)
     founder.visit()
     founder.leave()
 

@@ -290,6 +290,7 @@ def resume_with_slow_guards(stage):
     stage.manage(None, "appoint", names=[user])
     for number in range(10):
         stage.manage(Room("Inbox", f"inbox-{number}"), "deliver")
+    _subscribe_users(stage, Room("Inbox", None))
     stage.manage(None, "appoint", names=[other for other in some_users(stage) if other != user])
     stage.settle()
     stage.manage(None, "slow_down", guard_ns=int(STALL_S / 4 * SECOND))
