@@ -6,6 +6,7 @@ import time
 import timeit
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -91,6 +92,7 @@ class FakeContext:
 
     def __init__(self, now_ms: int) -> None:
         self.time_ns = now_ms * 1_000_000
+        self._state = SimpleNamespace(time_ns=self.time_ns)
         self.position = (1, 0)
         self.rng = random.Random(1)
 
