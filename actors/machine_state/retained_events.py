@@ -106,7 +106,8 @@ class ReaderCheck:
                     verdicts[actor] = self.may_read(caller, *actor)
                 verdict = verdicts[actor]
             if verdict is None:
-                self.undecided = position_of(slot)
+                if not readable:  # After events, an older client would read on past the gap.
+                    self.undecided = position_of(slot)
                 return readable, False
             if verdict:
                 readable.append(slot)
@@ -210,11 +211,11 @@ class RetainedEvents:
                 undecided = check.undecided
             else:
                 run, count, has_more = read(max(after, floor))
-            if max(after, floor) < last_withheld:
+            has_earlier_gap = floor < undecided < last_withheld
+            if max(after, floor) < last_withheld and not has_earlier_gap:
                 # The subscriber will resume after that event, so it first gets the others.
                 if earlier := _slots_before(run, last_withheld):
                     run, count, has_more = b"".join(earlier), len(earlier), True
-                    undecided = floor
                 else:
                     floor = last_withheld
         head = SUBSCRIBED.pack(

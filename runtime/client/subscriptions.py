@@ -307,6 +307,7 @@ class Subscriptions:
 
     def _fail(self, subscription: Subscription, error: Exception) -> None:
         subscription.error = error
+        subscription.behind = False
         self.unsubscribe(subscription)
         subscription.wake()
 

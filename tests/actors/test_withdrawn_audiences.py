@@ -10,7 +10,7 @@ from leftfold import Actor, ActorFailed, App, DefinitionError, Folded, audience,
 from leftfold.actors.access.private_events import may_receive
 from leftfold.actors.machine.committer import Committer
 from leftfold.actors.machine_state import retained_events
-from leftfold.actors.protocol.slot_layout import events_of
+from leftfold.actors.protocol.slot_layout import HEADER, events_of
 from leftfold.actors.system_messages.access_requests import CheckReaders
 from leftfold.actors.testing import slots_of
 from leftfold.runtime.client.folded_client import FoldedClient
@@ -179,6 +179,58 @@ def test_an_audience_that_depends_on_the_sender_admits_members_but_nobody_who_wa
     assert history(fold, "cy") == ["e4"]
     game.keep(["ann", "bob"])
     assert history(fold, "cy") == []
+
+
+def test_all_other_members_of_a_large_room_have_a_history():
+    class Hall(Actor[str]):
+        players: list[str] = [*map(str, range(2_500))]  # noqa: RUF012
+
+        @audience
+        def receivers(self) -> list[str]:
+            return all_others(self)
+
+        @command
+        def move(self) -> None:
+            self.context.emit(Moved("e4"))
+
+    fold = Folded(App(actors=[Hall]))
+    fold.at(Hall, "a", caller="0").move()
+
+    assert history(fold, "7") == ["e4"]
+
+
+def boards(notice_allow):
+    class Game(Actor[str], allow=lambda: ["bob"]):
+        @command
+        def move(self) -> None:
+            self.context.emit(Moved("e4"))
+
+    class Notice(Actor[str], allow=notice_allow):
+        @command
+        def post(self) -> None:
+            self.context.emit(Moved("public"))
+
+    return Game, Notice
+
+
+def test_an_undecided_event_is_a_gap_of_its_own_after_the_events_before_it():
+    game, notice = boards("anyone")
+    fold = Folded(App(actors=[game, notice]))
+    for key in ("quick", "slow"):
+        fold.at(game, key, caller="bob").move()
+    fold.at(notice, "a").post()
+    quick, slow, _ = (each.position for each in fold.events)
+    fold.upgrade(App(actors=boards(lambda: ["bob"])))
+
+    def answer(after):
+        check = retained_events.ReaderCheck(lambda _caller, _type, key, *_: key == b"quick" or None)
+        run = fold.machine.subscribe(frames.subscribe(b"s" * 16, 1, after, caller=b"bob"), check)
+        return [frames.decode(slot[: HEADER.unpack_from(slot)[0]]) for slot in slots_of(run)]
+
+    head, first = answer((0, 0, 0))
+    assert head.partial and first.position == quick
+    head, lost = answer(quick)
+    assert (head.count, lost.floor, lost.is_withheld) == (0, slow, False)
 
 
 def test_a_class_without_commands_has_a_history():

@@ -178,10 +178,12 @@ def _hears_others(
     """
     senders, tried, names_count = deque([reader]), {reader}, 0
     while senders and names_count < NAMES_MAX:
-        named = _audience_of(executor, audience, actor, key, senders.popleft())
+        sender = senders.popleft()
+        named = _audience_of(executor, audience, actor, key, sender)
         if reader in named:
             return True
-        names_count += len(named)
+        if sender != reader:
+            names_count += len(named)
         others = [name for name in named or [STRANGER] if name not in tried]
         senders += others
         tried.update(others)
