@@ -12,6 +12,7 @@ from simulated_cluster.backups import back_up, restore
 from simulated_cluster.services import service
 
 from leftfold import RetryAfter
+from leftfold.actors.machine_state import effect_index
 from leftfold.actors.webhook import Response, Webhook
 from leftfold.runtime.worker.held_leases import HeldLeases
 from leftfold.runtime.worker.process import Worker
@@ -201,6 +202,16 @@ def test_a_rate_holds_through_random_faults_and_refusals(seed):
 
         assert len(site.calls) >= 120 and refused(site.times()) == 0
         cluster.converge()
+
+
+def test_idle_replicas_regroup_all_effects_after_a_release(site, monkeypatch):
+    monkeypatch.setattr(effect_index, "REGROUPED_MAX", 2)
+    site.start("acme", "mail", 200, "east")
+    site.cluster.upgrade(build_of(SOURCE.replace('(group="team")', '(group="region")')))
+
+    for replica in site.cluster:
+        [queues] = replica.machine.state.timers.effects.ready.values()
+        assert [name.partition("/")[2] for name in queues] == ["region=east"]
 
 
 def test_a_dead_workers_export_starts_again_after_its_heartbeat_timeout(site):
