@@ -21,6 +21,7 @@ from ..limits import ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
 from ..machine_state.state import State
 from ..message_sizes import arguments_too_large
 from ..protocol import wordings
+from ..protocol.client_errors import Forbidden
 from ..protocol.failure import (
     WrongReply,
     describe_error,
@@ -78,6 +79,12 @@ class Answers:
         """The answer to a caller whom the guard does not admit."""
         name = target.route.method.name
         return self.text(Status.FORBIDDEN, f"this caller is not allowed to call {name} here")
+
+    def forbidden(self, error: Forbidden, target: Target) -> Answer:
+        """The answer after a handler has raised `Forbidden`. Without a reason, it has the words of
+        a guard's refusal."""
+        status, id, reason = self.text(Status.FORBIDDEN, reason_of(error))
+        return (status, id, reason) if reason else self.not_allowed(target)
 
     def no_such_actor(self, actor: ActorType, key: bytes) -> Answer:
         """The answer to a query for a missing actor."""

@@ -30,6 +30,7 @@ from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..message import is_boxed
 from ..post import EncodedCommand
+from ..protocol.client_errors import Forbidden
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import (
     Code,
@@ -123,6 +124,8 @@ class Executor(ABC):
         """Position and line of the last refused calls."""
         self.last_error: BaseException | None = None
         """In strict mode: the exception of the last handler that failed."""
+        self.forbidden_at: tuple[int, int] | None = None
+        """The position of the last command that its handler, rather than its guard, has forbidden."""
         # Strict mode checks the whole actor, and a transaction checks every write.
         checks_nested = program.checks_calls and not self._strict and not rules.transactions
         targets = Targets(app, state, rules, metrics, checks_nested)
@@ -477,9 +480,12 @@ class Executor(ABC):
             raise error
         if isinstance(error, Rejected):
             return self.answers.rejection(error)
+        target = self.dispatch.queries.get(id) or self.commands[id]
+        if isinstance(error, Forbidden) and self._rules.handlers_forbid:
+            return self.answers.forbidden(error, target)
         if self._strict:
             self.last_error = error
-        route = (self.dispatch.queries.get(id) or self.commands[id]).route
+        route = target.route
         text = f"{Code.RAISED} {route.method.name}: {explanation_of(error, self._app, route)}"
         if self._rules.transactions and (stack := stack_of(error)):
             file, line, _ = (frames_of_the_app(stack) or stack)[-1]

@@ -4,6 +4,8 @@
   effect: state, events, timers, effects, posts and the reply.
 - Anything raises `Rejected`, or finds no room for a timer or a hold. Nothing takes effect, and the
   client is told why. A timer or a result is dropped, and that is reported.
+- Anything raises `Forbidden`. Nothing takes effect, and the client gets FORBIDDEN. A timer or a result
+  has no client to refuse, so it is parked.
 - Anything raises something else. Nothing takes effect, the client gets FAILED, and all actors stay
   in service. A timer or a result is parked.
 - A query's writes are always rolled back.
@@ -41,6 +43,7 @@ from ..machine_state.pending_effects import FINISHED, Outcome, PendingEffect
 from ..machine_state.state import State
 from ..machine_state.timers import INDEX_SHIFT, LATE_INDEX, LATE_SHIFT, ORDINAL_SHIFT, Timer, Timers
 from ..message import is_boxed, message_version
+from ..protocol.client_errors import Forbidden
 from ..protocol.failure import Code, RefusedCall, describe_error
 from ..protocol.file_paths import file_name
 from ..protocol.slot_layout import Status
@@ -439,6 +442,9 @@ class TransactionExecutor(Executor):
             raise error
         if isinstance(error, Rejected):
             return self.answers.rejection(error)
+        if isinstance(error, Forbidden) and self._rules.handlers_forbid:
+            self.forbidden_at = self.context.position
+            return self.answers.forbidden(error, target)
         if isinstance(error, NoTimersLeft | NoHoldsLeft):
             reason = f"{error}: try again later"
             if self._rules.limits_adjustable:
@@ -569,7 +575,7 @@ def _report_refusal(guard: Guard, name: str, error: BaseException, *, has_actor:
     """Warn if what an `allow` function has raised is a mistake. A fatal error is raised again."""
     if isinstance(error, FATAL):
         raise error
-    if isinstance(error, Rejected):
+    if isinstance(error, Rejected | Forbidden):
         return
     # For a missing actor, these mean that it has read what only an existing one has.
     if has_actor or not isinstance(error, AttributeError | LookupError):

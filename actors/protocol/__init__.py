@@ -10,6 +10,7 @@ entry_rules.py       those of the entry that is being applied
 wordings.py          the errors that version 10 has reworded, with both texts
 failure.py           the codes and the text of failures
 error_texts.py       recognizes the errors that have only a text
+client_errors.py     `Forbidden`, which handlers raise too, and its base classes
 rejection.py         the reason and the details in a REJECTED reply
 plain_text.py        shows untrusted strings safely
 syntax.py            Python code as words, for the hashes that identify builds and migrations

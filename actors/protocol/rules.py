@@ -435,6 +435,9 @@ class Rules:
     leases_renewed = Rule(14)
     """An effect with a heartbeat timeout gets a lease of that length if its worker renews it, and more
     time after an outage (machine/requests/effects.py). Before, every lease lasted for `lease_s`."""
+    handlers_forbid = Rule(14)
+    """A command or a query whose handler raises `Forbidden`, which needs no reason, is answered with
+    FORBIDDEN, and an idempotency key keeps that reply. Before, it failed like any other exception."""
 
     open_wills_cancelled = Rule(14)
     """A release also cancels the wills of a withdrawn method that was open to all, unless it has

@@ -26,7 +26,8 @@ whether it may be sent again. Ask these rather than the class, since a subclass 
 base.
 
 `Rejected` is the actors' own class, so that handler tests and clients catch the same exception. A
-subclass of it arrives as that class (actors/rejections.py).
+subclass of it arrives as that class (actors/rejections.py). Handlers raise `Forbidden` too, so it and
+its bases are defined in actors/protocol/client_errors.py.
 """
 
 from typing import Any
@@ -35,44 +36,14 @@ from leftfold.names import names_of
 
 from ...actors.errors import Rejected
 from ...actors.limit_warnings import SESSIONS_REMEDY
+from ...actors.protocol.client_errors import ClientError as ClientError  # noqa: PLC0414
+from ...actors.protocol.client_errors import Forbidden as Forbidden  # noqa: PLC0414
+from ...actors.protocol.client_errors import RequestFailed as RequestFailed  # noqa: PLC0414
+from ...actors.protocol.client_errors import RequestRefused as RequestRefused  # noqa: PLC0414
+from ...actors.protocol.client_errors import name_publicly
 from ...actors.protocol.slot_layout import Status
 from ...actors.rejections import decode_rejection
-from ..errors import LeftfoldError
 from ..protocol.client_frames import END_OF_INDEX, Answer, Position, Reply
-
-
-class ClientError(LeftfoldError):
-    """The base class of a client's errors. `applied` and `may_retry` say what is safe to do next.
-
-    ```python
-    try:
-        client.ask("alice", Account.deposit(100))
-    except Unknown as unknown:
-        client.resolve(unknown)
-    except ClientError as error:
-        print("try again later" if error.may_retry else f"applied: {error.applied}")
-    ```
-    """
-
-    applied: bool | None = None
-    """Whether the command changed anything; None if that is unknown."""
-    may_retry: bool = False
-    """Whether a retry makes sense: the request changed nothing, and may succeed later."""
-
-    def __init_subclass__(cls, **options: Any) -> None:
-        super().__init_subclass__(**options)
-        if cls.__module__ == __name__ and cls.__name__ in names_of("leftfold"):
-            cls.__module__ = "leftfold"  # A traceback then shows the name to import.
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        # By default a copy calls the class with `args`, which holds only the message here.
-        return _blank, (type(self), self.args), vars(self)
-
-
-def _blank(cls: type[ClientError], args: tuple[object, ...]) -> ClientError:
-    error = cls.__new__(cls)
-    error.args = args
-    return error
 
 
 class Disconnected(ClientError):
@@ -175,26 +146,6 @@ class SessionExpired(ClientError):
     new session, unless it was resuming the expired one."""
 
 
-class RequestFailed(ClientError):
-    """The cluster answered with the error `reason`, at the log position `index` and `ordinal`. The
-    command was not applied, unless the error is `AnswerForgotten`, `ReplyTooLarge` or possibly
-    `OutOfOrder`."""
-
-    applied = False
-
-    def __init__(self, reason: str, index: int = 0, ordinal: int = 0) -> None:
-        super().__init__(reason)
-        self.reason = reason
-        self.index = index
-        self.ordinal = ordinal
-
-    @property
-    def position(self) -> Position:
-        """The log position at which the request failed. A query's position is the end of the last
-        entry that it saw. Subscribe after this position to get the events emitted since then."""
-        return self.index, self.ordinal, END_OF_INDEX
-
-
 class ActorFailed(RequestFailed):
     """A handler raised an exception, or stored a value of the wrong type. The command was rolled
     back, and its actors stay in service."""
@@ -202,11 +153,6 @@ class ActorFailed(RequestFailed):
 
 class Quarantined(RequestFailed):
     """The actor is out of service, because the replicas disagreed about it."""
-
-
-class RequestRefused(RequestFailed):
-    """The error comes from the cluster rather than from a handler. Check `applied`, because the
-    command may have run if the error is `AnswerForgotten`, `ReplyTooLarge` or `OutOfOrder`."""
 
 
 class OutOfOrder(RequestRefused):
@@ -283,10 +229,6 @@ class ReplyTooLarge(RequestRefused):
         if self.applied:
             return f"{reason}; the command was applied nevertheless"
         return reason if has_limit else f"{reason}: ask for it in pages"
-
-
-class Forbidden(RequestRefused):
-    """The role of the client's token, or the `allow=` of the method, does not permit this request."""
 
 
 class Skipped(RequestRefused):
@@ -385,3 +327,12 @@ def unknown_message(reply: Reply | Answer, message: type) -> Exception:
 def _ordinal_of(reply: Reply | Answer) -> int:
     """A query follows all commands of its entry."""
     return reply.ordinal if isinstance(reply, Reply) else END_OF_INDEX
+
+
+def _public_errors() -> list[type]:
+    values = (globals().get(name) for name in names_of("leftfold"))
+    classes = [value for value in values if isinstance(value, type)]
+    return [cls for cls in classes if cls.__module__ == __name__ and issubclass(cls, ClientError)]
+
+
+name_publicly(*_public_errors())

@@ -443,8 +443,10 @@ class Logic:
         if index == child.index and child.table is not None:
             digests = child.table.values
         elif index <= self.machine.state.index:
-            with_sources = self.machine.active_rules.differences_settled
-            digests = self.recent.digests(index, with_sources=with_sources)
+            rules = self.machine.active_rules
+            digests = self.recent.digests(
+                index, with_sources=rules.differences_settled, handlers_forbid=rules.handlers_forbid
+            )
         for part in pack_ordinals(index, digests):
             self._write(self.applied, part)
 

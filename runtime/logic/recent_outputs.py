@@ -58,21 +58,31 @@ class RecentOutputs:
         self.runs.clear()
         self.kept_bytes, self.first = 0, index + 1
 
-    def digests(self, index: int, *, with_sources: bool = False) -> "array[int] | None":
+    def digests(
+        self, index: int, *, with_sources: bool = False, handlers_forbid: bool = True
+    ) -> "array[int] | None":
         """Digests of an applied entry's outputs up to the end of each ordinal, chained from 0;
-        None: not kept any more. `with_sources`: the last byte of each is an `OutputOrigin`."""
+        None: not kept any more. `with_sources`: the last byte of each is an `OutputOrigin`.
+        `handlers_forbid`: whether that rule holds, so that FORBIDDEN may come from an actor."""
         if index < self.first:
             return None
         outputs = next((run for at, run in self.runs if at == index), bytearray())
         digests = by_ordinal(index, outputs)
-        return self._with_sources(index, outputs, digests) if with_sources else digests
+        if not with_sources:
+            return digests
+        from_actors = (*FROM_ACTORS, Status.FORBIDDEN) if handlers_forbid else FROM_ACTORS
+        return self._with_sources(index, outputs, digests, from_actors)
 
     def timers(self, index: int) -> list[Timer]:
         """The timers that fired in this entry."""
         return [timer for at, timer in self.fired if at == index]
 
     def _with_sources(
-        self, index: int, run: bytes | bytearray, digests: "array[int]"
+        self,
+        index: int,
+        run: bytes | bytearray,
+        digests: "array[int]",
+        from_actors: tuple[Status, ...],
     ) -> "array[int]":
         timers = self.timers(index)
         digests.extend([digests[-1] if digests else 0] * (len(timers) - len(digests)))
@@ -86,7 +96,7 @@ class RecentOutputs:
                 _, _, _, _, _, at, first, status, _ = REPLY.unpack_from(slot)
                 is_new = at == index and first >= ordinal  # As in by_ordinal.
                 ordinal = first if is_new else ordinal + 1
-                if status in FROM_ACTORS:
+                if status in from_actors:
                     sources[ordinal] = OutputOrigin.COMMAND if is_new else OutputOrigin.SENT_AGAIN
         return array(
             "I", (value & ~0xFF | source for value, source in zip(digests, sources, strict=True))

@@ -31,7 +31,8 @@ NOT_RUN = {
     Status.QUARANTINED,
     Status.FORBIDDEN,
 }
-"""No handler has seen the command, so a retry with the same key may still run it."""
+"""No handler has seen the command, so a retry with the same key may still run it. The exception is
+a handler that has raised `Forbidden`."""
 
 
 @define(eq=False)
@@ -71,7 +72,8 @@ class WebRequests:
             command.message_id, command.version, command.key, command.body
         )
         outcome = self._outcome(answer or self._run(command, None))
-        if outcome.status not in NOT_RUN:
+        is_forbidden_by_handler = self.executor.forbidden_at == self.executor.context.position
+        if outcome.status not in NOT_RUN or is_forbidden_by_handler:
             reply = outcome.status, outcome.message_id, outcome.version, outcome.body
             expires_ns = clock_ns + RETENTION_NS
             receipts.add(Receipt(request.key, request.fingerprint, caller, expires_ns, *reply))

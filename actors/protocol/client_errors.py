@@ -1,0 +1,106 @@
+"""`Forbidden`, which handlers raise and catch as clients do, and its base classes.
+
+All other errors of a client are in runtime/client/errors.py, which also shows how they are related.
+"""
+
+from typing import Any
+
+from .. import _native
+from ..base_error import LeftfoldError
+
+Position = tuple[int, int, int]
+LAST_EVENT = 0xFFFF_FFFF
+"""No event of a command has a greater number."""
+
+
+class ClientError(LeftfoldError):
+    """The base class of a client's errors. `applied` and `may_retry` say what is safe to do next.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except Unknown as unknown:
+        client.resolve(unknown)
+    except ClientError as error:
+        print("try again later" if error.may_retry else f"applied: {error.applied}")
+    ```
+    """
+
+    applied: bool | None = None
+    """Whether the command changed anything; None if that is unknown."""
+    may_retry: bool = False
+    """Whether a retry makes sense: the request changed nothing, and may succeed later."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # By default a copy calls the class with `args`, which holds only the message here.
+        return _blank, (type(self), self.args), vars(self)
+
+
+def _blank(cls: type[ClientError], args: tuple[object, ...]) -> ClientError:
+    error = cls.__new__(cls)
+    error.args = args
+    return error
+
+
+class RequestFailed(ClientError):
+    """The cluster answered with the error `reason`, at the log position `index` and `ordinal`. The
+    command was not applied, unless the error is `AnswerForgotten`, `ReplyTooLarge` or possibly
+    `OutOfOrder`."""
+
+    applied = False
+
+    def __init__(self, reason: str, index: int = 0, ordinal: int = 0) -> None:
+        super().__init__(reason)
+        self.reason = reason
+        self.index = index
+        self.ordinal = ordinal
+
+    @property
+    def position(self) -> Position:
+        """The log position at which the request failed. A query's position is the end of the last
+        entry that it saw. Subscribe after this position to get the events emitted since then."""
+        return self.index, self.ordinal, LAST_EVENT
+
+
+class RequestRefused(RequestFailed):
+    """The error comes from the cluster rather than from a handler. Check `applied`, because the
+    command may have run if the error is `AnswerForgotten`, `ReplyTooLarge` or `OutOfOrder`."""
+
+
+class _Omitted(str):
+    """The default of an argument, which differs from every string that a caller can pass."""
+
+
+OMITTED = _Omitted()
+
+
+class Forbidden(RequestRefused):
+    """The caller is not permitted to make this request: the role of the client's token, the `allow=`
+    of the method, or the handler has refused it. A handler may raise it, with or without a reason, to
+    roll the command back and refuse its caller."""
+
+    def __init__(self, reason: str = OMITTED, index: int = 0, ordinal: int = 0) -> None:
+        if reason is OMITTED and _needs_reason():
+            raise TypeError(NO_REASON)
+        super().__init__("" if reason is OMITTED else reason, index, ordinal)
+
+
+NO_REASON = "RequestFailed.__init__() missing 1 required positional argument: 'reason'"
+"""Python's own words from before the rule `handlers_forbid`, which a reply may hold."""
+
+
+def _needs_reason() -> bool:
+    try:
+        context: Any = _native.active_context()
+    except RuntimeError:  # No handler is running.
+        return False
+    return not context._rules.handlers_forbid
+
+
+def name_publicly(*classes: type) -> None:
+    """Make a traceback show the name to import."""
+    for cls in classes:
+        cls.__module__ = "leftfold"
+
+
+name_publicly(RequestFailed, RequestRefused, Forbidden)
