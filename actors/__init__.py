@@ -10,7 +10,7 @@ Fields, @upcast  read what an older version of a class wrote
 @effect, Effect, Retry, GaveUp, @on_result, @runs  side effects (effect.py, webhook.py)
 @migration changes the state once, when its build is activated (migration.py)
 Job        the counts of a job that `context.for_each` has started
-@audience  the callers who may receive an actor's events
+@audience, UsualAudience  the callers who may receive an actor's events
 Guest, Unbounded  what an app tells its web server (access/web_options.py)
 @invariant what must hold after every command (invariants.py)
 setting    a value of [app] in leftfold.toml (settings.py)
@@ -59,7 +59,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .access.private_events import audience
+    from .access.private_events import UsualAudience, audience
     from .access.web_options import Guest, Unbounded
     from .actor import actor, handler, on_result, on_returned, on_timer, returned, state
     from .app import App
@@ -117,6 +117,7 @@ __all__ = [
     "Table",
     "TargetQuarantined",
     "Unbounded",
+    "UsualAudience",
     "Was",
     "actor",
     "audience",
@@ -146,7 +147,7 @@ __all__ = [
 ]
 
 _NAMES = {
-    "access.private_events": "audience",
+    "access.private_events": "UsualAudience audience",
     "access.web_options": "Guest Unbounded",
     "actor": "actor handler on_result on_returned on_timer returned state",
     "app": "App",

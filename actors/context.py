@@ -28,7 +28,10 @@ from .access.private_events import (
     CURRENT_AUDIENCE,
     FROM_CLASS,
     NOBODY,
+    Receivers,
+    UsualAudience,
     encode_audience,
+    named_receivers,
 )
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
@@ -449,10 +452,11 @@ class Context:
         if not self._rules.jobs:
             raise AttributeError(f"{name} needs cluster version 8: upgrade all replicas")
 
-    def emit(self, event: object, *, to: Iterable[str | None] | None = None) -> None:
+    def emit(self, event: object, *, to: Receivers = UsualAudience) -> None:
         """Send an event to the clients that subscribe to this actor.
 
-        To restrict who receives it, pass `to`, or give the actor an @audience method or `allow=`.
+        To restrict who receives it, list the callers in `to`, or give the actor an @audience method
+        or `allow=`. With `to=[]`, no page receives it.
         """
         if self._mode == "query":
             self._check_handler("emit")
@@ -470,10 +474,11 @@ class Context:
         body = self._encode_output(event, id)
         if self._outputs_count() >= self._limits.outputs_per_command_max:
             self._check_room()
-        if to is None and actor.audience is None:
+        callers = named_receivers(event, to)
+        if callers is None and actor.audience is None:
             self._outputs.append((actor.id, self._key, id, body))
         else:
-            self._emit_to(event, (actor.id, self._key, id, body), to)
+            self._emit_to(event, (actor.id, self._key, id, body), callers)
 
     def _emit_to(self, event: object, output: Emit, to: Iterable[str | None] | None) -> None:
         actor = self._actor

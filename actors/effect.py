@@ -22,6 +22,7 @@ from uuid import UUID, uuid5
 
 import attrs
 
+from .app_warnings import listening_context
 from .errors import DefinitionError
 from .limits import SECOND_NS
 from .message import message
@@ -73,6 +74,12 @@ class GaveUp:
     key: str = ""
     attempts: int = 0
     last_error: str = ""
+
+    def __bool__(self) -> bool:
+        """Always true, so `if result:` takes it for a success. That gets a warning."""
+        if (context := listening_context()) is not None:
+            context._note_truth_test()
+        return True
 
 
 @attrs.frozen

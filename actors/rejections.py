@@ -151,8 +151,8 @@ def encode_rejection(
             warn(
                 "W201",
                 f"Clients get {name_of(cls)} without its `{name}` ({describe_error(problem)})",
-                "Annotate the field with a type that a message can hold, and pass its value by "
-                "keyword; or start its name with an underscore",
+                "If clients need not see it, start its name with an underscore. To reveal it to "
+                "them, annotate it with a type that a message can hold, and pass it by keyword",
                 at=cls,
                 about=name,
             )

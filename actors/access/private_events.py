@@ -21,8 +21,9 @@ separator, where older releases ignore it.
 
 import inspect
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal, TypeVar, cast
 
+from ..app_warnings import warn
 from ..class_scope import signature_of
 from ..errors import ContextMisuse, DefinitionError
 from ..protocol import wordings
@@ -59,6 +60,40 @@ def audience(method: F, /) -> F:
     """
     method.__audience__ = True  # type: ignore[attr-defined]
     return method
+
+
+class UsualAudience:
+    """As the `to=` of `emit`, this sends an event to whoever would receive it without `to=`.
+
+        @event
+        class Said:
+            text: str
+
+        class Club(Actor[str], allow=lambda club: club.members):
+            members: list[str] = []
+
+            @command
+            def say(self, text: str, whisper_to: str = "") -> None:
+                self.context.emit(Said(text), to=[whisper_to] if whisper_to else UsualAudience)
+
+    `to=None` does the same, but gets a warning, since None is often a lookup that found nobody.
+    """
+
+
+Receivers = Iterable[str | None] | type[UsualAudience] | None
+"""What `emit` takes as `to=`."""
+
+
+def named_receivers(event: object, to: Receivers) -> Iterable[str | None] | None:
+    """The callers that `to=` names; None for the usual audience."""
+    if to is None:
+        warn(
+            "W212",
+            f"A {type(event).__qualname__} with to=None goes to everyone who would get it without "
+            "`to=`",
+            "If None means nobody, pass `to=[]`. To send it to all of them, pass `to=UsualAudience`",
+        )
+    return None if to is UsualAudience else cast(Iterable[str | None] | None, to)
 
 
 def _audience_methods(cls: type) -> set[str]:

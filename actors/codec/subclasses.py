@@ -43,10 +43,17 @@ def subclasses_in(message: object) -> Iterator[tuple[type, type]]:
 def describe_subclass(message: object, sent: type, base: type) -> tuple[str, str]:
     """The problem and the remedy for W103."""
     lost = ", ".join(name for name in field_names(sent) if name not in field_names(base))
+    union = f"`{base.__name__} | {sent.__name__}`"
+    remedy = (
+        f"Send a {base.__name__}, built from its own fields. Only if every receiver may see {lost}, "
+        f"declare {union}, which reveals {lost}"
+        if lost
+        else f"Send a {base.__name__}, or declare {union}"
+    )
     return (
         f"A {sent.__name__} in {type(message).__qualname__} arrives as a {base.__name__}"
         + (lost and f", without {lost}"),
-        f"Declare `{base.__name__} | {sent.__name__}`, or send a {base.__name__}",
+        remedy,
     )
 
 

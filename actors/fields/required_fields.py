@@ -12,6 +12,7 @@ from uuid import UUID
 import attrs
 from msgspec import inspect
 
+from ..app_warnings import Listener
 from ..codec.containers import DequeType, MappingType, NamedTupleType
 from ..codec.field_types import BY_INFO
 from ..codec.unions import expanded
@@ -61,7 +62,8 @@ def without_unset_fields(
     try:
         for name, placeholder in placeholders.items():
             object.__setattr__(actor, name, placeholder)
-        listed = callers() if placeholders else ()
+        with Listener():  # It drops the warnings about placeholders, such as W208 for a lookup.
+            listed = callers() if placeholders else ()
         for name, placeholder in placeholders.items():
             if not _is_among(placeholder, listed):
                 object.__delattr__(actor, name)

@@ -404,6 +404,13 @@ static PyObject *emit_without_codec(struct transaction *self, PyObject *id, PyOb
     return new_none;
 }
 
+/* Whether the one keyword is `to`, and may list callers. Python warns about None, and knows the class `UsualAudience`. */
+static int is_addressed(PyObject *names, PyObject *value)
+{
+    return Py_SIZE(names) == 1 && !PyUnicode_CompareWithASCIIString(PyTuple_GetItem(names, 0), "to") && value != Py_None &&
+           !PyType_Check(value);
+}
+
 /* A public event is buffered, unless it follows an output that is not. */
 static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
@@ -411,8 +418,7 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
     struct transaction *self = active_transaction();
     if (!self)
         return NULL;
-    int is_common = count == 1 && self->current && !self->is_read_only && has_room(self) &&
-                    (!names || (Py_SIZE(names) == 1 && !PyUnicode_CompareWithASCIIString(PyTuple_GetItem(names, 0), "to")));
+    int is_common = count == 1 && self->current && !self->is_read_only && has_room(self) && (!names || is_addressed(names, arguments[1]));
     PyObject *id_and_codec = is_common ? look_up_class(self, self->current->emits, (PyObject *)Py_TYPE(arguments[0])) : NULL;
     if (!id_and_codec)
         return call_context_method(self->context, "_emit", arguments, count, names);

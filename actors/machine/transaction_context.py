@@ -7,6 +7,7 @@ garbage collection.
 """
 # pyright: reportPrivateUsage=false
 
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from copy import deepcopy
@@ -59,6 +60,7 @@ from .recording.creation_log import CreationLog
 from .warnings import strict_mode
 from .warnings.lost_writes import DELETIONS_SAMPLE, Deletion, QueryWrites, holds_any
 from .warnings.second_references import SecondReferences
+from .warnings.tested_results import warn_if_result_is_tested
 
 Touched = list[tuple[ActorType, bytes, Any]]
 
@@ -388,6 +390,11 @@ class TransactionContext(Context):
             f"{method!r} is called on an object that is not in the state, so its changes are lost",
             f"Get the actor with {name}.at(key), and not by calling its class",
         )
+
+    def _note_truth_test(self) -> None:
+        """Called by `GaveUp.__bool__`."""
+        with suppress(Exception):  # A warning changes no result.
+            warn_if_result_is_tested(self._app, sys._getframe(2))
 
     def _missing(self, cls: type, key: Key) -> MissingActor:
         _native.actor_exists(cls, key)  # A live query must see its creation.

@@ -64,6 +64,7 @@ from .simple_effects import describe_effects
 from .targets import Target
 from .transaction_context import TransactionContext
 from .warnings import strict_mode
+from .warnings.broken_guards import warn_if_broken
 from .warnings.lost_writes import DELETIONS_SAMPLE
 
 T = TypeVar("T")
@@ -264,7 +265,7 @@ class TransactionExecutor(Executor):
                 self._transaction.roll_back()
                 context._before.clear()
         except BaseException as error:  # noqa: BLE001 (the function's, whatever it is)
-            _report_refusal(guard, name, error, has_actor=key in instances)
+            _report_refusal(guard, name, actor, error, has_actor=key in instances)
             return False
 
     def refuse_caller(self, id: int, key: bytes, outcome: BaseException | Literal[False]) -> Answer:
@@ -274,7 +275,7 @@ class TransactionExecutor(Executor):
         assert target.route.guard is not None
         if outcome is not False:
             guard, name = target.route.guard, target.route.method.name
-            _report_refusal(guard, name, outcome, has_actor=key in target.instances)
+            _report_refusal(guard, name, target.actor, outcome, has_actor=key in target.instances)
         return self._not_allowed(target)
 
     # Commands
@@ -571,18 +572,10 @@ def _describe_route(target: Target, actors_number: int) -> dict[str, Any]:
     }
 
 
-def _report_refusal(guard: Guard, name: str, error: BaseException, *, has_actor: bool) -> None:
+def _report_refusal(
+    guard: Guard, name: str, actor: ActorType, error: BaseException, *, has_actor: bool
+) -> None:
     """Warn if what an `allow` function has raised is a mistake. A fatal error is raised again."""
     if isinstance(error, FATAL):
         raise error
-    if isinstance(error, Rejected | Forbidden):
-        return
-    # For a missing actor, these mean that it has read what only an existing one has.
-    if has_actor or not isinstance(error, AttributeError | LookupError):
-        warn(
-            "W207",
-            f"The `allow` function of {name} raised {describe_error(error)}, so the caller was refused",
-            "Make it return the allowed callers in every state, also for a new actor",
-            at=guard.allow,
-            about=type(error),
-        )
+    warn_if_broken(guard, name, actor, error, has_actor=has_actor)

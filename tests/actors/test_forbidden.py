@@ -63,9 +63,10 @@ class Exam(Actor[str]):
     @command
     def copy(self, to: str, catches_forbidden: bool) -> str:
         self.answers += 1
+        caught = Forbidden if catches_forbidden else Rejected
         try:
             Exam.at(to).answer("reason")
-        except Forbidden if catches_forbidden else Rejected as error:
+        except caught as error:
             return error.reason
         return ""
 
@@ -123,7 +124,7 @@ def test_a_nested_call_is_rolled_back_and_its_caller_may_catch_the_refusal(fold)
 
 
 def test_a_guard_that_raises_it_gives_its_usual_refusal_without_a_warning(fold):
-    with pytest.raises(Forbidden, match="this caller is not allowed to call Exam.hand_in here"):
+    with pytest.raises(Forbidden, match="this caller is not allowed"):
         fold.at(Exam, "algebra", caller="ann").hand_in()
 
 

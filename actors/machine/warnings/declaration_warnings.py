@@ -31,10 +31,11 @@ from ...machine_state.state import State
 from ...protocol.rules import Rules
 from ...schema.routes import ActorType, decode_key
 from .overrides import warn_about_overrides
-from .pydantic_features import ignored_features
+from .pydantic_features import OUTPUT_REMEDY, ignored_features
 
 VIOLATIONS_LISTED_MAX = 5
 VIOLATION_REMEDY = "Correct the stored data, or widen the constraint"
+CONSTRAINT_REMEDY = "Check or convert the value in the handler, or use a Predicate"
 
 
 def analyze_declarations(app: App) -> None:
@@ -67,7 +68,12 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
     for method in (route.method for route in app.results.values()):
         if method.kind == "on_result" and _excludes_giving_up(method.function):
             problem = f"{method.name} also gets GaveUp, which the type of its result leaves out"
-            warn("W304", problem, "Add `| GaveUp`, and handle it", at=method.function)
+            warn(
+                "W304",
+                problem,
+                "Add `| GaveUp`, and check for it with `isinstance`",
+                at=method.function,
+            )
     for actor in app.actor_types.values() if rules.constraints_checked else ():
         if violation := next(_violations(actor, state), None):
             warn("W303", violation, VIOLATION_REMEDY, at=actor.cls)
@@ -167,7 +173,7 @@ def _unapplied(where: str, info: inspect.Type, is_request: bool) -> Iterator[tup
         if not validates_itself(member.info):
             yield from _in_defaults(member.info)
         for name in (name for each in member.constraints for name in each.ignored):
-            remedy = "Check or convert the value in the handler, or use a Predicate"
+            remedy = OUTPUT_REMEDY if "Serializer" in name else CONSTRAINT_REMEDY
             yield "W302", f"{where}: leftfold does not apply {name}", remedy
 
 
@@ -183,7 +189,7 @@ def _in_field(where: str, info: inspect.Type, is_request: bool) -> Iterator[tupl
             yield "W306", problem, "Name its parameters after its fields"
         if _native.ActorBase in getattr(cls, "__mro__", ()):
             name = getattr(cls, "__qualname__", "")
-            remedy = f"Use a dataclass that has the key, or a dict of {name}'s fields by key"
+            remedy = "Use a dataclass with only what its receivers may see, such as the key"
             yield (
                 "W301",
                 f"{where}: a {name} arrives as a copy of its fields, without its key",

@@ -19,7 +19,7 @@ OUTPUT_DECORATORS = {
 }
 OUTPUT_OPTIONS = ("exclude", "exclude_if", "serialization_alias")
 OUTPUT_REMEDY = "Every field is sent as it is, so reply with a class that has only what may be seen"
-DECORATOR_REMEDY = "Check or convert the value in the handler"
+DECORATOR_REMEDY = "Check or convert the value in the handler, since every field is sent as it is"
 
 
 def ignored_features(info: inspect.Type, *, is_request: bool) -> Iterator[tuple[str, str]]:

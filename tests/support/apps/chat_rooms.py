@@ -1,6 +1,6 @@
 """Rooms with public and private events, a guard, a rejection and a bug."""
 
-from leftfold import Actor, App, Rejected, command, event, query
+from leftfold import Actor, App, Rejected, UsualAudience, command, event, query
 
 
 @event
@@ -16,7 +16,7 @@ class Room(Actor[str]):
         if not text:
             raise Rejected("say something")
         assert text != "bug"
-        self.context.emit(Said(text), to=to)
+        self.context.emit(Said(text), to=UsualAudience if to is None else to)
         self.lines += 1
         return self.lines
 

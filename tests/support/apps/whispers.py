@@ -6,7 +6,18 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from leftfold import App, Command, Context, Rejected, actor, audience, handler, message, query
+from leftfold import (
+    App,
+    Command,
+    Context,
+    Rejected,
+    UsualAudience,
+    actor,
+    audience,
+    handler,
+    message,
+    query,
+)
 
 
 @message(id=1)
@@ -73,7 +84,7 @@ class Room:
     @handler
     def say(self, command: Say, context: Context) -> None:
         self.said += 1
-        context.emit(Said(command.text), to=command.to)
+        context.emit(Said(command.text), to=UsualAudience if command.to is None else command.to)
 
     @query
     def count(self, query: CountOf, context: Context) -> Count:

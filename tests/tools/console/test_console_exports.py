@@ -24,7 +24,7 @@ APP = """
 from datetime import timedelta
 from decimal import Decimal
 from typing import Any
-from leftfold import Actor, App, Effect, GaveUp, Returned
+from leftfold import Actor, App, Effect, GaveUp, Returned, UsualAudience
 from leftfold import command, effect, event, invariant, on_result, returned, timer
 
 @event
@@ -43,7 +43,7 @@ class Meter(Actor[str]):
     @command
     def read(self, value: float, cost: Decimal, to: list[str] | None) -> float:
         self.last["value"] = value
-        self.context.emit(Read([value], frozenset("abcdef"), cost), to=to)
+        self.context.emit(Read([value], frozenset("abcdef"), cost), to=UsualAudience if to is None else to)
         self.context.start(Report(value))
         self.context.set_timer(Meter.ring(value), after=timedelta(seconds=60))
         self.context.post("far", self.key, Meter.close())

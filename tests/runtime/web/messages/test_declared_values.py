@@ -275,7 +275,10 @@ class Account(Actor[str]{rule}):
 
 @command(web=True{rule})
 def announce(context: Context, to: list[str] | None) -> None:
-    context.emit(Said(), to=to)
+    if to is None:
+        context.emit(Said())
+    else:
+        context.emit(Said(), to=to)
 """
 
 
