@@ -303,6 +303,8 @@ class Context:
     _message_shapes: dict[type, _native.Shape | None] = attrs.field(
         factory=dict[type, Any], init=False, repr=False
     )
+    # In tests, whether a nested query runs for a client, who might not pass its guard.
+    _checks_queries: bool = attrs.field(default=False, init=False, repr=False)
 
     @property
     def position(self) -> tuple[int, int]:
@@ -390,25 +392,31 @@ class Context:
         self._put(Send(route, encoded, self._encode(message), self._depth + 1))
 
     @overload
-    def ask(self, key: Key, command: Command[R]) -> R: ...
+    def ask(self, key: Key, command: Command[R], *, guarded: bool | None = None) -> R: ...
     @overload
-    def ask(self, key: Command[R]) -> R: ...
+    def ask(self, key: Command[R], *, guarded: bool | None = None) -> R: ...
     @abstractmethod
-    def ask(self, key: Any, command: Any = None) -> Any:
+    def ask(self, key: Any, command: Any = None, *, guarded: bool | None = None) -> Any:
         """Run a command on the actor with this key now, and return its reply.
 
         If the command raises, its changes are rolled back and the exception propagates to your
-        handler. If you catch the exception, your handler's own changes are kept.
+        handler. If you catch the exception, your handler's own changes are kept. `guarded` works as
+        in `query`, but leaving it out gets no warning.
         """
         raise NotImplementedError
 
     @overload
-    def query(self, key: Key, query: Command[R]) -> R: ...
+    def query(self, key: Key, query: Command[R], *, guarded: bool | None = None) -> R: ...
     @overload
-    def query(self, key: Command[R]) -> R: ...
+    def query(self, key: Command[R], *, guarded: bool | None = None) -> R: ...
     @abstractmethod
-    def query(self, key: Any, query: Any = None) -> Any:
-        """Run a query on the actor with this key. Raises `Rejected` if there is no such actor."""
+    def query(self, key: Any, query: Any = None, *, guarded: bool | None = None) -> Any:
+        """Run a query on the actor with this key. Raises `Rejected` if there is no such actor.
+
+        With `guarded=True`, it raises `Forbidden` unless the query's guard admits `caller`. Otherwise
+        the guard is skipped, and tests warn if it would have refused. `guarded=False` says that this
+        is intended, also for the calls that the query makes.
+        """
         raise NotImplementedError
 
     @abstractmethod
@@ -488,7 +496,11 @@ class Context:
             self._put(self._to_current_audience(actor.id, output))
             return
         if to is None and actor.audience is not None:
-            to = actor.audience(self._state.actors[actor.id], self._key, self)
+            checks_queries, self._checks_queries = self._checks_queries, False
+            try:
+                to = actor.audience(self._state.actors[actor.id], self._key, self)
+            finally:
+                self._checks_queries = checks_queries
         audience, remedy = encode_audience(to), AUDIENCE_REMEDY
         if is_marked:
             audience, remedy = FROM_CLASS + audience, CLASS_AUDIENCE_REMEDY

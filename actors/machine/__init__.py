@@ -19,6 +19,7 @@ transaction_context.py   the context of its handlers
 
 The rest of the Python
 ----------------------
+nested_guards.py   runs a guard for a call between actors
 lifetimes.py       what follows from creating and deleting an actor
 due_timers.py      fires the timers of a TIME entry
 simple_effects.py  describes the effects that C can handle

@@ -32,6 +32,7 @@ from ..protocol.slot_layout import Status
 from ..rejections import encode_rejection
 from ..schema.routes import ActorType, decode_key
 from .cursor import Cursor
+from .nested_guards import not_allowed_to_call
 from .program import Program
 from .targets import Target
 
@@ -77,8 +78,7 @@ class Answers:
 
     def not_allowed(self, target: Target) -> Answer:
         """The answer to a caller whom the guard does not admit."""
-        name = target.route.method.name
-        return self.text(Status.FORBIDDEN, f"this caller is not allowed to call {name} here")
+        return self.text(Status.FORBIDDEN, not_allowed_to_call(target.route))
 
     def forbidden(self, error: Forbidden, target: Target) -> Answer:
         """The answer after a handler has raised `Forbidden`. Without a reason, it has the words of

@@ -3,6 +3,11 @@
 
 #include "tracked.h"
 
+int is_running_actor(const struct transaction *self, const struct actors *actors, PyObject *key)
+{
+    return actors == self->current && PyObject_RichCompareBool(key, *context_slot(self, self->key_at), Py_EQ) == 1;
+}
+
 /* Refuse a call at the limit, and warn of the first one beyond half of it. A full stack only costs the warning. */
 static int admit_deep_call(struct transaction *self)
 {
@@ -99,8 +104,23 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
     return new_reply;
 }
 
+int check_nested_query(struct transaction *self, const struct route *route, PyObject *key, PyObject *message_class)
+{
+    /* An actor that another has called is already past its guards, so it may use its own queries. */
+    if ((self->call_depth || self->send_depth) && is_running_actor(self, route->actors, key))
+        return 1;
+    if (call_context(self, CHECK_QUERY, message_class, key, NULL))
+        return 1;
+    if (!PyErr_ExceptionMatches(PyExc_RecursionError))
+        return 0;
+    PyErr_Clear(); /* A full stack only costs the warning. */
+    return 1;
+}
+
 PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
 {
+    if (self->is_strict && route->is_query && !check_nested_query(self, route, key, (PyObject *)Py_TYPE(message)))
+        return NULL;
     struct savepoint savepoint;
     if (!begin_call(self, &savepoint, route->actors, key, route->is_query))
         return NULL;

@@ -258,6 +258,10 @@ static inline struct visit *add_visit(struct visits *visits, const struct route 
 int begin_call(struct transaction *self, struct savepoint *savepoint, struct actors *actors, PyObject *key, int is_query);
 PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query);
 PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
+/* Whether this is the actor whose handler runs. */
+int is_running_actor(const struct transaction *self, const struct actors *actors, PyObject *key);
+/* In strict mode, before a nested query: let the context warn if its guard would refuse the caller. */
+int check_nested_query(struct transaction *self, const struct route *route, PyObject *key, PyObject *message_class);
 
 /* indexes/index_updates.c: bring the indexes up to date, and check those that are unique. */
 int prepare_indexes(struct transaction *self);

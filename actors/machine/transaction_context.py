@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 from uuid import UUID, SafeUUID
 
 from attrs import Factory, define, field, setters
@@ -47,6 +47,7 @@ from ..machine_state.jobs import Origin
 from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
 from ..plain.missing_actor import MissingActor
+from ..protocol.client_errors import Forbidden
 from ..protocol.error_texts import is_nested_too_deeply
 from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
 from ..protocol.plain_text import shown
@@ -56,12 +57,14 @@ from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
 from ..transaction.shapes import message_shape
 from .jobs.starting import JobStarter
+from .nested_guards import admits, not_allowed_to_call, warn_of_skipped_guard
 from .recording.creation_log import CreationLog
 from .warnings import strict_mode
 from .warnings.lost_writes import DELETIONS_SAMPLE, Deletion, QueryWrites, holds_any
 from .warnings.second_references import SecondReferences
 from .warnings.tested_results import warn_if_result_is_tested
 
+T = TypeVar("T")
 Touched = list[tuple[ActorType, bytes, Any]]
 
 Depths = dict[tuple[int, bytes], tuple[int, int]]
@@ -159,7 +162,9 @@ class TransactionContext(Context):
         _set_field(uuid, "is_safe", UNKNOWN_SAFETY)
         return uuid
 
-    def query(self, key: Any, query: Any = None) -> Any:
+    def query(self, key: Any, query: Any = None, *, guarded: bool | None = None) -> Any:
+        if guarded is not None:
+            return self._call_as_declared(self.query, key, query, guarded)
         key, query = key_and_message(key, query)
         route, encoded, copy = self._prepare_call("query", key, query)
         if not route.actor.is_keyless and not self._exists(route.actor.cls, key):
@@ -245,10 +250,40 @@ class TransactionContext(Context):
             "in its @on_result method, or have another actor start the effect"
         )
 
-    def _ask(self, key: Any, command: Any = None) -> Any:
+    def _ask(self, key: Any, command: Any = None, *, guarded: bool | None = None) -> Any:
         self._check_handler("ask")
+        if guarded is not None:
+            return self._call_as_declared(self._ask, key, command, guarded)
         _, encoded, copy = self._prepare_call("handler", *key_and_message(key, command))
         return _unboxed(_native.call_actor(encoded, copy))
+
+    def _call_as_declared(
+        self, call: Callable[[Any, Any], Any], key: Any, message: object, guarded: bool
+    ) -> Any:
+        """Make a nested call whose author has said whether its guard applies."""
+        if not self._rules.nested_calls_guarded:
+            raise TypeError("a call takes `guarded` from cluster version 14 on")
+        if not guarded:
+            return self._without_checks(call, key, message)
+        key, message = key_and_message(key, message)
+        route = self._app.route_for(type(message))
+        if route.method.internal:
+            raise ContextMisuse(f"{route.method.name} is internal, so it has no guard to apply")
+        if not self._admits_caller(route, self._encode_key(route.actor, key)):
+            raise Forbidden(not_allowed_to_call(route))
+        return call(key, message)
+
+    def _admits_caller(self, route: Route, key: bytes) -> bool:
+        self._note_read(route.actor, key)
+        instances = self._state.actors[route.actor.id]
+        return self._without_checks(admits, route, instances, key, self.caller)
+
+    def _without_checks(self, function: Callable[..., T], *arguments: object) -> T:
+        checks_queries, self._checks_queries = self._checks_queries, False
+        try:
+            return function(*arguments)
+        finally:
+            self._checks_queries = checks_queries
 
     def _send(self, key: Any, message: object = None) -> None:
         self._check_handler("send")
@@ -410,6 +445,19 @@ class TransactionContext(Context):
         self._check_not_quarantined(actor, key)
         if actor.is_created_explicitly and key not in self._state.actors[actor.id]:
             raise Rejected(f"there is no {_named(actor, key)}")
+
+    def _check_query(self, message: type, key: bytes) -> None:
+        """In strict mode, before a nested query: warn if its guard would refuse the caller."""
+        route = self._app.route_for(message)
+        if not self._checks_queries or route.method.internal or route.guard is None:
+            return
+        # No replica runs this guard here, so a refused call in it must not fail the handler.
+        mode = _native.swap_call_mode(self._call_mode & ~_native.CHECKED_CALLS)
+        try:
+            if not self._admits_caller(route, key):
+                warn_of_skipped_guard(route)
+        finally:
+            _native.swap_call_mode(mode)
 
     def _check_creation(self, actor: ActorType, key: bytes) -> None:
         state = self._state

@@ -281,10 +281,13 @@ class TransactionExecutor(Executor):
     # Commands
 
     def _execute(self, target: Target, key: bytes, message: object) -> Answer:
+        self.context._checks_queries = self._strict and not self.context._is_repeated_by_restore()
         try:
             reply_id, body = self._transact(target, key, message)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self._end(error, target, key)
+        finally:
+            self.context._checks_queries = False
         return self.answers.checked_reply(target.route.message_id, reply_id, body)
 
     def _execute_without_reply(self, target: Target, key: bytes, message: Any) -> Failure | None:
@@ -501,10 +504,13 @@ class TransactionExecutor(Executor):
             reply_id = target.replies[type(reply)]
             return reply_id, self._with_stack(self.encode, reply) if reply_id else b""
 
+        self.context._checks_queries = self._strict
         try:
             reply_id, body = self._read(run, target.route.method.name)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self.end_query(error, target.route.message_id)
+        finally:
+            self.context._checks_queries = False
         return self.answers.checked_answer(target.route.message_id, reply_id, body)
 
     def read(self, function: Callable[[], T]) -> T:

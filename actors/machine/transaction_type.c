@@ -186,6 +186,7 @@ static int intern_names(void)
         [MANY_OUTPUTS] = "_many_outputs",
         [MANY_CHANGES] = "_many_changes",
         [DEEP_CALLS] = "_deep_calls",
+        [CHECK_QUERY] = "_check_query",
         [HANDLER_MODE] = "handler",
         [QUERY_MODE] = "query",
     };

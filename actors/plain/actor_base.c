@@ -219,6 +219,20 @@ static PyObject *call_as(PyObject *module, PyObject *const *arguments, Py_ssize_
     return end_call(transaction, &savepoint, PyObject_Vectorcall(arguments[1], arguments + 2, (size_t)count - 2, names), 0);
 }
 
+static PyObject *read_as(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    PyObject *class, *key, *function;
+    struct transaction *transaction = active_transaction();
+    if (!transaction || !PyArg_ParseTuple(arguments, "OSO", &class, &key, &function))
+        return NULL;
+    struct actors *actors = checked_actors(transaction, class);
+    struct savepoint savepoint;
+    if (!actors || !begin_call(transaction, &savepoint, actors, key, 1))
+        return NULL;
+    return end_call(transaction, &savepoint, PyObject_CallNoArgs(function), 1);
+}
+
 int add_actor_functions(PyObject *module)
 {
     static PyMethodDef functions[] = {
@@ -229,6 +243,7 @@ int add_actor_functions(PyObject *module)
         {"reach_actors", reach_actors, METH_VARARGS, "(class, keys as bytes): as `at` for each."},
         {"call_as", (PyCFunction)(void (*)(void))call_as, METH_FASTCALL | METH_KEYWORDS,
          "(actor, function, its arguments): call it while the context is that actor's."},
+        {"read_as", read_as, METH_VARARGS, "(class, key as bytes, function): call it as a nested query of that actor."},
         {NULL, NULL, 0, NULL},
     };
     return (bound_to_name = PyUnicode_InternFromString("_bound_to")) && (missing_name = PyUnicode_InternFromString("_missing")) &&

@@ -19,11 +19,6 @@ struct method {
     int is_query;
 };
 
-static int is_running(const struct transaction *transaction, const struct actors *actors, PyObject *key)
-{
-    return actors == transaction->current && PyObject_RichCompareBool(key, *context_slot(transaction, transaction->key_at), Py_EQ) == 1;
-}
-
 /* A command on an actor that is gone would succeed, and its writes would be lost. One that has deleted itself may finish. */
 static int check_in_state(struct transaction *transaction, struct actors *actors, PyObject *instance)
 {
@@ -31,7 +26,7 @@ static int check_in_state(struct transaction *transaction, struct actors *actors
         return 1;
     PyObject *key = ((struct keyed_actor *)instance)->key;
     if (table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key)) == instance ||
-        is_running(transaction, actors, key))
+        is_running_actor(transaction, actors, key))
         return 1;
     Py_XDECREF(PyObject_CallMethod(transaction->context, "_is_gone", "OO", actors->actor, key));
     return 0;
@@ -64,8 +59,11 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
         return NULL;
     const struct route *route = route_for(transaction, self->message); /* there is none for a base class */
     PyObject *key = key_of_actor(transaction, arguments[0]);
-    if (route && route->creates && !is_running(transaction, actors, key)) /* through `self`, it is a regular method */
+    if (route && route->creates && !is_running_actor(transaction, actors, key)) /* through `self`, it is a regular method */
         return PyObject_CallMethod(transaction->context, "_exists_already", "OO", actors->actor, key);
+    int is_checked = transaction->is_strict && self->is_query && route && route->actors == actors;
+    if (is_checked && !check_nested_query(transaction, route, key, self->message))
+        return NULL;
     struct savepoint savepoint;
     if (!begin_call(transaction, &savepoint, actors, key, self->is_query))
         return NULL;

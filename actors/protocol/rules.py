@@ -438,6 +438,9 @@ class Rules:
     handlers_forbid = Rule(14)
     """A command or a query whose handler raises `Forbidden`, which needs no reason, is answered with
     FORBIDDEN, and an idempotency key keeps that reply. Before, it failed like any other exception."""
+    nested_calls_guarded = Rule(14)
+    """`ask` and `query` of the context take `guarded=`, and with True they apply the method's guard
+    (machine/nested_guards.py). Before, that argument failed the handler."""
 
     open_wills_cancelled = Rule(14)
     """A release also cancels the wills of a withdrawn method that was open to all, unless it has

@@ -45,10 +45,10 @@ class Context(context.Context):
     def secure_rng(self) -> Random:
         raise _absent("secure_rng")
 
-    def ask(self, key: Any, command: Any = None) -> Any:
+    def ask(self, key: Any, command: Any = None, *, guarded: bool | None = None) -> Any:
         raise _absent("ask")
 
-    def query(self, key: Any, query: Any = None) -> Any:
+    def query(self, key: Any, query: Any = None, *, guarded: bool | None = None) -> Any:
         raise _absent("query")
 
     def delete(self) -> None:

@@ -1,0 +1,72 @@
+"""Runs a method's guard for a call between actors, which normally skips it.
+
+A handler asks for that with `guarded=True`, and tests do it for each nested query, to warn. The verdict
+is the one that a client would get in the present state. Whatever the guard writes is rolled back.
+"""
+
+from collections.abc import Mapping
+from functools import partial
+
+from .. import _native
+from ..access import USERS, Guard
+from ..app_warnings import Listener, warn
+from ..errors import StrictViolation
+from ..fields.required_fields import without_unset_fields
+from ..schema.routes import ActorType, Route, decode_key
+from .warnings.broken_guards import warn_if_broken
+
+Instances = Mapping[bytes, object]
+
+
+def admits(route: Route, instances: Instances, key: bytes, caller: str | None) -> bool:
+    """Whether the guard of a method admits the caller. Call it within a transaction."""
+    guard, actor = route.guard, route.actor
+    if guard is None:
+        return True
+    if not caller:
+        return False
+    if not guard.is_function:
+        return guard.allow == USERS or caller == str(decode_key(actor.key, key))
+    lists_caller = partial(_lists, guard, actor, instances, key, caller)
+    try:
+        with Listener():  # It drops the warning about a query that writes, which a guard may do.
+            return _native.read_as(actor.cls, key, lists_caller)
+    except (MemoryError, StrictViolation):
+        raise
+    except Exception as error:  # noqa: BLE001 (the function's, whatever it is)
+        warn_if_broken(guard, route.method.name, actor, error, has_actor=key in instances)
+        return False
+
+
+def _lists(guard: Guard, actor: ActorType, instances: Instances, key: bytes, caller: str) -> bool:
+    """A missing actor is created until the rollback, so the function sees the defaults."""
+    if not guard.takes_actor:
+        return guard.lists(None, caller)
+    is_missing = key not in instances
+    if is_missing:
+        _native.create_actor(actor.cls, key)
+    instance = instances[key]
+    if isinstance(instance, _native.ActorBase):
+        _native.set_key(instance, key)
+    if not (is_missing and actor.is_created_explicitly):
+        return guard.lists(instance, caller)
+    with without_unset_fields(instance, partial(guard.listed, instance)):
+        return guard.lists(instance, caller)
+
+
+def not_allowed_to_call(route: Route) -> str:
+    """The reason of a refusal, for a client as for a handler."""
+    return f"this caller is not allowed to call {route.method.name} here"
+
+
+def warn_of_skipped_guard(route: Route) -> None:
+    """Tell the author that a nested query runs for a caller whom its guard refuses."""
+    key = "" if route.actor.is_keyless else "key, "
+    call = f"context.query({key}{route.message.__qualname__}(...), guarded=True)"
+    warn(
+        "W214",
+        f"The guard of {route.method.name} would refuse this caller, but a nested call skips it",
+        f"To apply it, write `{call}`. If the caller may know the answer, or your handler keeps "
+        "it from them, pass `guarded=False`",
+        about=route.method.name,
+    )
