@@ -13,8 +13,9 @@ timers, imports and posts are the app's own, and are not checked, unless a call 
 A function returns names, and not a verdict, because the class's option is also the audience of its
 events (private_events.py), which is stored as a list.
 
-private_events.py  who may receive an event
-web_options.py     what an app tells its web server
+private_events.py   who may receive an event
+function_source.py  the syntax tree of a guard function, for warnings and reports
+web_options.py      what an app tells its web server
 """
 
 from collections.abc import Callable, Container, Iterable

@@ -105,6 +105,11 @@ def _audience_methods(cls: type) -> set[str]:
     }
 
 
+def audience_method(cls: type) -> Callable[..., object] | None:
+    """The class's @audience method, if it has one."""
+    return next((getattr(cls, name) for name in _audience_methods(cls)), None)
+
+
 def has_audience_method(cls: type) -> bool:
     """Whether a method names the audience, rather than the class's `allow=`."""
     return bool(_audience_methods(cls))

@@ -18,6 +18,8 @@ from typing import Annotated, Any, Literal
 from attrs import asdict, evolve
 from cyclopts import Parameter
 
+from ...actors.machine.warnings.declaration_warnings import declaration_warnings
+from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.token_file import ROLES
@@ -152,7 +154,7 @@ def deploy(
         app, name, hosts, backup, services, shared, app_settings=file.table("app")
     )
     left_out = _left_out(settings, deployment)
-    warnings: list[str] = []
+    warnings = _warnings_about(app)
     if not backup:
         warnings.append(
             f"Backups will stay {LOCAL_BACKUPS[platform]}, and be lost with the data. Pass "
@@ -192,6 +194,15 @@ def deploy(
         print("\n".join(f"# ==> {path} <==\n{text}" for path, text in files.items()), end="")
     else:
         _print_next_steps(to, files, deployment, platform)
+
+
+def _warnings_about(app: str) -> list[str]:
+    """A deployment does not need an app that can be loaded here."""
+    try:
+        with contextlib.redirect_stdout(sys.stderr):
+            return declaration_warnings(load_app(app))
+    except OperatorError:
+        return [f"{app} cannot be imported here, so it was not checked for warnings."]
 
 
 def _print_next_steps(

@@ -35,6 +35,7 @@ from ...actors.machine.upgrade.predicting.schema_check import (
     is_frozen,
     to_freeze,
 )
+from ...actors.machine.warnings.declaration_warnings import declaration_warnings
 from ...actors.schema.compatibility import Incompatibility, compare, decode_schema, is_named
 from ...actors.schema.schema import reply_text, text_of
 from ...runtime.builds.load_app import load_app
@@ -124,7 +125,8 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     old = read_schema(file)
     loaded = _numbered(loaded, old, file)
     findings = _findings(old, loaded, app)
-    findings += (Incompatibility("app", 0, False, advice) for advice in advice_for(loaded))
+    warnings = [*advice_for(loaded), *declaration_warnings(loaded)]
+    findings += (Incompatibility("app", 0, False, warning) for warning in warnings)
     breaks = any(finding.breaks for finding in findings)
     is_current = is_frozen(old, loaded)
     conditions = rollback_conditions(old, full_schema(loaded), is_strict=loaded.strict_releases)

@@ -2,6 +2,7 @@
 
 overrides.py             overrides that lose an option, or never run
 declaration_warnings.py  declared types that do not mean what they appear to
+keyword_guards.py        `allow` functions that return a keyword
 broken_guards.py         `allow` functions that raise
 tested_results.py        results that are tested for truth while they are `GaveUp`
 hidden_state.py          state outside the fields

@@ -1,4 +1,5 @@
-"""Warns about declared types that do not mean what they appear to, whenever a build takes over."""
+"""Warns about declarations that do not mean what they appear to: whenever a build takes over, and in
+the checks before a release."""
 
 from collections.abc import Iterator
 from functools import lru_cache
@@ -30,6 +31,8 @@ from ...fields.field_rules import MERGED_KEYS_REMEDY, merged_keys
 from ...machine_state.state import State
 from ...protocol.rules import Rules
 from ...schema.routes import ActorType, decode_key
+from .hidden_state import HiddenState
+from .keyword_guards import warn_about_keywords
 from .overrides import warn_about_overrides
 from .pydantic_features import OUTPUT_REMEDY, ignored_features
 
@@ -45,6 +48,16 @@ def analyze_declarations(app: App) -> None:
     for cls in (*(actor.cls for actor in app.actor_types.values()), *app.messages.values()):
         _findings(cls, cls in requests)
         checker(cls)
+    with Listener():  # It drops the warnings: this only reads the sources ahead of time.
+        warn_about_keywords(app)
+
+
+def declaration_warnings(app: App) -> list[str]:
+    """Every warning that needs neither a state nor a run of a handler, as the tools print it."""
+    with Listener() as listener:
+        _warn_about_classes(app)
+        HiddenState.of(app).report_definitions()
+    return [str(warning) for warning in listener.take()]
 
 
 def _requests(app: App) -> set[type]:
@@ -55,6 +68,14 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
     """It reads the actors of a class only if that has constraints."""
     if Listener.current is None or not rules.transactions:
         return
+    _warn_about_classes(app)
+    for actor in app.actor_types.values() if rules.constraints_checked else ():
+        if violation := next(_violations(actor, state), None):
+            warn("W303", violation, VIOLATION_REMEDY, at=actor.cls)
+
+
+def _warn_about_classes(app: App) -> None:
+    warn_about_keywords(app)
     written: dict[type, object] = {actor.cls: actor.cls for actor in app.actor_types.values()}
     written |= {cls: cls for cls in app.messages.values()}
     for route in (app.commands | app.queries | app.timers).values():
@@ -74,9 +95,6 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
                 "Add `| GaveUp`, and check for it with `isinstance`",
                 at=method.function,
             )
-    for actor in app.actor_types.values() if rules.constraints_checked else ():
-        if violation := next(_violations(actor, state), None):
-            warn("W303", violation, VIOLATION_REMEDY, at=actor.cls)
 
 
 def stored_violations(app: App, state: State) -> Iterator[str]:

@@ -3,6 +3,7 @@
 import time
 
 import pytest
+from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import (
     Actor,
@@ -96,6 +97,10 @@ class Student(Actor[str], allow="owner"):
     def card_by_context(self, key: str, guarded: bool | None) -> int:
         return self.context.query(key, Attempt.result(), guarded=guarded)
 
+    @query
+    def internal_card(self) -> int:
+        return self.context.query("a", Attempt.for_actors(), guarded=True)
+
     @command
     def release(self, guarded: bool) -> int:
         return self.context.ask("a", Attempt.release(), guarded=guarded)
@@ -155,19 +160,28 @@ def test_the_check_changes_no_reply_even_if_the_guard_reads_the_clock():
     fold.check_replay()
 
 
-def test_a_simulation_warns_too():
-    class Safe(Actor[int], allow=lambda safe: "nobody"):
-        @query
-        def code(self) -> int:
-            return 7
+VISITS = """
+class Safe(Actor[str]):
+    @command
+    def install(self) -> None: ...
 
-    class Visitor(Actor[int]):
-        @command
-        def peek(self) -> int:
-            return Safe.at(0).code()
+    @query(allow="owner")
+    def content(self) -> int:
+        return 37
+
+class Visitor(Actor[str], allow="anyone"):
+    @command
+    def look(self) -> int:
+        Safe.at("a").install()
+        return Safe.at("a").content()
+"""
+
+
+def test_a_simulation_warns_too(release):  # noqa: F811 (a fixture)
+    visits = release(VISITS, "Safe, Visitor").app
 
     with pytest.warns(AppWarning, match="W214"):
-        simulate(App(actors=[Safe, Visitor], functions=[]), examples=5)
+        simulate(visits, histories=10, determinism=False)
 
 
 @pytest.mark.parametrize("strict", [True, False])
@@ -204,3 +218,10 @@ def test_before_the_rule_the_option_fails_the_handler(guarded):
 
     with pytest.raises(ActorFailed, match="TypeError"):
         bob.release(guarded)
+
+
+def test_an_internal_method_has_no_guard_to_apply():
+    _, bob = school()
+
+    with pytest.raises(ActorFailed, match=r"Attempt\.for_actors is internal"):
+        bob.internal_card()

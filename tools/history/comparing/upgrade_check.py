@@ -32,6 +32,7 @@ from ....actors.machine.upgrade.predicting.conversion_check import reordered_con
 from ....actors.machine.upgrade.predicting.older_clients import with_rename_kept
 from ....actors.machine.upgrade.predicting.rollback_conditions import Condition
 from ....actors.machine.upgrade.report import Drop
+from ....actors.machine.warnings.declaration_warnings import declaration_warnings
 from ....actors.message import message_version
 from ....actors.protocol.rules import NEWEST
 from ....actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
@@ -246,7 +247,8 @@ def check_upgrade(
     warnings = [*source_warnings(app, code), *map(str, unused_functions(app, code))]
     result = _check_activation(side, app, last, builds)
     result.warnings += warnings
-    if builds is None:  # `leftfold dev` takes each save in turn.
+    if builds is None:  # `leftfold dev` takes each save in turn, and its replica prints warnings.
+        result.warnings += declaration_warnings(app)
         result.warnings += _out_of_order(app, saved, result.conversion)
     if result.verdict == "accepted" and result.needs_trial:
         result.trial = run_trial(side, sample, builds)

@@ -1,0 +1,84 @@
+"""The syntax tree of a guard function, and the values of the names in it, for warnings and reports.
+
+A source may be missing, or have changed since its import, so nothing replicated may depend on this.
+"""
+
+import ast
+import linecache
+import warnings
+from collections import ChainMap
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import lru_cache
+from types import CodeType, FunctionType
+from weakref import WeakKeyDictionary
+
+Definition = ast.FunctionDef | ast.Lambda
+_known = WeakKeyDictionary[FunctionType, Definition | None]()
+
+
+def definition_of(function: FunctionType) -> Definition | None:
+    """None if its source cannot be found. The answer is kept, since the file may change later."""
+    if function not in _known:
+        _known[function] = _find(function.__code__, _definitions_in(_source_of(function)))
+    return _known[function]
+
+
+def body_of(definition: Definition) -> list[ast.stmt]:
+    """Its statements. Those of a lambda are one `return`."""
+    return [ast.Return(definition.body)] if isinstance(definition, ast.Lambda) else definition.body
+
+
+def variables_of(function: FunctionType) -> Mapping[str, object]:
+    """What the names in a function refer to, as far as that is known without calling it."""
+    code = function.__code__
+    parameters = code.co_varnames[: code.co_argcount]
+    own = dict(zip(reversed(parameters), reversed(function.__defaults__ or ()), strict=False))
+    own |= function.__kwdefaults__ or {}
+    for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
+        with suppress(ValueError):  # The cell is still empty.
+            own[name] = cell.cell_contents
+    hidden = {*code.co_varnames, *code.co_cellvars}
+    visible = {name: value for name, value in function.__globals__.items() if name not in hidden}
+    return ChainMap(own, visible)
+
+
+def _source_of(function: FunctionType) -> str:
+    """The loader comes first: a build from the log has the file names of code that has changed."""
+    file, names = function.__code__.co_filename, function.__globals__
+    if not file.startswith("<"):
+        with suppress(AttributeError, ImportError, KeyError):
+            return names["__loader__"].get_source(names["__name__"]) or ""
+    return "".join(linecache.getlines(file))
+
+
+@lru_cache(8)
+def _definitions_in(source: str) -> list[Definition]:
+    """An outer one precedes those within it."""
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            tree = ast.parse(source)
+    except (SyntaxError, ValueError, RecursionError):
+        return []
+    return [node for node in ast.walk(tree) if isinstance(node, Definition)]
+
+
+def _find(code: CodeType, definitions: list[Definition]) -> Definition | None:
+    wanted = code.co_name, code.co_firstlineno
+    found = [each for each in definitions if _name_and_line(each) == wanted]
+    if len(found) > 1:
+        found = [each for each in found if isinstance(each, ast.Lambda) and _holds(each.body, code)]
+    return found[-1] if found else None
+
+
+def _name_and_line(definition: Definition) -> tuple[str, int]:
+    if isinstance(definition, ast.Lambda):
+        return "<lambda>", definition.lineno
+    return definition.name, min(node.lineno for node in (definition, *definition.decorator_list))
+
+
+def _holds(expression: ast.expr, code: CodeType) -> bool:
+    """Whether the instruction that begins last lies within this expression."""
+    starts = ((line or 0, column or 0) for line, _, column, _ in code.co_positions())
+    end = expression.end_lineno or 0, expression.end_col_offset or 0
+    return (expression.lineno, expression.col_offset) <= max(starts) < end
