@@ -63,8 +63,8 @@ class AppWarning(UserWarning):
 
 class ReleaseWarning(UserWarning):
     """Issued by `Folded` if a release drops values without a declaration, or seems to
-    contain a mistake. A filter for `AppWarning` does not match this warning. To make it fail a
-    test:
+    contain a mistake; and if a rollback changes values or widens access. A filter for `AppWarning`
+    does not match this warning. To make it fail a test:
 
     ```python
     import warnings

@@ -48,7 +48,12 @@ from .machine.interruptions import Checkpoint, EntryStart, replayed
 from .machine.jobs.waits import Waits
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
-from .machine.upgrade.predicting.advice import advice_for, warn_of_broken_methods, warnings_in
+from .machine.upgrade.predicting.advice import (
+    advice_for,
+    warn_of_broken_methods,
+    warnings_in,
+    warnings_of_rollback,
+)
 from .machine.upgrade.predicting.screening import objection_to
 from .machine.warnings.hidden_state import HiddenState
 from .machine.warnings.missed_runs import MISSED_RUNS
@@ -386,12 +391,15 @@ class Folded:
         """Return to the App that the last `upgrade` replaced, as `leftfold upgrade --back` does.
         Raises UpgradeRefused if that App cannot read the state or would lose a field's values.
         `drop_values` accepts that loss. If the upgrade added actor classes, list them (or their
-        names) in `drop_actors` to accept losing their actors."""
+        names) in `drop_actors` to accept losing their actors. A `ReleaseWarning` names each value
+        that the rollback changes, and each way in which it widens access."""
         if not self.machine.state.previous_build:
             raise UpgradeRefused("the rollback is refused: there is no earlier App")
         body = DROPPING_ROLLBACK if drop_values else b""
         names = (each if isinstance(each, str) else each.__qualname__ for each in drop_actors)
+        withdrawn = self.app
         self._activate(dropping_actors(body, names), "rollback")
+        _warn_of_release(warnings_of_rollback(withdrawn, self.app, self.machine.release))
 
     def _activate(self, body: bytes, step: str) -> None:
         old = self.machine

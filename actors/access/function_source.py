@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import lru_cache
 from types import CodeType, FunctionType
+from typing import Any
 from weakref import WeakKeyDictionary
 
 Definition = ast.FunctionDef | ast.Lambda
@@ -25,22 +26,24 @@ def definition_of(function: FunctionType) -> Definition | None:
 
 
 def body_of(definition: Definition) -> list[ast.stmt]:
-    """Its statements. Those of a lambda are one `return`."""
-    return [ast.Return(definition.body)] if isinstance(definition, ast.Lambda) else definition.body
+    """Its statements, without a docstring. Those of a lambda are one `return`."""
+    if isinstance(definition, ast.Lambda):
+        return [ast.Return(definition.body)]
+    return definition.body if ast.get_docstring(definition) is None else definition.body[1:]
 
 
 def variables_of(function: FunctionType) -> Mapping[str, object]:
-    """What the names in a function refer to, as far as that is known without calling it."""
+    """What the names in a function refer to, as far as that is known without calling it. Its other
+    local variables are None."""
     code = function.__code__
     parameters = code.co_varnames[: code.co_argcount]
-    own = dict(zip(reversed(parameters), reversed(function.__defaults__ or ()), strict=False))
+    own: dict[str, Any] = dict.fromkeys((*code.co_varnames, *code.co_cellvars))
+    own.update(zip(reversed(parameters), reversed(function.__defaults__ or ()), strict=False))
     own |= function.__kwdefaults__ or {}
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
         with suppress(ValueError):  # The cell is still empty.
             own[name] = cell.cell_contents
-    hidden = {*code.co_varnames, *code.co_cellvars}
-    visible = {name: value for name, value in function.__globals__.items() if name not in hidden}
-    return ChainMap(own, visible)
+    return ChainMap(own, function.__globals__)
 
 
 def _source_of(function: FunctionType) -> str:

@@ -26,7 +26,7 @@ from .schema import FORMAT, reply_text
 class Incompatibility:
     """One effect of a change."""
 
-    # "message" or "actor"; or "app", with the id 0
+    # "message" or "actor"; or "app" or "access", with the id 0
     kind: str
     id: int
     # True if old bytes are rejected or misread; False for a warning.

@@ -11,6 +11,7 @@ from ...actors.errors import DefinitionError
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.converting.build_change import ids_with
 from ...actors.machine.upgrade.judges import cache_changed_classes
+from ...actors.machine.upgrade.predicting.declared_access import access_of
 from ...actors.machine.warnings.declaration_warnings import analyze_declarations
 from ...actors.machine.warnings.hidden_state import HiddenState
 from ...actors.protocol.build_record import BuildRecord
@@ -23,6 +24,7 @@ def analyze_app(app: App) -> None:
     _ = app.rejections
     with reporting("The analysis of the app"):
         analyze_declarations(app)
+        access_of(app)
         HiddenState.of(app)
 
 
@@ -33,6 +35,8 @@ def analyze_release(machine: Machine, offered: BuildRecord) -> None:
         return
     old = machine.app
     old.schema_json()  # Each build is described while its own modules are loaded.
+    with reporting("The analysis of the active build"):
+        access_of(old)
     try:
         with suppress(DefinitionError):  # The entry refuses the build for it.
             new = machine.load(offered)

@@ -30,7 +30,7 @@ from .active_build import active_build_of, may_archive
 from .build_analysis import analyze_release
 from .build_check import BuildCheck
 from .preparer import Preparer
-from .upgrade_reports import describe_withdrawn_build, report_upgrade
+from .upgrade_reports import describe_withdrawn_build, report_upgrade, upgrade_warnings
 
 BUILD_ENTRIES = (EntryKind.TERM_START, EntryKind.UPGRADE)
 """The kinds of entries that can activate a build."""
@@ -96,6 +96,8 @@ class BuildChanges:
         if machine.state is not former.state:
             self.preparer.retire(former.state, former.indexes)
         build = machine.build
+        has_switched = machine.app is not former.app and not is_replayed
+        warnings = upgrade_warnings(former.app, machine) if has_switched else []
         if build is not None and (machine.state.build != former.record or machine.refused_build):
             replaced = BuildRecord.read(former.record)
             if machine.state.build != former.record:
@@ -105,7 +107,7 @@ class BuildChanges:
                 self.since = entry.index
                 self.counters.counters["build_activated_ms"].set(entry.time_ns // 1_000_000)
             is_first = not former.record and entry.index > 1
-            announce(evolve(self._active_build(machine), is_first=is_first))
+            announce(evolve(self._active_build(machine), is_first=is_first, warnings=warnings))
             if is_replayed:
                 return
             if machine.refused_build:
@@ -113,8 +115,8 @@ class BuildChanges:
             else:
                 gc.freeze()  # All actors may be new objects, and live long.
                 self._report_activation(replaced, build, entry.index)
-        if machine.app is not former.app and not is_replayed:
-            report_upgrade(former.app, machine, self.report)
+        if has_switched:
+            report_upgrade(former.app, machine, warnings, self.report)
 
     def restart(self, machine: Machine, announce: Announce) -> None:
         """Continue with a machine that was restored from a snapshot."""

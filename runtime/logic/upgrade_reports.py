@@ -1,4 +1,4 @@
-"""Tells operators what a change of the build has done to the data and to older clients."""
+"""Tells operators what a change of the build has done to the data, to access and to older clients."""
 
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -8,12 +8,15 @@ from ...actors.machine.legacy.releases.migration_history import MigrationHistory
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.activation import ABORTED
 from ...actors.machine.upgrade.predicting import advice
+from ...actors.machine.upgrade.predicting.access_changes import widenings_between
 from ...actors.machine.upgrade.predicting.conversion_check import release_findings
 from ..replica.reporting import reporting
 
 
-def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]], None]) -> None:
-    """The machine has just switched from `old` to another App."""
+def report_upgrade(
+    old: App, machine: Machine, warnings: list[str], report: Callable[[dict[str, Any]], None]
+) -> None:
+    """The machine has just switched from `old` to another App, with these `upgrade_warnings`."""
     with reporting("The report of an upgrade"):
         advice.warn_of_broken_methods(old, machine.app)
         for name in machine.migrated:
@@ -31,16 +34,22 @@ def report_upgrade(old: App, machine: Machine, report: Callable[[dict[str, Any]]
         for drop in machine.release.drops:
             if drop.is_declared:
                 report({"notice": f"The release drops {drop}, as declared."})
-        is_rollback = bool(machine.state.withdrawn_build)
-        if is_rollback:
-            warnings = list(_of_rollback(old, machine))
-        else:
-            warnings = advice.warnings_in(machine.release) + advice.advice_for(machine.app)
-            warnings += (
-                each.sentence for each in release_findings(old, machine.app, machine.migrated)
-            )
         for warning in warnings:
             report({"warning": warning})
+
+
+def upgrade_warnings(old: App, machine: Machine) -> list[str]:
+    """What operators should know about the switch from `old` that the machine has just made."""
+    new, warnings = machine.app, list[str]()
+    with reporting("The report of an upgrade"):
+        if machine.state.withdrawn_build:
+            warnings += advice.warnings_of_rollback(old, new, machine.release)
+            warnings += _of_rollback(old, machine)
+        else:
+            warnings += widenings_between(old, new)
+            warnings += advice.warnings_in(machine.release) + advice.advice_for(new)
+            warnings += (each.sentence for each in release_findings(old, new, machine.migrated))
+    return warnings
 
 
 def describe_withdrawn_build(machine: Machine) -> str:

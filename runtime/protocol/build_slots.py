@@ -17,6 +17,7 @@ build. For BUILD_PREPARATION, see preparation.py."""
 
 TEXT_MAX = 1_000
 """Longer strings are truncated: an app's error can hold anything, and the ring is small."""
+MORE_WARNINGS = "The replicas' output has the rest."
 
 
 def pack_build(build: str | bytes, tag: int = BUILD_OFFERED) -> bytes:
@@ -52,6 +53,8 @@ class ActiveBuild:
     """Why it failed."""
     dropped: str = field(default="", kw_only=True)
     """What the active build has dropped by an operator's consent, when it took over."""
+    warnings: list[str] = field(factory=list[str], kw_only=True, hash=False)
+    """What operators should know about its takeover, if that has just happened."""
     objection: str = field(default="", kw_only=True)
     """Why the build that this replica offers should not follow it; empty if nothing is known."""
     no_way_back: str = ""
@@ -79,10 +82,22 @@ def pack_active_build(build: ActiveBuild) -> bytes:
         build,
         refusal=_shortened(build.refusal, TEXT_MAX // 2),
         dropped=_shortened(build.dropped, TEXT_MAX // 2),
+        warnings=_first_warnings(build.warnings),
         objection=_shortened(build.objection, TEXT_MAX // 2),
         no_way_back=_shortened(build.no_way_back, TEXT_MAX // 2 if build.objection else TEXT_MAX),
     )
     return pack_build(json.dumps(asdict(short)), BUILD_ACTIVE)
+
+
+def _first_warnings(warnings: list[str]) -> list[str]:
+    """As many of them as fit into TEXT_MAX, and a note if anything is missing."""
+    shown: list[str] = []
+    for warning in warnings:
+        start = _shortened(warning, TEXT_MAX // 2)
+        shown.append(warning if start == warning else f"{start}...")
+    while len(json.dumps(shown)) > TEXT_MAX:
+        shown.pop()
+    return shown if shown == warnings else [*shown, MORE_WARNINGS]
 
 
 def _shortened(text: str, bytes_max: int) -> str:

@@ -22,7 +22,9 @@ from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.errors import DefinitionError
+from ...actors.machine.upgrade.predicting.access_changes import widenings
 from ...actors.machine.upgrade.predicting.advice import advice_for
+from ...actors.machine.upgrade.predicting.declared_access import access_of, saved_access
 from ...actors.machine.upgrade.predicting.older_clients import client_warnings
 from ...actors.machine.upgrade.predicting.rollback_conditions import (
     Condition,
@@ -52,7 +54,7 @@ PLAIN_KINDS = {"handler": "command", "query": "query", "on_timer": "timer"}
 def freeze(
     app: str, /, *, file: Path = DEFAULT_FILE, accept: bool = False, json: bool = False
 ) -> int:
-    """Write the app's schema to a file that you commit with your code.
+    """Write the app's schema, and who may call and receive what, to a file that you commit.
 
     If the app would refuse or misread data written under the file's schema, the file is left
     unchanged and the exit code is 1.
@@ -103,9 +105,10 @@ def freeze(
 def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     """Compare the app with the frozen schema; exit code 1 if the app would misread or drop stored data.
 
-    It also warns of what would break older clients or prevent a rollback, and of upcasters and
-    migrations that would be skipped or reordered. It has no data, so it judges the types, and tries
-    upcasters on samples; `leftfold upgrade --check` judges the stored values.
+    It also warns of what would widen access, break older clients or prevent a rollback, of mistakes
+    in declarations, and of upcasters and migrations that would be skipped or reordered. It has no
+    data, so it judges the types, and tries upcasters on samples; `leftfold upgrade --check` judges
+    the stored values.
 
     Parameters
     ----------
@@ -126,6 +129,11 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     loaded = _numbered(loaded, old, file)
     findings = _findings(old, loaded, app)
     warnings = [*advice_for(loaded), *declaration_warnings(loaded)]
+    if saved_access(old) is None and access_of(loaded).has_guards:
+        warnings.append(
+            f"{file} is from an earlier leftfold, and does not record who may call what. To have "
+            "that compared, run `leftfold schema freeze` on the code that is in production."
+        )
     findings += (Incompatibility("app", 0, False, warning) for warning in warnings)
     breaks = any(finding.breaks for finding in findings)
     is_current = is_frozen(old, loaded)
@@ -166,6 +174,7 @@ def _findings(old: Schema, app: App, name: str) -> list[Incompatibility]:
     findings += (
         Incompatibility("app", 0, False, each) for each in source_warnings(app.written, code)
     )
+    findings += (Incompatibility("access", 0, False, each) for each in widenings(old, app))
     for unused in unused_functions(app, code):
         # It was probably written to move the values that this release drops.
         is_new = unused.kind == "migration" and unused.name not in old.get("ids", ())

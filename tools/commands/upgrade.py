@@ -79,7 +79,8 @@ def upgrade(
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     back
         Roll back to the previous build. It stays active until another build is rolled out, or you
-        undo the rollback with --now.
+        undo the rollback with --now. Warnings name the values that this has changed, and the access
+        that it has widened.
     now
         Activate a build that was rolled back, aborted or refused. All voters must have been started
         with that build.
@@ -91,11 +92,11 @@ def upgrade(
         their timers and effects. Repeat the option for each class.
     check
         Check this app, given as module:attribute in the current directory. Report whether the
-        cluster would accept the release, what data would be dropped, and whether a rollback is
-        possible. Run the migrations and backfills on a copy of the state, and check the invariants
-        before and after. Then replay recent commands with the new app, and show which replies,
-        events, effects, timers and states would differ. Nothing is changed. A bare --check uses the
-        `app` setting under `[run]` in leftfold.toml.
+        cluster would accept the release, what data would be dropped, what access would widen, and
+        whether a rollback is possible. Run the migrations and backfills on a copy of the state, and
+        check the invariants before and after. Then replay recent commands with the new app, and show
+        which replies, events, effects, timers and states would differ. Nothing is changed. A bare
+        --check uses the `app` setting under `[run]` in leftfold.toml.
     last
         With --check: how many recent commands to replay; 0 checks only what happens to the data.
     sample
@@ -154,6 +155,8 @@ def upgrade(
     report["need_earlier_build"] = _need_earlier_build(leader, members)
     report["refusal"] = status.get("build_refusal") or None
     report["dropped"] = status.get("build_dropped") or None
+    if back or now:
+        report["warnings"] = status.get("build_warnings", [])  # An earlier release has none.
     if wait is not None:
         report["is_active"] = not failure
     if json:
@@ -461,6 +464,8 @@ def _print(report: dict[str, Any]) -> None:
         print("No replica needs an earlier build or its libraries to start.")
     if report.get("dropped"):
         print(f"Dropped when this build took over: {report['dropped']}.")
+    for warning in report.get("warnings", ()):
+        print(f"warning: {warning}")
     if report["refusal"]:
         print(
             "The last build that was tried was not activated: "

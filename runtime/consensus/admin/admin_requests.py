@@ -115,6 +115,7 @@ class AdminRequests:
             "offers": str(offered),
             "build_refusal": active.refusal,
             "build_dropped": active.dropped,
+            "build_warnings": active.warnings,
             "rules": active.rules,
             "needs_earlier_build": active.since > self.snapshots.taken,
             "clock": self.log_clock.status(),

@@ -17,7 +17,7 @@ from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.logic.build_analysis import analyze_app, analyze_release
-from leftfold.runtime.logic.upgrade_reports import report_upgrade
+from leftfold.runtime.logic.upgrade_reports import report_upgrade, upgrade_warnings
 
 
 class Till(Actor[str]):
@@ -82,7 +82,7 @@ def test_a_release_and_its_rollback_compare_only_the_changed_classes(monkeypatch
     for body, name in (offered.encode(), "new"), (b"", "old"):
         before = machine.app
         machine.apply_entry(machine.state.index + 1, 0, EntryKind.UPGRADE, body)
-        report_upgrade(before, machine, print)
+        report_upgrade(before, machine, upgrade_warnings(before, machine), print)
         assert machine.app.written is apps[name]
 
     assert {call.args[0].name for call in meanings.call_args_list} == {"Shelf", "Shelf.stock"}

@@ -28,6 +28,7 @@ from attrs import define, field
 from ....actors import ActorsError, App
 from ....actors.machine.machine import Machine
 from ....actors.machine.upgrade.converting.build_change import ids_with
+from ....actors.machine.upgrade.predicting.access_changes import widenings_between
 from ....actors.machine.upgrade.predicting.conversion_check import (
     release_findings,
     rerun_migrations,
@@ -175,6 +176,7 @@ def _activation(
 
 def _add_mistakes(result: Conversion, old: App, old_ids: set[str], machine: Machine) -> None:
     new, ran = machine.app, machine.migrated
+    result.warnings += widenings_between(old, new)
     for finding in (*release_findings(old, new, ran), *rerun_migrations(old_ids, new, ran)):
         (result.errors if finding.breaks else result.warnings).append(finding.sentence)
     if ran or machine.release.converted:

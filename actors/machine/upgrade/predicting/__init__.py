@@ -9,5 +9,8 @@ schema_check.py         the verdict without any data, for `leftfold schema`
 conversion_history.py   what a saved schema remembers of each upcaster and migration
 conversion_check.py     those that a release would skip, repeat or run out of order
 older_clients.py        what breaks clients that still have the old classes
+declared_access.py      who may call and receive what
+guard_digests.py        tells whether a guard function has changed
+access_changes.py       the ways in which a release widens access
 rollback_conditions.py  what could prevent a rollback
 """

@@ -3,8 +3,8 @@
 A schema says nothing about the data, so every class, field and timer counts as being in use, and
 upcasters are tried on samples. Each error says what settles it.
 
-A saved schema has two keys besides those of `full_schema`: "migrations", with an `AppliedMigration`
-by name, and the App's "past_migrations". conversion_history.py adds a key to the classes.
+A saved schema has three keys besides those of `full_schema`: "migrations", with an `AppliedMigration`
+by name, the App's "past_migrations", and its "access". conversion_history.py adds a key to the classes.
 """
 
 from collections.abc import Iterator
@@ -43,6 +43,7 @@ from .conversion_history import (
     record_conversions,
     saved_conversions,
 )
+from .declared_access import ACCESS, saved_access, with_access
 from .older_clients import with_rename_kept
 from .rollback_conditions import full_schema
 from .screening import faulty_upcasters, repeated_migrations
@@ -50,7 +51,7 @@ from .screening import faulty_upcasters, repeated_migrations
 
 def to_freeze(old: Schema | None, app: App) -> Schema:
     """The App's schema in the form to save, which remembers what `old` does."""
-    schema = kept(old, full_schema(app))
+    schema = with_access(kept(old, full_schema(app)), app)
     own = {name: described(app, route) for name, route in app.migrations.items()}
     if migrations := applied_migrations(old or {}) | own:
         schema["migrations"] = msgspec.json.decode(msgspec.json.encode(migrations))
@@ -61,10 +62,13 @@ def to_freeze(old: Schema | None, app: App) -> Schema:
 
 
 def is_frozen(old: Schema, app: App) -> bool:
-    """Whether the saved schema is that of the App. One that records no conversions still counts."""
+    """Whether the saved schema is that of the App. One from before conversions or access were
+    recorded still counts."""
     schema = to_freeze(old, app)
     if not saved_conversions(old):
         forget_conversions(schema)
+    if ACCESS not in old:
+        del schema[ACCESS]
     return schema == old
 
 
@@ -72,6 +76,7 @@ def check_saved(schema: Schema) -> None:
     """Raises ValueError if one of the keys that `to_freeze` adds is damaged."""
     applied_migrations(schema)
     saved_conversions(schema)
+    saved_access(schema)
     msgspec.convert(schema.get("past_migrations", []), list[str])
 
 
