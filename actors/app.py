@@ -45,7 +45,7 @@ from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.entry_rules import RUNNING_ENTRY
 from .protocol.rules import Definitions, Rules
 from .rejections import name_of
-from .schema.access_rules import check_all_have_rules
+from .schema.access_rules import check_all_have_rules, check_event_guards
 from .schema.removals import check_are_gone, listed_names, removed_from
 from .schema.resp_commands import RespCommand, resp_commands_of
 from .schema.routes import (
@@ -523,6 +523,7 @@ class App:
             any(method.creates for method in declared.methods),
             domains_of(cls),
         )
+        check_event_guards(actor)
         self.actor_types[id] = actor
         self._types[cls] = actor
         for method in declared.methods:

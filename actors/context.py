@@ -463,8 +463,8 @@ class Context:
     def emit(self, event: object, *, to: Receivers = UsualAudience) -> None:
         """Send an event to the clients that subscribe to this actor.
 
-        To restrict who receives it, list the callers in `to`, or give the actor an @audience method
-        or `allow=`. With `to=[]`, no page receives it.
+        To restrict who receives it, list the callers in `to`, or give the event or the actor
+        `allow=`. With `to=[]`, no page receives it.
         """
         if self._mode == "query":
             self._check_handler("emit")
@@ -483,7 +483,7 @@ class Context:
         if self._outputs_count() >= self._limits.outputs_per_command_max:
             self._check_room()
         callers = named_receivers(event, to)
-        if callers is None and actor.audience is None:
+        if callers is None and actor.audience_of(id).callers is None:
             self._outputs.append((actor.id, self._key, id, body))
         else:
             self._emit_to(event, (actor.id, self._key, id, body), callers)
@@ -491,14 +491,15 @@ class Context:
     def _emit_to(self, event: object, output: Emit, to: Iterable[str | None] | None) -> None:
         actor = self._actor
         assert actor is not None
+        rule = actor.audience_of(output[2])
         is_marked = to is None and self._rules.class_audiences_marked
-        if is_marked and actor.has_current_audience:
+        if is_marked and rule.is_current:
             self._put(self._to_current_audience(actor.id, output))
             return
-        if to is None and actor.audience is not None:
+        if to is None and rule.callers is not None:
             checks_queries, self._checks_queries = self._checks_queries, False
             try:
-                to = actor.audience(self._state.actors[actor.id], self._key, self)
+                to = rule.callers(self._state.actors[actor.id], self._key, self)
             finally:
                 self._checks_queries = checks_queries
         audience, remedy = encode_audience(to), AUDIENCE_REMEDY

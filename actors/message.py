@@ -25,6 +25,7 @@ from typing import Any, Generic, TypeVar, cast, dataclass_transform, overload
 import attrs
 
 from . import _native
+from .access import Allow, guard_of
 from .codec.message_codec import FIELDS_MAX
 from .errors import DefinitionError
 from .fields.annotations import PLAIN, prepare_annotations
@@ -104,6 +105,7 @@ def event(cls: C, /) -> C: ...
 def event(
     *,
     web: bool = False,
+    allow: Allow | None = None,
     needs_key: bool | None = None,
     was: str | Iterable[str] = (),
     id: int | None = None,
@@ -116,6 +118,7 @@ def event(
     /,
     *,
     web: bool = False,
+    allow: Allow | None = None,
     needs_key: bool | None = None,
     was: str | Iterable[str] = (),
     id: int | None = None,
@@ -130,6 +133,8 @@ def event(
 
     - `web`: lets browsers subscribe to the event. If the emitting class has `allow=` or an
       @audience method, the event still reaches only the permitted callers.
+    - `allow`: who receives it, in place of that rule of its class. It works as for `Actor`, so a
+      function gets the actor that emits the event. Only `to=` overrides it.
     - `needs_key`: whether a browser must specify an actor's key to subscribe. By default, a browser
       can subscribe to a whole actor class and see the keys. Pass `True` if the keys are secret.
 
@@ -140,6 +145,8 @@ def event(
         defined: Any = message(id=id, version=version, oldest=oldest, was=was)(cls)
         defined.__event__, defined.__web__ = True, web
         defined.__needs_key__ = needs_key
+        # The App checks it against the keys of each actor that emits the event.
+        defined.__event_guard__ = guard_of(allow, cls.__qualname__, str)
         return defined
 
     return decorate if cls is None else decorate(cls)

@@ -6,7 +6,11 @@
     def members(self) -> list[str]:     # the default for every event of this actor type
         return self.names
 
-Without either, the class's `allow=` names the audience.
+    @event(allow=lambda exam: exam.teachers)    # the default for this event, whoever emits it
+    class Noted: ...
+
+The most specific one applies: `to=`, the event's `allow=`, the @audience method, and then the class's
+`allow=`. Below, what is said of a class's rule holds for an event's too.
 
 The audience is stored with the event, and no other caller ever receives it. The gateway
 (event_subscribers.c) and the retained events (retained_events.c) enforce that. An audience that came
@@ -21,7 +25,9 @@ separator, where older releases ignore it.
 
 import inspect
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Literal, TypeVar, cast
+from typing import Any, Literal, Self, TypeVar, cast
+
+from attrs import frozen
 
 from ..app_warnings import warn
 from ..class_scope import signature_of
@@ -49,7 +55,8 @@ def audience(method: F, /) -> F:
     """Restrict who may subscribe to an actor type.
 
     The decorated method takes `(self)` or `(self, context)` and returns the callers who may see
-    this actor's events. It is called for each event that is emitted without `to=`.
+    this actor's events. It is called for each event that is emitted without `to=`, and has no
+    `allow=` of its own.
 
         class Club(Actor[str]):
             members: list[str] = []
@@ -136,26 +143,60 @@ def set_audience_option(cls: Any, option: object) -> None:
         )
 
 
-def has_current_audience(cls: type) -> bool:
+def has_current_audience(cls: type, event: type | None = None) -> bool:
     """Whether the events of a class store no callers, because it has `audience="current"`."""
-    return _is_declared_current(cls) and readers_of(cls) is Admits.CURRENT
+    return _is_declared_current(cls) and readers_of(cls, event) is Admits.CURRENT
 
 
 def _is_declared_current(cls: type) -> bool:
     return getattr(cls, "__audience_option__", None) == "current"
 
 
-def readers_of(cls: type) -> Admits:
+def event_guard(event: type | None) -> Guard | None:
+    """The `allow=` of an event class, if it has one."""
+    return getattr(event, "__event_guard__", None)
+
+
+def readers_of(cls: type, event: type | None = None) -> Admits:
     """Who receives the events that a class emits without `to=`."""
-    rule = Admits.LISTED if has_audience_method(cls) else admitted_by(class_guard(cls))
+    guard = event_guard(event)
+    has_method = guard is None and has_audience_method(cls)
+    rule = Admits.LISTED if has_method else admitted_by(guard or class_guard(cls))
     return Admits.CURRENT if rule is Admits.LISTED and _is_declared_current(cls) else rule
 
 
-def default_audience(cls: type) -> DefaultAudience | None:
-    """The class's @audience method, or else its `allow=`; None if that lists no callers."""
+@frozen
+class AudienceRule:
+    """Who receives an event that is emitted without `to=`."""
+
+    admits: Admits
+    guard: Guard | None
+    """The `allow=` that decides; None if an @audience method does, or nothing."""
+    callers: DefaultAudience | None
+    """None if it lists no callers, so that the event is stored as a public one."""
+
+    @classmethod
+    def of(cls, actor: type, event: type | None = None) -> Self:
+        """The rule for an event of an actor class; by default, for those without their own guard."""
+        admits, guard = readers_of(actor, event), event_guard(event)
+        if guard is None and has_audience_method(actor):
+            return cls(admits, None, _callers_by_method(actor))
+        guard = guard or class_guard(actor)
+        return cls(admits, guard, _allowed_callers(guard))
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the event stores no callers, although the rule lists them."""
+        return self.admits is Admits.CURRENT
+
+    @property
+    def is_function(self) -> bool:
+        """Whether it depends on the state."""
+        return self.admits in (Admits.LISTED, Admits.CURRENT)
+
+
+def _callers_by_method(cls: type) -> DefaultAudience:
     names = _audience_methods(cls)
-    if not names:
-        return _allowed_callers(class_guard(cls))
     if len(names) > 1:
         listed = " and ".join(sorted(names))
         raise DefinitionError(f"{cls.__qualname__}: {listed} are marked @audience; keep one")

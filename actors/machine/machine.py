@@ -514,10 +514,10 @@ class Machine:
         check = check or ReaderCheck(self.may_read)
         return self.state.events.answer(bytes(slot), self.state.index, self.app.actor_types, check)
 
-    def may_read(self, caller: str, actor_type: int, key: bytes) -> bool:
-        """Whether the caller is in an actor's audience now."""
+    def may_read(self, caller: str, actor_type: int, key: bytes, event: int = 0) -> bool:
+        """Whether the caller is in an actor's audience now, or in that for the event with this id."""
         access = AccessRequests(self.app, self.state, self._executor)
-        return bool(access.readers(actor_type, key, [caller]))
+        return bool(access.readers(actor_type, key, [caller], event))
 
     def actor_behind(self, index: int, ordinal: int) -> tuple[Route, bytes] | None:
         """The actor whose effect, imported command or job ran at a recent position, if any."""

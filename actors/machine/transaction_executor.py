@@ -175,7 +175,9 @@ class TransactionExecutor(Executor):
     def _describe_actors(self, actor: ActorType) -> dict[str, Any]:
         """A `struct actors`."""
         emits = {
-            cls: (id, None if checker(cls) else codec_for(cls)) for cls, id in actor.emits.items()
+            cls: (id, None if checker(cls) else codec_for(cls))
+            for cls, id in actor.emits.items()
+            if id not in actor.event_audiences  # C knows only the class's rule.
         }
         timers = {
             route.message: (id, None if checker(route.message) else codec_for(route.message))
@@ -195,8 +197,8 @@ class TransactionExecutor(Executor):
             "key_parts": text_key.plain_parts if text_key else (),
             "encode_json": msgspec.json.encode,
             "has_text_keys": actor.has_text_keys,
-            "has_audience": actor.audience is not None,
-            "emits_to_owner": actor.audience is only_the_owner
+            "has_audience": actor.audience.callers is not None,
+            "emits_to_owner": actor.audience.callers is only_the_owner
             and not actor.has_text_keys
             and self._rules.class_audiences_marked,
             "posts": actor.id in self.context._posting,

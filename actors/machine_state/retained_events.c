@@ -231,19 +231,30 @@ struct wanted {
     Py_ssize_t key_length;
     const char *caller; /* between two separators, as in an audience; NULL: every private event is wanted */
     Py_ssize_t caller_length;
-    PyObject *owned_keys; /* None, or by actor type the only key whose public events are wanted (unguarded_events.py) */
+    PyObject *owned_keys; /* None, or the `OwnedKeys` of unguarded_events.py */
 };
+
+/* Borrowed. NULL: there is none, or an exception is set. */
+static PyObject *owned_key(PyObject *owned_keys, uint16_t actor_type, uint16_t id)
+{
+    PyObject *new_name = Py_BuildValue("HH", actor_type, id);
+    PyObject *owned = new_name ? PyDict_GetItemWithError(owned_keys, new_name) : NULL;
+    Py_XDECREF(new_name);
+    return owned;
+}
 
 /* Whether a public event belongs to another caller; -1 after an error. */
 static int is_withheld(PyObject *owned_keys, const struct event *event, const uint8_t *key)
 {
     if (event->audience_length || !PyDict_Check(owned_keys))
         return 0;
-    PyObject *new_type = PyLong_FromLong(event->actor_type);
-    PyObject *owned = new_type ? PyDict_GetItemWithError(owned_keys, new_type) : NULL;
-    Py_XDECREF(new_type);
-    if (!owned)
-        return PyErr_Occurred() ? -1 : 0;
+    PyObject *of_class = owned_key(owned_keys, event->actor_type, 0);
+    PyObject *own = of_class ? owned_key(owned_keys, event->actor_type, event->tag) : NULL;
+    if (PyErr_Occurred())
+        return -1;
+    PyObject *owned = own ? own : of_class;
+    if (!owned || owned == Py_True)
+        return 0;
     return !PyBytes_Check(owned) || PyBytes_Size(owned) != event->key_length ||
            memcmp(PyBytes_AsString(owned), key, event->key_length) != 0;
 }
@@ -323,21 +334,41 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
     return result;
 }
 
+/* Add an event's position to a dict, by its message id. */
+static int add_position(PyObject *positions, const uint8_t *slot)
+{
+    struct event event;
+    memcpy(&event, slot, sizeof event);
+    PyObject *new_id = PyLong_FromLong(event.tag);
+    PyObject *new_position = Py_BuildValue("KII", event.index, event.ordinal, event.number);
+    int done = new_id && new_position && PyDict_SetItem(positions, new_id, new_position) == 0;
+    Py_XDECREF(new_id);
+    Py_XDECREF(new_position);
+    return done;
+}
+
 static PyObject *events_last_public(PyObject *self, PyObject *value)
 {
     const struct retained_events *events = as_events(self);
     long actor_type = PyLong_AsLong(value);
     if (actor_type == -1 && PyErr_Occurred())
         return NULL;
-    struct position last = {0};
+    const uint8_t **last = calloc(UINT16_MAX + 1, sizeof *last); /* by message id */
+    if (!last)
+        return PyErr_NoMemory();
     struct event event;
     const uint8_t *slot;
     for (struct cursor cursor = first_cursor(events); (slot = next_event(events, &cursor));) {
         memcpy(&event, slot, sizeof event);
         if (event.actor_type == actor_type && !event.audience_length)
-            last = (struct position){event.index, event.ordinal, event.number};
+            last[event.tag] = slot;
     }
-    return Py_BuildValue("KII", last.index, last.ordinal, last.number);
+    PyObject *new_positions = PyDict_New();
+    for (size_t id = 0; new_positions && id <= UINT16_MAX; id++)
+        if (last[id] && !add_position(new_positions, last[id]))
+            Py_CLEAR(new_positions);
+    free(last);
+    return new_positions;
 }
 
 static int parse_position(PyObject *value, struct position *position)
@@ -450,7 +481,7 @@ static PyMethodDef methods[] = {
      "(index, ordinal, number, actor type or 0, key or b'', bytes_max, caller or None, owned keys or None): the kept "
      "events after that position that match, as a run of at most bytes_max, one at least; how many; whether any were "
      "left out."},
-    {"last_public", events_last_public, METH_O, "The position of an actor type's last public event, or zeros."},
+    {"last_public", events_last_public, METH_O, "(actor type): by message id, the position of its last public event."},
     {NULL, NULL, 0, NULL},
 };
 

@@ -31,8 +31,10 @@ from ..protocol.slot_layout import (
 from .unguarded_events import ActorTypes, UnguardedEvents
 
 Position = tuple[int, int, int]
-MayRead = Callable[[str, int, bytes], bool | None]
-"""Whether a caller is now in the audience of the actor with this type and key; None if unknown."""
+MayRead = Callable[[str, int, bytes, int], bool | None]
+"""Whether a caller is now in the audience of the actor with this type and key; None if unknown. Last
+comes the id of an event with its own guard, or else 0."""
+Verdicts = dict[tuple[int, bytes, int], bool | None]
 Part = tuple[bytes, int, bool]
 """A run of events, their count, and whether more may follow."""
 SUBSCRIBED_TYPE = int(SlotType.SUBSCRIBED)
@@ -70,7 +72,7 @@ class ReaderCheck:
     """Leaves out the past events whose actors no longer admit a subscriber. That runs the app's
     guards, so it can take several steps."""
 
-    may_read: MayRead = lambda _caller, _actor_type, _key: False
+    may_read: MayRead = lambda _caller, _actor_type, _key, _event: False
     is_late: Callable[[], bool] = lambda: False
     """Whether this step must end."""
     skipped: Position = field(default=(0, 0, 0), init=False)
@@ -78,13 +80,15 @@ class ReaderCheck:
     undecided: Position = field(default=(0, 0, 0), init=False)
     """The event whose guard has given no verdict, so that it must be reported as lost."""
 
-    def read(self, read: Callable[[Position], Part], after: Position, caller: str) -> Part | None:
+    def read(
+        self, read: Callable[[Position], Part], after: Position, caller: str, actors: ActorTypes
+    ) -> Part | None:
         """Like `read(after)`; None if it needs another step. It reads on until an event passes, since
         the subscriber resumes after the last one that it has received."""
-        verdicts: dict[tuple[int, bytes], bool | None] = {}
+        verdicts: Verdicts = {}
         while True:
             run, _, has_more = read(max(after, self.skipped))
-            readable, is_complete = self._filter(run, caller, verdicts)
+            readable, is_complete = self._filter(run, caller, actors, verdicts)
             has_more |= not is_complete
             if readable or not has_more or self.undecided > after:
                 return b"".join(readable), len(readable), has_more
@@ -92,19 +96,22 @@ class ReaderCheck:
                 return None
 
     def _filter(
-        self, run: bytes, caller: str, verdicts: dict[tuple[int, bytes], bool | None]
+        self, run: bytes, caller: str, actors: ActorTypes, verdicts: Verdicts
     ) -> tuple[list[bytes], bool]:
         """The readable slots at the start of a run, and whether all of it has been checked."""
         readable: list[bytes] = []
         for slot in _slots_of(run):
             event = parse_event(slot)
-            actor, verdict = (event.actor_type, event.key), True
+            verdict = True
             if is_from_class(event.audience):
-                if actor not in verdicts:
+                actor = actors.get(event.actor_type)
+                has_own_guard = actor is not None and event.message_id in actor.event_audiences
+                audience = event.actor_type, event.key, event.message_id if has_own_guard else 0
+                if audience not in verdicts:
                     if self.is_late():
                         return readable, False
-                    verdicts[actor] = self.may_read(caller, *actor)
-                verdict = verdicts[actor]
+                    verdicts[audience] = self.may_read(caller, *audience)
+                verdict = verdicts[audience]
             if verdict is None:
                 if not readable:  # After events, an older client would read on past the gap.
                     self.undecided = position_of(slot)
@@ -204,7 +211,8 @@ class RetainedEvents:
 
             if caller and wanted is not None:
                 check = check or ReaderCheck()
-                part = check.read(read, max(after, floor), caller.decode(errors="replace"))
+                name = caller.decode(errors="replace")
+                part = check.read(read, max(after, floor), name, actors or {})
                 if part is None:
                     return b""
                 run, count, has_more = part

@@ -1,4 +1,4 @@
-"""The public events that a class emitted before an upgrade gave it `allow=` or an @audience.
+"""The public events that a class emitted before an upgrade gave it or them a rule that lists callers.
 
 They are retained without an audience, and must not stay public. With "owner" they go to the owner. A
 function cannot say whom it would have allowed then, so they count as no longer retained. The web
@@ -6,13 +6,17 @@ server, which subscribes to all private events, applies the same rule (runtime/w
 """
 
 from contextlib import suppress
+from typing import Literal
 
 from .. import _native
-from ..access.private_events import only_the_owner
+from ..access import Admits
 from ..schema.routes import ActorType, encode_key
 
 Position = tuple[int, int, int]
 ActorTypes = dict[int, ActorType]
+OwnedKeys = dict[tuple[int, int], bytes | bool]
+"""By actor type and message id, whose public events a caller gets: one key's, all or none. The id 0
+stands for the events that are not listed. retained_events.c reads it."""
 
 
 class UnguardedEvents:
@@ -20,26 +24,39 @@ class UnguardedEvents:
 
     def __init__(self, actors: ActorTypes, kept: _native.RetainedEvents) -> None:
         self.actors = actors
-        self._owned: dict[int, type] = {}
-        """The key types of the classes with "owner", by actor type."""
+        self._guarded: dict[int, dict[int, Admits]] = {}
+        """The rules of the classes that have one which lists callers, by the ids of `OwnedKeys`."""
         self._floors: dict[int, Position] = {}
-        """The last public event of each class with a function."""
-        for id, actor in actors.items():
-            if actor.audience is only_the_owner:
-                self._owned[id] = actor.key
-            elif actor.audience is not None:
-                self._floors[id] = kept.last_public(id)
+        """For each class, the last public event whose rule is now a function."""
+        for actor_type, actor in actors.items():
+            rules = {0: actor.audience} | actor.event_audiences
+            if any(rule.admits.names_callers for rule in rules.values()):
+                self._guarded[actor_type] = {id: rule.admits for id, rule in rules.items()}
+            if any(rule.is_function for rule in rules.values()):
+                public = kept.last_public(actor_type)
+                lost = (public[id] for id in public if actor.audience_of(id).is_function)
+                self._floors[actor_type] = max(lost, default=(0, 0, 0))
 
     def floor(self, actor_type: int) -> Position:
         """The position of the last event of this type (0: of any) that counts as lost."""
         floors = (floor for id, floor in self._floors.items() if actor_type in (0, id))
         return max(floors, default=(0, 0, 0))
 
-    def owned_keys(self, caller: bytes) -> dict[int, bytes | None]:
-        """For each guarded class, the key whose public events the caller gets; None for no key."""
-        keys: dict[int, bytes | None] = dict.fromkeys((*self._owned, *self._floors))
-        for id, kind in self._owned.items() if caller else ():
-            with suppress(ValueError, OverflowError):
-                if str(key := kind(name := caller.decode())) == name:
-                    keys[id] = encode_key(kind, key)
+    def owned_keys(self, caller: bytes) -> OwnedKeys:
+        """Which public events of the guarded classes the caller gets."""
+        keys: OwnedKeys = {}
+        for actor_type, rules in self._guarded.items():
+            for id, admits in rules.items():
+                if admits is Admits.OWNER:
+                    keys[actor_type, id] = _key_of(caller, self.actors[actor_type].key)
+                else:
+                    keys[actor_type, id] = not admits.names_callers
         return keys
+
+
+def _key_of(caller: bytes, kind: type) -> bytes | Literal[False]:
+    """The key that has the caller's name, if there is one."""
+    with suppress(ValueError, OverflowError):
+        if caller and str(key := kind(name := caller.decode())) == name:
+            return encode_key(kind, key)
+    return False

@@ -16,7 +16,7 @@ import attrs
 import msgspec
 
 from ..access import ANYONE, Guard, class_guard
-from ..access.private_events import DefaultAudience, default_audience, has_current_audience
+from ..access.private_events import AudienceRule, event_guard
 from ..actor import RESULT_KINDS, Method
 from ..class_scope import referent, type_parameters
 from ..codec import integers
@@ -95,16 +95,14 @@ class ActorType:
     """Whether only a `@command(creates=True)` creates its actors."""
     domains: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
     """Each `Domain` (indexes/domains.py), by the name of its field."""
-    audience: DefaultAudience | None = attrs.field(
-        default=attrs.Factory(lambda self: default_audience(self.cls), takes_self=True),
+    audience: AudienceRule = attrs.field(
+        default=attrs.Factory(lambda self: AudienceRule.of(self.cls), takes_self=True),
         init=False,
         repr=False,
     )
-    has_current_audience: bool = attrs.field(
-        default=attrs.Factory(lambda self: has_current_audience(self.cls), takes_self=True),
-        init=False,
-        repr=False,
-    )
+    """For the events without a guard of their own."""
+    event_audiences: dict[int, AudienceRule] = attrs.field(init=False, repr=False)
+    """For the others, by message id."""
 
     has_text_keys: bool = attrs.field(
         default=attrs.Factory(lambda self: text_key_of(self.cls) is not None, takes_self=True),
@@ -119,6 +117,15 @@ class ActorType:
     def _creator(self) -> Callable[[], Any]:
         unset = dict.fromkeys(required_fields(self.cls), UNSET)
         return partial(self.cls, **unset) if unset else self.cls
+
+    @event_audiences.default  # pyright: ignore[reportAttributeAccessIssue, reportUnknownMemberType, reportUntypedFunctionDecorator]
+    def _own_audiences(self) -> dict[int, AudienceRule]:
+        guarded = (event for event in self.emits if event_guard(event))
+        return {self.emits[event]: AudienceRule.of(self.cls, event) for event in guarded}
+
+    def audience_of(self, message_id: int) -> AudienceRule:
+        """Who receives one of its events. For any other id, it is the class's rule."""
+        return self.event_audiences.get(message_id, self.audience)
 
     def encode_key(self, key: Any, *, takes_enums: bool = True) -> bytes:
         """The bytes of a key as Python code gives it. Raises TypeError for another type."""

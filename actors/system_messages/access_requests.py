@@ -6,6 +6,7 @@ machine/requests/access_verdicts.py answers them.
 
 from typing import Annotated
 
+from attrs import field
 from msgspec import Meta
 
 from ..access import Admits
@@ -33,6 +34,20 @@ class AccessRules:
     """For the requests that these rules admit (machine/withdrawn_methods.py); 0 before version 13."""
     build: int = 0
     """The checksum of that build."""
+    event_guards: dict[int, dict[int, Admits]] = field(factory=dict[int, dict[int, Admits]])
+    """By actor type and message id, the rules of the events that have their own guard."""
+    exposed_with_guards: tuple[int, ...] = ()
+    """Those of them that pages may use. They are not in `exposed`, or a web server of 0.8.0 would
+    serve them by the rule of their class."""
+
+    @property
+    def all_exposed(self) -> list[int]:
+        """The ids of all messages that pages may use."""
+        return [*self.exposed, *self.exposed_with_guards]
+
+    def readers(self, actor_type: int, message_id: int) -> Admits:
+        """The rule for one event of a class."""
+        return self.event_guards.get(actor_type, {}).get(message_id, self.events[actor_type])
 
 
 @system_message(170, since=6)
@@ -64,6 +79,9 @@ class CheckReaders(Command[AdmittedReaders]):
     """An actor type, a key and the callers."""
     build: int | None = None
     """The checksum of the build whose rules have let them subscribe. No other build answers."""
+    events: tuple[Uint16, ...] = ()
+    """For each actor, the id of the event if that has its own guard, or else 0. A web server of
+    0.8.0 sends none."""
 
 
 @system_message()

@@ -236,7 +236,7 @@ class FindActor(Command[Existence]):
     actor_type: Uint16
     key: bytes
     message_id: Uint16 = 0
-    """Of that command, whose `allow=` is checked for `caller`."""
+    """Of that command, whose `allow=` is checked for `caller`. A live query may name an event too."""
     caller: str = ""
 
 

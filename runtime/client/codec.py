@@ -437,7 +437,8 @@ class EventFilter:
                 raise TypeError(f"{emitted!r} is not a message; decorate it with @message(id=...)")
             if declared and emitted not in declared.emits:
                 raise TypeError(f"{actor!r} does not emit {emitted.__qualname__}: see its `emits=`")
-        if actor is not None and not all_private and has_current_audience(actor):
+        kinds = classes or (None,)
+        if actor and not all_private and any(has_current_audience(actor, kind) for kind in kinds):
             raise TypeError(
                 f'{actor.__qualname__} has audience="current", which only the web server can check '
                 "for each user: pass all_private=True"

@@ -159,7 +159,8 @@ class FoldedClient:
                 return False
             if event.position > now or not event.is_from_class:
                 return True
-            return self._fold.machine.may_read(self.caller, frame.actor_type, frame.key)
+            machine = self._fold.machine
+            return machine.may_read(self.caller, frame.actor_type, frame.key, frame.message_id)
 
         def is_wanted(event: FoldedEvent, frame: EventFrame) -> bool:
             actor_type = wanted.take_ids(self._fold.machine.state.ids)  # An upgrade may add ids.

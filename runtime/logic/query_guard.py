@@ -154,11 +154,13 @@ class QueryGuard:
         machine.stopwatch.enter(Activity.OVERHEAD)
         return answer
 
-    def may_read(self, machine: Machine, caller: str, actor_type: int, key: bytes) -> bool | None:
+    def may_read(
+        self, machine: Machine, caller: str, actor_type: int, key: bytes, event: int
+    ) -> bool | None:
         """`Machine.may_read`; None if the guard exceeds the budget, or has crashed logic before.
         Raises TimeHidden."""
         self._checks += 1  # The supervisor tells queries apart by their headers.
-        running, body = self.running, f"{actor_type} {caller}".encode()
+        running, body = self.running, f"{actor_type} {event} {caller}".encode()
         length = COMMAND.size + len(key) + len(body)
         head = COMMAND.pack(length, slots.QUERY, SYSTEM, NO_SESSION, self._checks, 0, len(key), 0)
         running.query[:length] = head + key + body
@@ -167,7 +169,7 @@ class QueryGuard:
         running.words[RUNNING] = QUERYING
         try:
             refusals = OLD_TIME.refusals
-            verdict = machine.may_read(caller, actor_type, key)
+            verdict = machine.may_read(caller, actor_type, key, event)
             OLD_TIME.raise_if_caught(refusals)
         except QueryInterrupted:
             verdict = None

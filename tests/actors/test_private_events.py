@@ -9,7 +9,7 @@ from samples.audiences import COMMANDS, VISIBLE
 from whispers import Diary, Room, Said, Say, app
 
 from leftfold import BlockingClient, DefinitionError, Folded, audience
-from leftfold.actors.access.private_events import decode_audience, default_audience, encode_audience
+from leftfold.actors.access.private_events import AudienceRule, decode_audience, encode_audience
 from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -141,4 +141,4 @@ def test_a_class_has_one_audience() -> None:
             return []
 
     with pytest.raises(DefinitionError, match="one and two are marked @audience"):
-        default_audience(Twice)
+        AudienceRule.of(Twice)

@@ -13,8 +13,8 @@ from typing import Any
 import msgspec
 from attrs import define
 
-from ...access import Guard, class_guard, is_among
-from ...access.private_events import has_audience_method, has_current_audience, only_the_owner
+from ...access import Admits, Guard, is_among
+from ...access.private_events import AudienceRule
 from ...app import App
 from ...context import Context
 from ...machine_state.state import State
@@ -56,14 +56,17 @@ class AccessRequests:
         """The callers who are in the audience of each actor."""
         if request.build not in (None, build_checksum(self.state.build)):
             return requests.AdmittedReaders([], is_outdated=True)
-        for id in {id for id, _, _ in request.actors} & self.app.actor_types.keys():
-            if self.app.actor_types[id].audience in (None, only_the_owner):
+        events = request.events or [0] * len(request.actors)
+        for (id, _, _), event in zip(request.actors, events, strict=False):
+            actor = self.app.actor_types.get(id)
+            if actor is not None and not actor.audience_of(event).is_function:
                 return requests.AdmittedReaders([], is_outdated=True)
         callers: list[list[str]] = []
         undecided: list[int] = []
-        for number, actor in enumerate(request.actors):
+        for number, (asked, event) in enumerate(zip(request.actors, events, strict=False)):
             refusals = OLD_TIME.refusals
-            callers.append(self.readers(*actor))
+            readers = self.readers(*asked, event)
+            callers.append(readers if request.events else self._readers_of_all(*asked[:2], readers))
             if OLD_TIME.refusals > refusals:
                 undecided.append(number)
         positions = (
@@ -87,20 +90,32 @@ class AccessRequests:
         uses_alias = session is None and (rules.guest_sessions_aliased or has_alias)
         return requests.SessionOwner(has_caller, rules.session_callers_checked, uses_alias)
 
-    def readers(self, actor_type: int, key: bytes, callers: list[str]) -> list[str]:
-        """Return those of the callers who are in an actor's audience now."""
+    def readers(self, actor_type: int, key: bytes, callers: list[str], event: int) -> list[str]:
+        """Return those of the callers who are in an actor's audience now, for the event with this id."""
         try:
             actor = self.app.actor_types[actor_type]
             actor.decode_key(key)
         except (ValueError, KeyError):  # A release has removed its class, or changed its keys.
             return []
-        if len(callers) > 1 and (named := self._named_at_once(actor, key, callers)) is not None:
+        rule = actor.audience_of(event)
+        named = self._named_at_once(actor, rule, key, callers) if len(callers) > 1 else None
+        if named is not None:
             return [caller for caller in callers if caller in named]
-        return [caller for caller in callers if _may_read(self.executor, actor, key, caller)]
+        return [caller for caller in callers if _may_read(self.executor, actor, rule, key, caller)]
 
-    def _named_at_once(self, actor: ActorType, key: bytes, callers: list[str]) -> set[str] | None:
+    def _readers_of_all(self, actor_type: int, key: bytes, callers: list[str]) -> list[str]:
+        """A web server that does not name the event may ask about any that stores no callers."""
+        actor = self.app.actor_types.get(actor_type)
+        for event, rule in actor.event_audiences.items() if actor else ():
+            if rule.is_current:
+                callers = self.readers(actor_type, key, callers, event)
+        return callers
+
+    def _named_at_once(
+        self, actor: ActorType, rule: AudienceRule, key: bytes, callers: list[str]
+    ) -> set[str] | None:
         """Run the function of a large audience only once. None: each caller needs a run."""
-        guard = _audience_guard(self.executor, actor, key)
+        guard = _audience_guard(self.executor, rule, key)
         if guard is None or key not in self.state.actors[actor.id]:
             return None
         with _noting_caller(self.executor.context) as has_read:
@@ -119,10 +134,10 @@ def verdict(
     except (ValueError, KeyError):
         return Status.BAD_REQUEST, 0, b"this is not the key of an actor"
     reads.add((actor.id, key))
-    if id:
+    if id and id not in actor.event_audiences:
         is_allowed = id not in executor.guarded or not executor.check_query_access(id, key, caller)
     else:
-        is_allowed = _may_read(executor, actor, key, caller)
+        is_allowed = _may_read(executor, actor, actor.audience_of(id), key, caller)
     return (Status.OK, 0, b"") if is_allowed else (Status.FORBIDDEN, 0, OLD_TIME.cause.encode())
 
 
@@ -154,13 +169,16 @@ def _named_by(
     return named if OLD_TIME.refusals == refusals else set()
 
 
-def _may_read(executor: Executor, actor: ActorType, key: bytes, caller: str) -> bool:
-    if actor.audience is only_the_owner:
+def _may_read(
+    executor: Executor, actor: ActorType, rule: AudienceRule, key: bytes, caller: str
+) -> bool:
+    if rule.admits is Admits.OWNER:
         return caller == str(actor.decode_key(key))
-    guard = _audience_guard(executor, actor, key)
+    guard = _audience_guard(executor, rule, key)
     if guard is None:
         return True
-    if not has_audience_method(actor.cls) or has_current_audience(actor.cls):
+    has_sender = rule.guard is None and not rule.is_current
+    if not has_sender:
         return _lists(executor, guard, actor, key, caller)
     with _noting_caller(executor.context) as has_read:
         is_listed = _lists(executor, guard, actor, key, caller)
@@ -218,16 +236,16 @@ def _noting_caller(context: Context) -> Generator[ContextReads]:
         context.__class__ = original
 
 
-def _audience_guard(executor: Executor, actor: ActorType, key: bytes) -> Guard | None:
+def _audience_guard(executor: Executor, rule: AudienceRule, key: bytes) -> Guard | None:
     """The function that names an actor's audience, if it has one."""
-    if actor.audience in (None, only_the_owner):
+    if not rule.is_function:
         return None
-    if not has_audience_method(actor.cls):
-        return class_guard(actor.cls)
+    if rule.guard is not None:
+        return rule.guard
 
     def callers(instance: Any) -> object:
-        assert actor.audience is not None
-        return actor.audience({key: instance}, key, executor.context)
+        assert rule.callers is not None
+        return rule.callers({key: instance}, key, executor.context)
 
     return Guard(callers, takes_actor=True)
 

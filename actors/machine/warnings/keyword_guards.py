@@ -5,26 +5,30 @@ Only what the code itself spells out counts. A stored name may be any word, and 
 
 import ast
 from collections.abc import Iterator
-from inspect import unwrap
-from types import FunctionType
+from inspect import getattr_static, unwrap
+from types import FunctionType, ModuleType
+from typing import Any
 
 from ...access import ANYONE, OWNER, USERS, class_guard
-from ...access.function_source import body_of, definition_of, variables_of
-from ...access.private_events import audience_method
+from ...access.function_source import Definition, body_of, definition_of, variables_of
+from ...access.private_events import audience_method, event_guard
 from ...app import App
 from ...app_warnings import warn
+from ...plain.methods import function_of
 
 KEYWORDS = (OWNER, USERS, ANYONE)
 REMEDY = (
-    "Return users' names, such as the actor's `key` for its owner. To admit all callers in some "
-    "states, give a second method that keyword as its `allow=`, and raise Forbidden there in the others"
+    "Return users' names, such as the actor's `key` for its owner. To admit everyone only in some "
+    "states, pass the keyword itself as `allow=`, and raise Forbidden in the handler"
 )
+COLLECTIONS = ("list", "set", "frozenset", "tuple", "sorted")
+ADDERS = ("append", "add", "extend", "update")
 
 
 def warn_about_keywords(app: App) -> None:
     """Check every function that names callers."""
-    for function in dict.fromkeys(_functions_of(app)):
-        for keyword in sorted(_Returned().by_function(function)):
+    for function, cls in dict.fromkeys(_functions_of(app)):
+        for keyword in sorted(_Returned(cls).by_function(function)):
             problem = (
                 f'A function that names callers returns "{keyword}", which is no keyword there: it '
                 "admits whoever signs up under that name"
@@ -32,23 +36,28 @@ def warn_about_keywords(app: App) -> None:
             warn("W310", problem, REMEDY, at=function, about=keyword)
 
 
-def _functions_of(app: App) -> Iterator[FunctionType]:
-    classes = [actor.cls for actor in app.actor_types.values()]
-    guards = [*map(class_guard, classes)]
-    guards += (route.method.guard for route in (app.commands | app.queries).values())
-    options = [*(guard.allow for guard in guards if guard), *map(audience_method, classes)]
-    return (option for option in options if isinstance(option, FunctionType))
+def _functions_of(app: App) -> Iterator[tuple[FunctionType, type]]:
+    """Each function, with the class of the actor that it gets."""
+    routes = (app.commands | app.queries).values()
+    guards = [(route.method.guard, route.actor.cls) for route in routes]
+    actors = app.actor_types.values()
+    guards += ((class_guard(actor.cls), actor.cls) for actor in actors)
+    guards += ((event_guard(event), actor.cls) for actor in actors for event in actor.emits)
+    options: list[tuple[object, type]] = [(guard.allow, cls) for guard, cls in guards if guard]
+    options += ((audience_method(actor.cls), actor.cls) for actor in actors)
+    return ((option, cls) for option, cls in options if isinstance(option, FunctionType))
 
 
 class _Returned:
     """Finds the keywords that a function may return, alone or in a collection."""
 
-    def __init__(self) -> None:
+    def __init__(self, actor: type) -> None:
+        self._actor = actor
         self._followed: set[object] = set()
 
-    def by_function(self, function: FunctionType) -> set[str]:
-        function = unwrap(function)  # pyright: ignore[reportAssignmentType]
-        if function in self._followed or not isinstance(function, FunctionType):  # pyright: ignore[reportUnnecessaryIsInstance]
+    def by_function(self, function: Any) -> set[str]:
+        function = unwrap(function_of(function))
+        if not isinstance(function, FunctionType) or function in self._followed:
             return set()
         self._followed.add(function)
         results = (node.value for node in _nodes_of(function) if isinstance(node, ast.Return))
@@ -60,9 +69,14 @@ class _Returned:
                 return _keywords_in(value)
             case ast.Name(id=name):
                 return self._in_variable(name, function)
-            case ast.Call(func=ast.Name(id=name)):
-                helper = variables_of(function).get(name)
-                return self.by_function(helper) if isinstance(helper, FunctionType) else set()
+            case ast.Attribute():
+                value = self._value_of(node, function)
+                is_property = isinstance(value, property)
+                return self.by_function(value.fget) if is_property else _keywords_in(value)
+            case ast.Call(func=ast.Name(id=name), args=[items]) if name in COLLECTIONS:
+                return self._in(items, function)
+            case ast.Call(func=callee):
+                return self.by_function(self._value_of(callee, function))
             case _:
                 return {word for part in _parts_of(node) for word in self._in(part, function)}
 
@@ -71,19 +85,50 @@ class _Returned:
             return set()
         self._followed.add((function, name))
         words = _keywords_in(variables_of(function).get(name))
-        for node in _nodes_of(function):
-            match node:
-                case ast.Assign(targets=[ast.Name(id=target)], value=value) if target == name:
-                    words |= self._in(value, function)
-                case _:
-                    pass
-        return words
+        values = (_given_to(name, node) for node in _nodes_of(function))
+        return words.union(*(self._in(value, function) for value in values))
+
+    def _value_of(self, node: ast.expr, function: FunctionType) -> object:
+        """A variable, or an attribute of a class or a module. None for a field, or if it is unknown."""
+        match node:
+            case ast.Name(id=name):
+                code = function.__code__
+                is_actor = code.co_argcount > 0 and name == code.co_varnames[0]
+                return self._actor if is_actor else variables_of(function).get(name)
+            case ast.Attribute(value=owner, attr=name):
+                found = self._value_of(owner, function)
+                is_namespace = isinstance(found, type | ModuleType)
+                return getattr_static(found, name, None) if is_namespace else None
+            case _:
+                return None
 
 
-def _nodes_of(function: FunctionType) -> list[ast.AST]:
+def _nodes_of(function: FunctionType) -> Iterator[ast.AST]:
+    """Without those of the functions within it."""
     definition = definition_of(function)
-    statements = body_of(definition) if definition else []
-    return [node for statement in statements for node in ast.walk(statement)]
+    waiting: list[ast.AST] = [*body_of(definition)] if definition else []
+    while waiting:
+        node = waiting.pop()
+        if not isinstance(node, Definition):
+            yield node
+            waiting += ast.iter_child_nodes(node)
+
+
+def _given_to(variable: str, node: ast.AST) -> ast.expr | None:
+    """The value that a node assigns or adds to the variable, if it does."""
+    match node:
+        case (
+            ast.Assign(targets=[ast.Name(id=name)], value=value)
+            | ast.AnnAssign(target=ast.Name(id=name), value=value)
+            | ast.AugAssign(
+                target=ast.Name(id=name), value=ast.List() | ast.Set() | ast.Tuple() as value
+            )
+        ) if name == variable:
+            return value
+        case ast.Call(func=ast.Attribute(value=ast.Name(id=name), attr=method), args=[value]):
+            return value if name == variable and method in ADDERS else None
+        case _:
+            return None
 
 
 def _parts_of(node: ast.expr | None) -> list[ast.expr]:

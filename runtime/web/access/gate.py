@@ -217,10 +217,10 @@ class Gate:
         has_room = self.has_room_for(client, count, self.limits.live_queries_max)
         return None if has_room else NO_ROOM_FOR_GUESTS
 
-    def predict(self, client: Client, actor_type: int, message_id: int) -> Verdict:
-        """For a page that asks whether it may send a command, or with id 0 receive a class's events."""
+    def predict(self, client: Client, actor_type: int, message_id: int, event: int = 0) -> Verdict:
+        """For a page that asks whether it may send a command, or with id 0 receive an event."""
         if not message_id:
-            return self.policy.may_receive(client.principal, actor_type)
+            return self.policy.may_receive(client.principal, actor_type, event)
         refusal = self.screen(client, Call(Purpose.COMMAND, message_id))
         if refusal and refusal.status != OVER_LIMIT:  # A limit passes, and is no matter of access.
             return Verdict.REFUSED

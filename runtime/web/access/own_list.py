@@ -22,6 +22,7 @@ def with_own_list(
     `active` must have a rule for everything in `own`."""
     calls = dict(active.calls)
     readers = dict(active.events)
+    event_guards = {actor_type: dict(rules) for actor_type, rules in active.event_guards.items()}
     added = exposure.app.listed_web_ids.difference(active.exposed)
     unguarded: set[int] = set()
     for id in added & own.calls.keys():
@@ -32,14 +33,18 @@ def with_own_list(
     for actor_type, id in exposure.events.values():
         if id not in added:
             continue
-        if _has_lost_guard(own.events[actor_type], readers[actor_type]):
+        own_rule, active_rule = own.readers(actor_type, id), active.readers(actor_type, id)
+        if _has_lost_guard(own_rule, active_rule):
             unguarded.add(id)
+        elif id in event_guards.get(actor_type, ()):
+            event_guards[actor_type][id] = _stricter(own_rule, active_rule, default)
         else:
-            readers[actor_type] = _stricter(own.events[actor_type], readers[actor_type], default)
+            readers[actor_type] = _stricter(own_rule, readers[actor_type], default)
     return evolve(
         active,
         calls=calls,
         events=readers,
+        event_guards=event_guards,
         exposed=[*active.exposed, *(added - unguarded)],
         need_key=[*active.need_key, *added.intersection(own.need_key)],
     )

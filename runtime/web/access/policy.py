@@ -60,6 +60,8 @@ class Policy:
     """By message id."""
     readers: dict[int, Admits]
     """By actor type."""
+    event_guards: dict[tuple[int, int], Admits]
+    """By actor type and message id, for the events that have their own guard."""
     needs_key: dict[tuple[int, int], bool]
     """By the actor type and the message id of each event."""
     default: Admits
@@ -86,6 +88,7 @@ class Policy:
         active = active or own
         # This web server's code may have messages and classes that the active build lacks.
         active = evolve(active, calls=own.calls | active.calls, events=own.events | active.events)
+        active = evolve(active, exposed=active.all_exposed)
         default = Admits(default_allow)
         stamps = dict.fromkeys(own.calls, active.stamp)
         if has_own_list:
@@ -96,7 +99,8 @@ class Policy:
         readers = active.events
         exposed = set(active.exposed)
         needs_key = {
-            (actor_type, id): id in active.need_key or readers[actor_type] is Admits.CURRENT
+            (actor_type, id): id in active.need_key
+            or active.readers(actor_type, id) is Admits.CURRENT
             for actor_type, id in exposure.events.values()
             if id in exposed
         }
@@ -105,6 +109,11 @@ class Policy:
             commands={id: calls[id] for id in exposure.commands if id in exposed},
             queries={id: calls[id] for id in exposure.queries if id in exposed},
             readers={actor_type: readers[actor_type] for actor_type, _ in needs_key},
+            event_guards={
+                (actor_type, id): active.readers(actor_type, id)
+                for actor_type, id in needs_key
+                if id in active.event_guards.get(actor_type, ())
+            },
             needs_key=needs_key,
             default=default,
             deny_by_default=own.deny_by_default or active.deny_by_default,
@@ -122,11 +131,18 @@ class Policy:
             return self._verdict(principal, self.commands[id])
         return Verdict.REFUSED
 
-    def may_receive(self, principal: Principal, actor_type: int) -> Verdict:
-        """Whether the principal is in the audience of this class's actors."""
+    def may_receive(self, principal: Principal, actor_type: int, id: int = 0) -> Verdict:
+        """Whether the principal is in the audience of this class's actors, for the event `id`."""
         if actor_type not in self.readers:
             return Verdict.REFUSED
-        return self._verdict(principal, self.readers[actor_type])
+        return self._verdict(principal, self._readers_of(actor_type, id))
+
+    def own_guard_of(self, actor_type: int, id: int) -> int:
+        """How a replica is told which guard to ask: an event's id if it has its own, or else 0."""
+        return id if (actor_type, id) in self.event_guards else 0
+
+    def _readers_of(self, actor_type: int, id: int) -> Admits:
+        return self.event_guards.get((actor_type, id), self.readers[actor_type])
 
     def closed_to_guests(self) -> list[str]:
         """The names of the commands and queries that need a caller."""
@@ -175,8 +191,8 @@ class Policy:
         """The refusal of a subscription; None if `audience_of` decides about each event."""
         if (actor_type, id) not in self.needs_key:
             return self._unexposed("event", id)
-        is_refused = self.may_receive(principal, actor_type) is Verdict.REFUSED
-        if is_refused and not self.readers[actor_type].names_callers:
+        is_refused = self.may_receive(principal, actor_type, id) is Verdict.REFUSED
+        if is_refused and not self._readers_of(actor_type, id).names_callers:
             return Refusal(Status.FORBIDDEN, LOGIN_NEEDED)
         has_keys = not self.exposure.app.actor_types[actor_type].is_keyless
         if key is None and has_keys and self.needs_key[actor_type, id]:
@@ -194,7 +210,7 @@ class Policy:
         """The stored audience, narrowed by this build's rule. It keeps its mark only if a replica has
         to check the readers. None: the event was public, and nobody can tell whom the class's function
         would have named then."""
-        stored, rule = event.audience, self.readers[event.actor_type]
+        stored, rule = event.audience, self._readers_of(event.actor_type, event.message_id)
         if stored and not is_from_class(stored):
             return stored
         if rule in (Admits.LISTED, Admits.CURRENT):

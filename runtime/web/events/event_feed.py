@@ -57,6 +57,8 @@ class EventFeed:
             )
             for actor_type, ids in listed.items()
         }
+        for actor_type, id in self.policy.event_guards:
+            self.streams[actor_type].with_own_guard.add(id)
 
     def pause(self) -> None:
         """Accept no events until `resume`."""

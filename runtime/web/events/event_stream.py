@@ -21,7 +21,7 @@ from attrs import define, field
 from ....actors.access.private_events import CURRENT_AUDIENCE, SEPARATOR, is_from_class, may_receive
 from ...protocol import client_frames as frames
 from ...protocol.client_frames import BEFORE_ALL, Position
-from .reader_checks import Admitting, Question, ReaderChecks
+from .reader_checks import Admitting, GuardName, Question, ReaderChecks
 
 Topic = tuple[int, bytes | None]
 """A message id, and the key of one actor, or None for all."""
@@ -136,6 +136,8 @@ class EventStream:
     """The serial number of the next event."""
     catch_up: CatchUp = field(factory=CatchUp, init=False)
     """For the readers who have subscribed since the last `note_contact`."""
+    with_own_guard: set[int] = field(factory=set[int], init=False)
+    """The ids of the events whose guard is not that of their class."""
     has_current_audience: bool = field(default=False, init=False)
     """Whether any event has stored no callers."""
     number: int = 0
@@ -187,6 +189,10 @@ class EventStream:
         spare = 1 + 1 / SPARE_SHARE
         if len(self._events) > self.kept_max * spare or self._bytes > self.kept_bytes_max * spare:
             self._trim()
+
+    def guard_of(self, message_id: int) -> GuardName:
+        """The guard that a replica has to ask about the readers of this event."""
+        return self.actor_type, message_id if message_id in self.with_own_guard else 0
 
     def note_contact(self) -> None:
         """The cluster has just answered, so the present readers have subscribed before any outage."""
@@ -373,7 +379,8 @@ class Cursor:
         if not to_check or self.checks is None:
             return scan.read_checked(self.caller, to_check, {})
         answer = partial(self._end_check, scan, to_check)
-        question = Question(self.caller.decode(), stream.actor_type, {*to_check.values()}, answer)
+        guard = stream.guard_of(self.topic[0])
+        question = Question(self.caller.decode(), guard, {*to_check.values()}, answer)
         self._is_checking = True
         self.checks.ask(self, question)
         return b"", 0, serial

@@ -24,12 +24,14 @@ WRAPPER_BYTES = 128
 ITEM_BYTES = 16
 """The most that a query's encoding adds to all of its actors, and to each key or caller."""
 
-Actor = tuple[int, bytes]
+GuardName = tuple[int, int]
+"""An actor type, and the id of an event with its own guard, or 0 for the rule of that class."""
+Actor = tuple[GuardName, bytes]
 Readers = dict[Actor, set[str]]
 Admitting = dict[bytes, Position | None]
 """The keys of the actors that admit a caller, each with that actor's first event that stores no callers."""
-Admitted = dict[tuple[int, str], Admitting]
-"""By actor type and caller."""
+Admitted = dict[tuple[GuardName, str], Admitting]
+"""By guard and caller."""
 
 
 class PolicyOutdated(Exception):
@@ -40,7 +42,7 @@ class Question(NamedTuple):
     """Which of these actors have the caller in their audience?"""
 
     caller: str
-    actor_type: int
+    guard: GuardName
     keys: set[bytes]
     answer: Callable[[Admitting], None]
 
@@ -83,7 +85,7 @@ class ReaderChecks:
         for reader, question in self._waiting.items():
             questions[reader] = question
             for key in question.keys:
-                readers[question.actor_type, key].add(question.caller)
+                readers[question.guard, key].add(question.caller)
             if len(readers) >= ACTORS_MAX:
                 break
         self._undecided.clear()
@@ -92,14 +94,14 @@ class ReaderChecks:
         except PolicyOutdated:
             await asyncio.sleep(RETRY_S)
             return
-        for reader, (caller, actor_type, keys, answer) in questions.items():
+        for reader, (caller, guard, keys, answer) in questions.items():
             if reader not in self._waiting:
                 continue
-            if any((actor_type, key) in self._undecided for key in keys):
+            if any((guard, key) in self._undecided for key in keys):
                 self._waiting.move_to_end(reader)
                 continue
             del self._waiting[reader]
-            admitting = admitted[actor_type, caller]
+            admitting = admitted[guard, caller]
             answer({key: admitting[key] for key in keys if key in admitting})
         if self._undecided and questions.keys() <= self._waiting.keys():  # None was answered.
             await asyncio.sleep(RETRY_S)
@@ -112,8 +114,10 @@ class ReaderChecks:
 
     async def _check(self, part: Readers, admitted: Admitted) -> None:
         """Add to `admitted`. Raises PolicyOutdated."""
-        actors = [(*actor, [*callers]) for actor, callers in part.items()]
-        _, answer = await self.calls.system_query(CheckReaders(actors, self.build))
+        actors = [(actor_type, key, [*callers]) for ((actor_type, _), key), callers in part.items()]
+        events = tuple(event for (_, event), _ in part)
+        request = CheckReaders(actors, self.build, events)
+        _, answer = await self.calls.system_query(request)
         if answer is None and len(part) > 1:
             # One slow guard must not cost the other actors their events.
             for actor, callers in part.items():
@@ -129,11 +133,12 @@ class ReaderChecks:
         else:
             if answer.undecided:
                 self.warn(f"Events wait for an audience that reads the time: {answer.obstacle}.")
-                self._undecided.update(actors[number][:2] for number in answer.undecided)
+                asked = [*part]
+                self._undecided.update(asked[number] for number in answer.undecided)
             verdicts = zip(part, answer.callers, answer.first_events, strict=True)
-            for (actor_type, key), callers, first_event in verdicts:
+            for (guard, key), callers, first_event in verdicts:
                 for caller in callers:
-                    admitted[actor_type, caller][key] = first_event
+                    admitted[guard, caller][key] = first_event
 
 
 def _parts(readers: Readers, bytes_max: int) -> Iterator[Readers]:

@@ -21,7 +21,7 @@ from ....actors.message import is_boxed, needs_key
 from ....actors.protocol.rejection import details_in, without_details
 from ....actors.protocol.slot_layout import EVENT, SlotType, Status
 from ....actors.rejections import boxes_of, read_fields
-from ....actors.schema.access_rules import has_rule_for_events
+from ....actors.schema.access_rules import has_rule_for_event
 from ....actors.schema.declared_values import as_declared
 from ....actors.schema.routes import Route
 from ....actors.system_messages.web_requests import Outcome
@@ -101,8 +101,8 @@ class Exposure:
         """The events without a rule of access, unless a handler addresses them."""
         return [
             f"{actor}.{name}"
-            for (actor, name), (actor_type, _) in self.events.items()
-            if not has_rule_for_events(self.app.actor_types[actor_type])
+            for (actor, name), (actor_type, id) in self.events.items()
+            if not has_rule_for_event(self.app.actor_types[actor_type], self.app.messages[id])
         ]
 
     def unguarded(self) -> list[str]:
@@ -115,7 +115,7 @@ class Exposure:
         return [
             f"{actor}.{name}"
             for (actor, name), (actor_type, id) in self.events.items()
-            if actors[actor_type].audience is None
+            if actors[actor_type].audience_of(id).callers is None
             and not actors[actor_type].is_keyless
             and needs_key(self.app.messages[id]) is None
         ]

@@ -106,6 +106,8 @@ class Access(msgspec.Struct, tag="access", forbid_unknown_fields=True):
     actor: Id
     key: str
     message: Id
+    event: Id = 0
+    """With message 0: the event, which may have its own guard."""
 
 
 class Stop(msgspec.Struct, tag="stop", forbid_unknown_fields=True):
@@ -158,7 +160,15 @@ class Welcome(msgspec.Struct, tag="welcome"):
     """A command that is first sent after this message gets a higher log index."""
     presence: bool = True
     """Older web servers take neither Page, PRESENT nor ABSENT."""
-    features: tuple[str, ...] = ("access", "builds", "patches", "together", "sessions", "eviction")
+    features: tuple[str, ...] = (
+        "access",
+        "builds",
+        "patches",
+        "together",
+        "sessions",
+        "eviction",
+        "event guards",
+    )
     """Older ones take no Access, FollowBuilds, PATCHED or UseSession, send each live answer as it
     comes, and open every session as an ordinary one."""
 

@@ -57,7 +57,8 @@ class PageEvents:
         if not (wants_last and stream.has_current_audience and caller and key is not None):
             return None
         answers = asyncio.Queue[Admitting](1)
-        question = Question(caller.decode(), stream.actor_type, {key}, answers.put_nowait)
+        guard = stream.guard_of(message.message)
+        question = Question(caller.decode(), guard, {key}, answers.put_nowait)
         self.checks.ask(self, question)
         try:
             admitting = await answers.get()

@@ -107,9 +107,10 @@ class PageSubscriptions:
         key = key_of(message.key)
         if len(key) > KEY_BYTES_MAX:
             raise Violation("The key is too long.")
-        verdict = self.gate.predict(self.page.client, message.actor, message.message)
+        verdict = self.gate.predict(self.page.client, message.actor, message.message, message.event)
         if verdict is Verdict.UP_TO_REPLICA:
-            find = FindActor(message.actor, key, message.message)
+            id = message.message or self.gate.policy.own_guard_of(message.actor, message.event)
+            find = FindActor(message.actor, key, id)
             self.watch(Frame(LIVE, SYSTEM, message.number, 0, 0, NO_KEY, encode_body(find)))
         else:
             status = Status.OK if verdict is Verdict.ALLOWED else Status.FORBIDDEN

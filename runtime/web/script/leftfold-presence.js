@@ -131,7 +131,7 @@ export class Leaving {
 
   watch(place, call, tell) {
     place.stopWatching?.();
-    place.stopWatching = this.client.subscriptions.watchAccess(place.actor, place.key, call.enter, tell);
+    place.stopWatching = this.client.subscriptions.watchAccess(place.actor, place.key, { command: call.enter }, tell);
   }
 
   endAttempt(place) {

@@ -32,8 +32,8 @@ export class Subscriptions {
 
   get(number) { return this.byNumber.get(number); }
 
-  /** Calls `tell(isAllowed)` with each verdict of the guard of a command, or without one of the actor's events. */
-  watchAccess(actor, key, command, tell, fail = _error => {}) {
+  /** Calls `tell(isAllowed)` with each verdict of the guard of a command, or of an event. */
+  watchAccess(actor, key, { command = null, event = null }, tell, fail = _error => {}) {
     const subscription = {
       fail,
       options: {},
@@ -42,12 +42,15 @@ export class Subscriptions {
         if (!this.client.features.includes("access")) return;
         const { id, key: kind } = this.client.actors.get(actor);
         const message = command ? Number(this.client.routes.get(`command ${actor} ${command}`)[0]) : 0;
+        const knowsGuards = this.client.features.includes("event guards");
+        const route = knowsGuards && this.client.routes.get(`event ${actor} ${event}`);
         this.client.text({
           type: "access",
           number: subscription.number,
           actor: id,
           key: hex(encodeKey(kind, key, actor)),
           message,
+          event: route ? Number(route[0]) : undefined,
         });
       },
       take: ({ error }) => {
@@ -103,7 +106,8 @@ export class Subscriptions {
     const stop = this.subscribe(subscription);
     // Whatever else is wrong, the subscription itself reports.
     const failWatch = failure => failure.name === "TooManyRequests" && report(failure);
-    const stopWatching = tell && key !== ALL_KEYS ? this.watchAccess(actor, key, null, tell, failWatch) : null;
+    const isWatched = tell && key !== ALL_KEYS;
+    const stopWatching = isWatched ? this.watchAccess(actor, key, { event: name }, tell, failWatch) : null;
     return () => {
       stop();
       stopWatching?.();

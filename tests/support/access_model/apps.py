@@ -305,6 +305,7 @@ def _draw_rules(rng):
         leaves=rng.random() < 0.6,
         exposed=frozenset(name for name in MESSAGES if rng.random() < 0.9),
         style=rng.randrange(STYLES),
+        event=rng.choice(RULES) if rng.random() < 0.3 else None,
     )
 
 
@@ -313,7 +314,7 @@ def _changed(rng, rules):
     if rng.random() < 0.15:
         return _for_back_ends(rng, rules)
     other = _draw_rules(rng)
-    parts = "allow", "allow", "allow", "methods", "audience", "needs_key", "leaves", "exposed"
+    parts = *["allow"] * 3, "methods", "audience", "event", "needs_key", "leaves", "exposed"
     changes = {part: getattr(other, part) for part in rng.sample(parts, rng.choice((1, 1, 3)))}
     return _consistent(evolve(rules, **changes))
 
@@ -322,13 +323,15 @@ def _for_back_ends(rng, rules):
     """Withdraw most messages from the web, and drop the guards that they no longer need."""
     kept = rules.exposed & {rng.choice(MESSAGES)}
     allow = rng.choice((None, None, "users"))
-    return evolve(rules, allow=allow, methods=dict.fromkeys(METHODS), audience=None, exposed=kept)
+    return evolve(
+        rules, allow=allow, methods=dict.fromkeys(METHODS), audience=None, event=None, exposed=kept
+    )
 
 
 def _before_launch(rules):
     """The events are not on the web yet, and have other readers."""
     audience = "members" if rules.for_events == "staff" else "staff"
-    return evolve(rules, audience=audience, exposed=rules.exposed - {"Said"})
+    return evolve(rules, audience=audience, event=None, exposed=rules.exposed - {"Said"})
 
 
 def _consistent(rules):
@@ -347,6 +350,7 @@ def _class_source(cls, rules):
     for method, rule in rules.methods.items():
         options[method] += f", {_allow(rule, rules.style)}"
     options["leave"] += f", leaves={rules.leaves}"
+    options["Said"] += f", {_allow(rules.event, rules.style)}"
     if rules.needs_key is not None:
         options["Said"] += f", needs_key={rules.needs_key}"
     options["options"] = _allow(rules.allow, rules.style)

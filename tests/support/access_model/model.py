@@ -62,17 +62,25 @@ class Rules:
     """Those of them for which that App needs a login."""
     style: int = 0
     """Chooses among equivalent ways to write the class, so no verdict depends on it."""
+    event: str | None = None
+    """The event's own `allow=`."""
 
     @property
     def reads_time(self):
-        return "shift" in (self.allow, self.audience, *self.methods.values())
+        return "shift" in (self.allow, self.audience, self.event, *self.methods.values())
 
     def for_method(self, method):
         return self.methods.get(method) or self.allow
 
     @property
     def for_events(self):
-        return self.allow if self.audience in (None, "current") else self.audience
+        """The most specific rule applies."""
+        return self.event or (self.allow if self.audience in (None, "current") else self.audience)
+
+    @property
+    def is_current(self):
+        """Only a function can be asked again, so other rules ignore that option."""
+        return self.audience == "current" and self.for_events in FUNCTIONS
 
     def for_message(self, name):
         return self.for_events if name == "Said" else self.for_method(name)
@@ -231,7 +239,7 @@ class World:
         rules = self.rules[room.cls]
         if to is not None:
             return Event(room, "addressed", frozenset(to))
-        if rules.audience == "current":
+        if rules.is_current:
             return Event(room, "current", life=self.dissolved.count(room))
         if rules.for_events in OPEN_RULES:
             return Event(room, "public")
@@ -246,7 +254,7 @@ class World:
             return False
         if caller == GUEST and "Said" in rules.closed_to_guests:
             return False
-        if room.key is None and (rules.needs_key or rules.audience == "current"):
+        if room.key is None and (rules.needs_key or rules.is_current):
             return False
         return rules.for_events not in OPEN_RULES or self.is_in_audience(caller, room)
 

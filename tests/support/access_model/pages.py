@@ -198,9 +198,9 @@ class Page:
     def _send_request(self, number, request):
         room, ids = request.room, self.stage.ids
         if request.kind == "access":
-            message = 0 if request.method == "Said" else ids[room.cls, request.method]
-            key = room.key.encode().hex()
-            self.send_text("access", number=number, actor=ids[room.cls], key=key, message=message)
+            id, key = ids[room.cls, request.method], room.key.encode().hex()
+            guarded = {"message": 0, "event": id} if request.method == "Said" else {"message": id}
+            self.send_text("access", number=number, actor=ids[room.cls], key=key, **guarded)
         else:
             self.send(request_frame(ids, self.session, number, request))
 

@@ -292,11 +292,21 @@ def public_events_stay_public():
 
 
 @planted
+def past_event_is_checked_by_its_class():
+    return wrapped(event_stream.EventStream, "guard_of", lambda of, stream, _: of(stream, 0))
+
+
+@planted
+def web_server_ignores_the_guard_of_an_event():
+    return mock.patch.object(Policy, "_readers_of", lambda self, cls, _: self.readers[cls])
+
+
+@planted
 def admitted_readers_are_remembered():
     admitted = set()
 
-    def readers(original, requests, actor_type, key, callers):
-        now = original(requests, actor_type, key, callers)
+    def readers(original, requests, actor_type, key, callers, event):
+        now = original(requests, actor_type, key, callers, event)
         admitted.update((actor_type, key, caller) for caller in now)
         return [caller for caller in callers if (actor_type, key, caller) in admitted]
 

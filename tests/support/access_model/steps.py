@@ -240,7 +240,7 @@ def change_staff(stage):
 def grow_team(stage):
     """It shrinks again, since a release may go back to storing the names with each event."""
     room = _room(stage)
-    if stage.judge.world.rules[room.cls].audience == "current":
+    if stage.judge.world.rules[room.cls].is_current:
         stage.judge.seen["large team"] += 1
         stage.manage(room, "manage", names=some_users(stage), crowd=10_000)
         stage.manage(room, "manage")
@@ -254,7 +254,7 @@ def dissolve(stage):
 
 
 def _rooms_with_current_audience(stage):
-    return [room for room in ROOMS if stage.judge.world.rules[room.cls].audience == "current"]
+    return [room for room in ROOMS if stage.judge.world.rules[room.cls].is_current]
 
 
 @step(CHANGES, 6, when=_rooms_with_current_audience)

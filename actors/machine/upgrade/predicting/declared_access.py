@@ -12,7 +12,7 @@ import msgspec
 
 from ....access import Guard, class_guard
 from ....access.function_source import definition_of
-from ....access.private_events import audience_method
+from ....access.private_events import audience_method, event_guard
 from ....app import App
 from ....message import needs_key
 from ....schema.compatibility import is_named
@@ -135,16 +135,18 @@ def _of_call(route: Route, rule: Rule, app: App) -> Permission:
 
 def _of_event(actor: ActorType, event: type, rule: Rule, app: App) -> Permission:
     """`rule` is that of the actor's class."""
-    is_web = event in app.web
-    if method := audience_method(actor.cls):
+    is_web, audience = event in app.web, actor.audience_of(actor.emits[event])
+    if guard := event_guard(event):
+        rule = rule_of(guard, actor, app)
+    elif method := audience_method(actor.cls):
         rule = rule_of(Guard(method, takes_actor=True), actor, app)
     elif rule == (UNGUARDED, "") and is_web and app.deny_by_default:
         rule = NOBODY, ""
     return Permission(
         *rule,
         web=is_web,
-        needs_key=bool(needs_key(event)) or actor.has_current_audience,
-        current=actor.has_current_audience,
+        needs_key=bool(needs_key(event)) or audience.is_current,
+        current=audience.is_current,
     )
 
 
