@@ -54,6 +54,7 @@ from .limit_warnings import (
     AUDIENCE_REMEDY,
     BYTES_REMEDY,
     CLASS_AUDIENCE_REMEDY,
+    CLASS_AUDIENCE_RISK,
     DEPTH_REMEDY,
     KEY_REMEDY,
     OUTPUTS_REMEDY,
@@ -504,7 +505,10 @@ class Context:
                 self._checks_queries = checks_queries
         audience, remedy = encode_audience(to), AUDIENCE_REMEDY
         if is_marked:
-            audience, remedy = FROM_CLASS + audience, CLASS_AUDIENCE_REMEDY
+            audience = FROM_CLASS + audience
+        # Only a class with a function can take audience="current".
+        if is_marked and (rule is actor.audience or actor.audience.is_function):
+            remedy = CLASS_AUDIENCE_REMEDY
         if len(audience) > AUDIENCE_BYTES_MAX:
             problem = f"an audience has at most {AUDIENCE_BYTES_MAX} bytes"
             raise LimitExceeded(self._with_remedy(problem, remedy))
@@ -512,6 +516,7 @@ class Context:
             remedy = remedy if len(audience) > len(output[3]) else BYTES_REMEDY
             self._check_size(event, output[3] + audience, remedy=remedy)
         elif len(audience) > AUDIENCE_BYTES_MAX // 2:
+            remedy += CLASS_AUDIENCE_RISK if remedy == CLASS_AUDIENCE_REMEDY else ""
             near_limit("bytes in an audience", len(audience), AUDIENCE_BYTES_MAX, remedy)
         self._put(EmitTo(output, audience))
 

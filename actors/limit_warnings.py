@@ -25,6 +25,8 @@ JOBS_REMEDY = "start fewer and larger ones"
 BYTES_REMEDY = "keep the data in an actor, send its key, and read it with a query"
 AUDIENCE_REMEDY = "emit the event several times, each with a part of the audience in `to=`"
 CLASS_AUDIENCE_REMEDY = 'give the class audience="current", so that its events store no callers'
+CLASS_AUDIENCE_RISK = ". Whoever joins later can then fetch them too"
+"""Only a warning adds it, since the remedy of the error is replicated."""
 REPLY_REMEDY = "return less, and read the rest with a query"
 REQUEST_REMEDY = "send the data in several parts"
 RESULT_REMEDY = "store the data elsewhere, and return where it is"

@@ -59,6 +59,7 @@ from leftfold.actors import Unbounded as Unbounded
 from leftfold.runtime.client import Unknown as Unknown
 from leftfold.runtime.client import UnknownMessage as UnknownMessage
 from leftfold.runtime.client import Unreadable as Unreadable
+from leftfold.actors import UsualAudience as UsualAudience
 from leftfold.actors import Was as Was
 from leftfold.runtime.client import WindowExceeded as WindowExceeded
 from leftfold.runtime.client import WrongCluster as WrongCluster
