@@ -175,6 +175,7 @@ def test_a_script_is_limited_by_its_work(folded: Folded, script: str, monkeypatc
     assert (b"steps" in reply) == ("function" in script)
 
 
+@pytest.mark.sampled
 def test_long_strings_that_are_read_once_are_within_the_limits(folded: Folded) -> None:
     script = """
         local text, sum = ('12,'):rep(5e4), 0
@@ -205,6 +206,7 @@ def test_replies_contain_no_addresses_or_internal_line_numbers(
     assert ask(folded, "EVAL", script, 0) == reply
 
 
+@pytest.mark.sampled
 @given(
     st.text("ab(),", min_size=20, max_size=40),
     st.lists(

@@ -100,7 +100,7 @@ def digests_in_subprocess(hash_seed: str, log_seed: int) -> str:
     return result.stdout
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("log_seed", [1, 2])
 def test_the_same_log_gives_the_same_digests_under_other_hash_seeds(log_seed: int) -> None:
     digests = {digests_in_subprocess(hash_seed, log_seed) for hash_seed in ("0", "1", "random")}
@@ -118,6 +118,7 @@ def imports_of(path: Path) -> set[str]:
     return modules
 
 
+@pytest.mark.campaign
 def test_the_actors_import_no_clock_no_io_and_no_threads() -> None:
     """Invariant I3."""
     files = list(Path(leftfold.actors.__file__).parent.rglob("*.py"))

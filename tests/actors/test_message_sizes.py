@@ -119,6 +119,7 @@ def import_into(cluster, path):
     return [each.reason for each in cluster.fold.machine.state.streams.sources["in"].dead_letters]
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(("rules", "limit"), [(12, 48 << 10), (13, LIMIT)])
 def test_imports(tmp_path, rules, limit):
     path, cluster = tmp_path / "in.jsonl", FoldedCluster(app, rules=rules)
@@ -172,6 +173,7 @@ def test_version_12_keeps_its_refusals(way, strict):
         article.take("x" * 70_000)
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("way", OUTPUTS[:-1])
 def test_a_large_output_outlasts_a_rollback_to_version_11(way):
     fold, article = started(rules=11, strict=False)
@@ -190,6 +192,7 @@ def test_a_limit_that_a_test_has_lowered_stays():
             article.produce(way, 2_000)
 
 
+@pytest.mark.sampled(but_first=True)
 @each_path
 @pytest.mark.parametrize("way", OUTPUTS)
 def test_the_large_outputs_of_one_command_share_a_bound(way, strict, monkeypatch):

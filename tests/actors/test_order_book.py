@@ -1,6 +1,7 @@
 """The order book in isolation: priorities, levels, and the cost of its dicts."""
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -92,6 +93,7 @@ def test_a_level_in_the_middle_can_be_removed() -> None:
     assert book.sells.best() is None
 
 
+@pytest.mark.sampled
 @settings(deadline=None)
 @given(st.lists(st.tuples(st.sampled_from("arx"), st.integers(1, 8), st.integers(1, 9))))
 def test_a_book_survives_serialization_in_order(

@@ -178,6 +178,7 @@ def test_only_the_undeclared_fields_are_lost(release, hint, value, strict):
     assert new_values == old_values
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(("hint", "value"), EXACT)
 def test_an_exact_reply_is_not_opened(release, monkeypatch, hint, value):
     module = returning(release, hint, value)
@@ -186,6 +187,7 @@ def test_an_exact_reply_is_not_opened(release, monkeypatch, hint, value):
     assert outcomes(module, 13)[1] == outcomes(module, 12)[1]
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(("hint", "value"), EXACT)
 def test_opening_it_would_change_no_byte(release, monkeypatch, hint, value):
     module = returning(release, hint, value)

@@ -79,6 +79,7 @@ def outcome(step, *arguments):
     return describe(result) if isinstance(result, Seat) else repr(result)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("keys", [200, 2 * MANY])
 def test_random_operations_match_a_dict(keys):
     rng = Random(keys)
@@ -192,6 +193,7 @@ def hall_of(kind, strict=False):
     return fold, hall
 
 
+@pytest.mark.sampled
 def test_snapshots_match_a_dict_including_values_that_c_leaves_to_python():
     snapshots = []
     for kind in (dict, Table):
@@ -210,6 +212,7 @@ def test_snapshots_match_a_dict_including_values_that_c_leaves_to_python():
     assert objects_in(restored.instance(type(hall), "a").seats) < 10_000
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("corrupt", "pattern"),
     [
@@ -268,6 +271,7 @@ def test_classes_may_redeclare_an_inherited_field():
     assert next(runs(Table({1: Dear()}), int, Dear, encode_part)).payload == encode_body([Dear()])
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("kind", [dict, Table])
 def test_a_snapshot_refuses_one_large_container_in_two_actors(kind):
     fold, hall = hall_of(kind)

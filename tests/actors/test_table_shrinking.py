@@ -36,6 +36,7 @@ class Hall(Actor[str]):
 app = App(actors=[Hall])
 
 
+@pytest.mark.campaign
 def test_deleting_nearly_all_keys_returns_the_memory_and_keeps_the_others():
     fold = Folded(app, strict=False)
     hall = fold.at(Hall, "main")

@@ -6,6 +6,7 @@ from math import isnan, nan
 from typing import TypedDict
 from uuid import UUID
 
+import pytest
 from msgspec.inspect import type_info
 
 from leftfold import Actor, App, Effect, Folded, GaveUp, command, effect, event, on_result, state
@@ -130,6 +131,7 @@ class Warning:
     causes: tuple["Warning", ...] = ()
 
 
+@pytest.mark.campaign
 def test_a_class_with_a_built_in_name_holds_itself():
     class Alarm(Actor[str]):
         last: Warning = Warning()

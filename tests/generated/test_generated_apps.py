@@ -20,30 +20,32 @@ def check(seeds, mode, *options, jobs=2):
     )
 
 
+@pytest.mark.campaign
 def test_a_few_apps_in_process():
     check("0-5", "in-process", "--without", "TypeScript")
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize("mode", ["releases", "strict"])
 def test_histories_of_releases(mode):
     check("0-4" if SHORT else "0-299", mode)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", ["378259530", "303438386"])
 def test_a_history_that_undoes_the_rollback_to_a_hook_while_a_timer_is_pending(seed):
     check(seed, "strict", jobs=1)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.timeout(900)
 def test_a_prepared_conversion_equals_a_direct_one():
     check("0-2" if SHORT else "0-199", "conversions")
 
 
 @needs_programs
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.timeout(3_600)
 def test_many_apps():
     check("6-12" if SHORT else "0-999", "in-process")

@@ -44,6 +44,7 @@ def cases():
     return [draw_case(seed, mode) for mode in SIZES for seed in range(200)]
 
 
+@pytest.mark.sampled
 def test_every_supported_type_is_drawn():
     actors = [actor for case in cases() for actor in case.actors]
     types = [type_ for actor in actors for field in actor.fields for type_ in field.type.walk()]
@@ -95,11 +96,13 @@ def test_every_entry_of_the_tables_is_drawn():
     assert steps == INTERRUPTIONS.keys()
 
 
+@pytest.mark.campaign
 def test_the_model_imports_nothing_from_leftfold():
     program = "import sys, generated_apps.model; assert 'leftfold' not in sys.modules"
     subprocess.run([sys.executable, "-c", program], cwd=SUPPORT, check=True)
 
 
+@pytest.mark.campaign
 def test_a_value_is_told_from_every_other():
     rng, format = Random(0), Format(bytes_as=("base64",))
     for _ in range(1_000):

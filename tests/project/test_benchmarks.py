@@ -24,7 +24,7 @@ def test_each_benchmark_is_run_by_a_test(name: str) -> None:
     assert any(f"{name}{call}" in text for call in (".main(", ".run(", '", "--json')), text
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_short_form_of_the_replica_benchmark_runs(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -176,6 +176,7 @@ def test_nothing_is_left_out():
         assert f"def {name}" in (ROOT / "tests" / file).read_text(), test
 
 
+@pytest.mark.campaign
 def test_the_commands_that_are_not_typed_here_have_valid_options():
     for step in (step for page in STEPS.values() for step in page if is_exempt(step)):
         if step.language == "sh" and (typed := re.match(r"\S*leftfold (.*)", step.text)):
@@ -252,6 +253,7 @@ def test_the_tutorial(reader: Reader):
     reader.follow()
 
 
+@pytest.mark.campaign
 @follows("actors", "testing", "modeling")
 def test_plain_actors(reader: Reader):
     reader.follow(until="# test_release.py")
@@ -260,6 +262,7 @@ def test_plain_actors(reader: Reader):
     reader.follow()
 
 
+@pytest.mark.campaign
 @follows("teams")
 def test_a_team(reader: Reader):
     with imports_undone():
@@ -274,6 +277,7 @@ def test_measuring_capacity_and_rehearsing_a_peak(reader: Reader):
     reader.follow()
 
 
+@pytest.mark.campaign
 @follows("ticket-sale")
 def test_the_ticket_sale(reader: Reader):
     reader.follow()
@@ -293,6 +297,7 @@ def test_the_ticket_sale(reader: Reader):
     assert reader.servers[1].log.read_text().count("5000 cents charged") == 1
 
 
+@pytest.mark.campaign
 @follows("jobs")
 def test_jobs_and_backfills(reader: Reader):
     reader.follow()
@@ -390,6 +395,7 @@ def test_repairs(reader: Reader):
     }
 
 
+@pytest.mark.campaign
 @follows("message-classes", "schema-migration")
 def test_message_classes_and_versions(reader: Reader):
     reader.follow()
@@ -465,11 +471,13 @@ def test_recipes(reader: Reader):
     assert state(reader, "Race", "monza")["speed"] == 25
 
 
+@pytest.mark.campaign
 @follows("simulation")
 def test_simulation(reader: Reader):
     reader.follow()
 
 
+@pytest.mark.campaign
 @follows("clients", "python-clients")
 def test_clients(reader: Reader):
     reader.follow()

@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from paths import ROOT
 
 from leftfold.actors import limits
@@ -11,6 +12,7 @@ from leftfold.tools.api_reference import stub
 from leftfold.tools.reference import pages
 
 
+@pytest.mark.campaign
 def test_the_reference_is_not_stale():
     for name, text in pages().items():
         assert (ROOT / "docs" / name).read_text() == text, "run `make docs`"

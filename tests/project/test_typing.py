@@ -47,6 +47,7 @@ def test_the_sample_application_has_exactly_the_marked_type_errors(
     assert result.returncode == 0, result.stdout + result.stderr
 
 
+@pytest.mark.campaign
 def test_the_sample_application_runs() -> None:
     result = subprocess.run(
         [

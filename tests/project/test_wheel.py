@@ -34,6 +34,7 @@ print(*command.get_outputs(include_bytecode=False), sep="\\n")
 """
 
 
+@pytest.mark.sampled
 def test_every_file_of_the_packages_is_in_the_wheel() -> None:
     """An editable install finds a file that the build missed; a wheel lacks it."""
     result = subprocess.run(
@@ -66,6 +67,7 @@ FREE_THREADED = "import sysconfig; sysconfig.get_config_vars()['Py_GIL_DISABLED'
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("system", "needed"),
     [
@@ -89,7 +91,7 @@ def test_an_unsupported_system_gets_a_one_line_error(
     assert "tools/deployment/Containerfile" in message
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_wheel_is_not_tagged_for_an_older_python_than_its_builder(tmp_path: Path) -> None:
     later = """
 wheel = distribution.get_command_obj("bdist_wheel")
@@ -119,7 +121,7 @@ assert_type(cache.Cache(), Cache)
 """
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_type_checkers_find_a_bundled_app_under_both_of_its_paths(tmp_path: Path) -> None:
     script = BUILD_SCRIPT.replace("build_ext", "build_py")
     subprocess.run(

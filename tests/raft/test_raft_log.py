@@ -158,7 +158,7 @@ def test_compaction_keeps_the_term_before_the_first_entry() -> None:
     assert (log.first, log.last, log.term_at(5), log.last_term) == (6, 5, 3, 3)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @given(
     st.lists(
         st.one_of(
@@ -216,6 +216,7 @@ def test_the_log_behaves_like_a_plain_list(steps: list[tuple[str, int]]) -> None
         assert in_memory == (tuple(model[index - 1 :]) if index >= dropped else None)
 
 
+@pytest.mark.campaign
 @given(st.lists(st.integers(0, 2), max_size=12), st.integers(0, 14), st.integers(0, 14))
 def test_backtracking_finds_the_last_index_that_may_match(
     increments: list[int], term: int, index: int

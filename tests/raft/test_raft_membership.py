@@ -52,6 +52,7 @@ def memberships(draw: st.DrawFn) -> Membership:
     )
 
 
+@pytest.mark.campaign
 @given(memberships())
 def test_a_configuration_survives_serialization(membership: Membership) -> None:
     assert Membership.decode(membership.encode()) == membership

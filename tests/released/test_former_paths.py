@@ -26,6 +26,7 @@ def test_a_former_name_needs_no_other_import():
     assert subprocess.check_output([sys.executable, "-P", "-c", code], text=True) == "5\n"
 
 
+@pytest.mark.campaign
 def test_a_benchmark_runs_by_its_former_command():
     command = [sys.executable, "-P", "-m", "leftfold.tools.bench_ring", "--help"]
     assert "--native-messages" in subprocess.check_output(command, text=True)

@@ -34,6 +34,7 @@ STORES = [
 ]
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("release", RELEASES)
 def test_everything_that_a_release_offered_is_still_there(release: str) -> None:
     before = json.loads((HERE / release / "surface.json").read_text())

@@ -18,6 +18,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
 from attrs import fields
 
 from leftfold import Context
@@ -66,6 +67,7 @@ def _template(node: ast.AST) -> str:
     return node.value if isinstance(node.value, str) else node.value.decode("latin-1")
 
 
+@pytest.mark.campaign
 def test_every_released_string_is_still_there() -> None:
     lines = (HERE / "replicated_strings.txt").read_text().splitlines()
     released = [json.loads(line) for line in lines if line and not line.startswith("#")]

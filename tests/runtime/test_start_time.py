@@ -33,6 +33,7 @@ def value_of(source, filename=OURS):
     return eval(start_time.compile_once(source, filename, "eval"))
 
 
+@pytest.mark.campaign
 def test_a_second_start_compiles_no_methods_whatever_its_hash_seed(tmp_path):
     def start(cache, seed):
         environment = os.environ | {"PYTHONHASHSEED": seed}
@@ -82,7 +83,7 @@ def test_nothing_is_written_for_application_classes_or_when_writing_is_impossibl
     assert not list(cache.iterdir())
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_file_that_the_application_leaves_open_is_flushed_at_exit(tmp_path):
     source = "out = open('out.txt', 'w')\ndef put(): out.write('hello')\nput()\n"
     (tmp_path / "sink.py").write_text(f"{source}from leftfold.actors.ledger import app\n")

@@ -57,6 +57,7 @@ def test_two_writers_and_a_reader_share_a_file(path: Path) -> None:
         assert roles["consensus"].histograms["persist_ns"].count == 0
 
 
+@pytest.mark.campaign
 def test_the_metrics_of_a_killed_process_can_be_read(path: Path) -> None:
     child = os.fork()
     if child == 0:
@@ -143,7 +144,7 @@ def test_each_bucket_ends_where_the_next_begins_and_is_narrow() -> None:
     assert lib.histogram_bucket(2**64 - 1) == lib.HISTOGRAM_BUCKETS - 1
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("shape", ["uniform", "exponential", "spiky", "small"])
 def test_percentiles_agree_with_hdrhistogram(path: Path, shape: str) -> None:
     seed = random.randrange(2**32)

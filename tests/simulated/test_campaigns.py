@@ -76,7 +76,7 @@ def test_fresh_seeds_find_nothing_with_silences():
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.long) for n in (0, 3, 4))])
 def test_a_seed_repeats_exactly_in_another_process(seed):
     assert passed(seed).fingerprint in campaign("--seeds", str(seed)).stdout

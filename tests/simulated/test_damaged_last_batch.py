@@ -20,6 +20,8 @@ def damage_last_batch(replica):
     return is_marked
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("remedy", ["a new member", "an empty directory"])
 def test_a_member_whose_marked_batch_is_damaged_does_not_start(remedy):
     with Cluster("counting:app") as cluster:
@@ -45,6 +47,7 @@ def test_a_member_whose_marked_batch_is_damaged_does_not_start(remedy):
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("fast_path", [True, False])
 @pytest.mark.parametrize("is_idle", [True, False])
 @pytest.mark.parametrize("role", ["follower", "leader"])
@@ -93,6 +96,7 @@ def test_entries_that_the_dropped_batch_had_overwritten_are_not_applied():
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("restarts", [0, 2])
 def test_a_follower_that_learns_of_its_loss_elects_nobody_who_lacks_the_entry(restarts):
     """Only the leader has it then."""
@@ -118,7 +122,7 @@ def test_a_follower_that_learns_of_its_loss_elects_nobody_who_lacks_the_entry(re
         assert cluster.query("a", Read()).value == 11
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("in_header", [False, True])
 def test_the_cluster_waits_for_the_member_with_the_only_intact_copy(in_header):
     with Cluster("counting:app", idle_digest_ms=0) as cluster:
@@ -143,7 +147,7 @@ def test_the_cluster_waits_for_the_member_with_the_only_intact_copy(in_header):
         cluster.run_until(lambda: not damaged.is_in_doubt)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["garbled", "zeroed", "unreadable"])
 def test_the_cluster_waits_for_the_only_intact_copy_of_a_block(kind):
     """The member that is behind has the first batch of that block, but not the others."""
@@ -169,7 +173,7 @@ def test_the_cluster_waits_for_the_only_intact_copy_of_a_block(kind):
         assert cluster.query("a", Read()).value == totals[-1]
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_operator_learns_whom_the_cluster_waits_for_and_which_survivor_is_better(capsys):
     with Cluster("counting:app", idle_digest_ms=0) as cluster:
         lost = cluster.leader()
@@ -193,6 +197,7 @@ def test_the_operator_learns_whom_the_cluster_waits_for_and_which_survivor_is_be
         assert f"Use {intact.directory} " in capsys.readouterr().out
 
 
+@pytest.mark.campaign
 def test_a_founder_that_has_lost_the_joining_of_others_does_not_lead_alone():
     with Cluster("counting:app", size=1, idle_digest_ms=0) as cluster:
         (founder,) = cluster
@@ -219,6 +224,7 @@ def test_a_sole_replica_does_not_serve_without_a_batch_that_it_has_applied():
         assert "were applied" in replica.failure
 
 
+@pytest.mark.campaign
 def test_a_member_that_has_the_batch_is_elected_while_the_leader_is_down():
     with Cluster("counting:app", idle_digest_ms=0) as cluster:
         leader = cluster.leader()
@@ -231,6 +237,7 @@ def test_a_member_that_has_the_batch_is_elected_while_the_leader_is_down():
         assert cluster.ask("a", Add(1)).value == 2
 
 
+@pytest.mark.campaign
 def test_a_batch_of_unknown_extent_is_decided_by_a_leader_that_stays():
     with Cluster("counting:app", idle_digest_ms=0) as cluster:
         leader = cluster.leader()
@@ -246,6 +253,7 @@ def test_a_batch_of_unknown_extent_is_decided_by_a_leader_that_stays():
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
 @pytest.mark.parametrize("in_header", [False, True])
 def test_a_cluster_starts_by_itself_after_a_power_cut_has_torn_every_journal(size, in_header):

@@ -26,6 +26,7 @@ def refusal_of(cluster, replica):
     return replica.failure
 
 
+@pytest.mark.campaign
 def test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later():
     with loaded() as (cluster, load):
         leader, full = cluster.leader(), cluster.followers()[0]
@@ -39,6 +40,7 @@ def test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later():
         assert load.longest_wait_s() < 0.1 and not full.counter("disk_full")
 
 
+@pytest.mark.campaign
 def test_a_follower_whose_disk_hangs_says_so_unless_it_has_nothing_to_store():
     with Cluster(APP) as cluster:
         add_many(cluster, 1)
@@ -69,6 +71,8 @@ def test_a_leader_with_a_full_or_slow_disk_hands_over(trouble):
         setattr(old.disk, trouble, usual)
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("seed", range(3))
 def test_a_damaged_journal_is_repaired_and_does_not_vote_until_then(seed):
     with Cluster(APP, seed=seed) as cluster:
@@ -90,6 +94,7 @@ def test_a_damaged_journal_is_repaired_and_does_not_vote_until_then(seed):
         assert not (path.parent / NOTE_NAME).exists()
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(3))
 def test_a_follower_with_a_damaged_journal_catches_up_while_the_others_continue(seed):
     with Cluster(APP, seed=seed) as cluster:
@@ -111,6 +116,7 @@ def test_a_lone_replica_with_a_damaged_journal_reports_file_and_offset():
         assert int(message.split(" at offset ")[1].split(":")[0]) <= offset
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("left", ["its identity", "nothing"])
 def test_a_command_that_survives_on_only_one_disk_is_not_lost(left):
     """The command is committed on A and B. A's disk is wiped, B is down and C lacks the command, so no
@@ -155,6 +161,7 @@ def test_after_the_loss_of_two_of_three_disks_the_operator_is_told_what_to_do():
         cluster.run_until(lambda: all(replica.said("`leftfold restore`") for replica in lost))
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("lost", ["journal", "journal's files"])
 def test_a_replica_that_lost_its_journal_cannot_start_again_with_its_id(lost):
     """Term and vote are in the journal. The others continue without it."""

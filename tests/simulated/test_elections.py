@@ -25,6 +25,7 @@ def wait_after_killing_the_leader_s(cluster):
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_client_waits_for_a_few_ticks_after_the_leader_is_killed(size):
     with Cluster(tallies(), size) as cluster:
@@ -35,7 +36,7 @@ def test_a_client_waits_for_a_few_ticks_after_the_leader_is_killed(size):
         assert term_of(cluster) == term + 10
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize(("sync_ms", "delay_ms"), [(80, 0.2), (0.3, 40)])
 def test_one_election_is_enough_with_slow_disks_or_slow_links(sync_ms, delay_ms):
     with Cluster(tallies(), election_ms=500) as cluster:
@@ -48,6 +49,7 @@ def test_one_election_is_enough_with_slow_disks_or_slow_links(sync_ms, delay_ms)
         assert term_of(cluster) == term + 5
 
 
+@pytest.mark.campaign
 def test_the_longer_log_wins_as_soon_as_the_other_voter_misses_the_leader_too():
     with Cluster(tallies(), election_ms=3000) as cluster:
         leader = cluster.leader()
@@ -62,6 +64,7 @@ def test_the_longer_log_wins_as_soon_as_the_other_voter_misses_the_leader_too():
         cluster.run_until(lambda: ahead.is_leader, within_s=0.5)
 
 
+@pytest.mark.campaign
 def test_pre_votes_that_cross_after_a_stall_do_not_split_the_vote():
     with Cluster(tallies(), election_ms=3000) as cluster:
         leader = cluster.leader()
@@ -76,6 +79,7 @@ def test_pre_votes_that_cross_after_a_stall_do_not_split_the_vote():
         assert term_of(cluster) == term + 1
 
 
+@pytest.mark.campaign
 def test_a_follower_whose_link_keeps_closing_deposes_nobody():
     with Cluster(tallies()) as cluster:
         leader, follower = cluster.leader(), cluster.followers()[0]
@@ -87,7 +91,7 @@ def test_a_follower_whose_link_keeps_closing_deposes_nobody():
         assert cluster.leader() is leader and term_of(cluster) == term
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_leader_with_a_full_disk_refuses_queries_in_the_step_that_deposes_it():
     with loaded(pause_s=0.02) as (cluster, load):
         (leader := cluster.leader()).pause("consensus")

@@ -74,6 +74,8 @@ def open_cafe(options):
             yield cafe
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("restored_options", [EXPOSED, ""])
 @pytest.mark.parametrize(
     ("path", "key"),

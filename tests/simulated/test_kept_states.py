@@ -66,6 +66,7 @@ def replace_snapshots(cluster):
     cluster.run(2)
 
 
+@pytest.mark.sampled
 def test_it_survives_the_fix_restarts_and_power_cuts_on_the_members_that_saw_the_release():
     with Cluster(FIRST) as cluster:
         label(cluster, "T1")
@@ -85,6 +86,7 @@ def test_it_survives_the_fix_restarts_and_power_cuts_on_the_members_that_saw_the
         assert cluster.control(cluster.join(), "status")["kept"] == []
 
 
+@pytest.mark.sampled
 def test_later_releases_displace_none():
     with Cluster(FIRST, **ALONE) as cluster:
         for number in range(1, 7):
@@ -96,6 +98,7 @@ def test_later_releases_displace_none():
         assert cluster.control(cluster[1], "status")["kept"] == indexes
 
 
+@pytest.mark.campaign
 def test_a_replay_keeps_it_if_the_replica_has_crashed_while_linking(monkeypatch):
     write_record = kept_files.write_record
 
@@ -118,6 +121,7 @@ def test_a_replay_keeps_it_if_the_replica_has_crashed_while_linking(monkeypatch)
         assert [path.suffix for path in folders(replica)] == [""]
 
 
+@pytest.mark.campaign
 def test_it_goes_after_a_week():
     with Cluster(FIRST, **ALONE) as cluster:
         label(cluster, "T1")
@@ -130,6 +134,8 @@ def test_it_goes_after_a_week():
         assert not folders(cluster[1])
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("by_option", [False, True])
 def test_an_operator_can_end_it(by_option):
     with Cluster(FIRST, **ALONE) as cluster:
@@ -146,6 +152,7 @@ def test_an_operator_can_end_it(by_option):
         assert list_kept(replica.directory) == cluster.control(replica, "status")["kept"] == []
 
 
+@pytest.mark.campaign
 def test_it_goes_with_a_warning_before_commands_would_be_refused():
     with Cluster(FIRST, **ALONE) as cluster:
         replica = cluster[1]
@@ -163,6 +170,7 @@ def test_it_goes_with_a_warning_before_commands_would_be_refused():
         assert not replica.said("nearly full") and not list_kept(replica.directory)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_set_later", [False, True])
 def test_nothing_kept_outlives_the_period_of_forgetting(is_set_later):
     """The period runs from the deletion, which here comes before the release."""

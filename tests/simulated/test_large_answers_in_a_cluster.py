@@ -27,6 +27,7 @@ app = App(actors=[Invoice])
 """
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("limits", LIMITS_TRIED)
 @pytest.mark.parametrize("seed", seeds(1, 5))
 def test_large_answers_survive_failovers(seed, limits):
@@ -61,6 +62,7 @@ def test_large_answers_survive_failovers(seed, limits):
         assert len(rounds) >= 4
 
 
+@pytest.mark.campaign
 def test_tuple_keys_are_reordered_when_the_cluster_version_rises():
     build = build_of(INVOICES)
     with Cluster(build.with_rules(7)) as cluster:

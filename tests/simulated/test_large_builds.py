@@ -46,6 +46,7 @@ def wait_until_active(cluster):
     assert len(offered.sources) > LARGE_BYTES
 
 
+@pytest.mark.sampled
 def test_a_large_build_is_rolled_out_and_back():
     with Cluster(meter(1)) as cluster:
         wait_until_active(cluster)
@@ -62,6 +63,7 @@ def test_a_large_build_is_rolled_out_and_back():
         assert cluster.leader().logic.builds.since == index
 
 
+@pytest.mark.campaign
 def test_a_lone_replica_and_the_tools_replay_with_the_sources_in_the_log():
     with Cluster(meter(1), size=1, peer_address="") as cluster:
         assert add(cluster) == 1
@@ -74,6 +76,7 @@ def test_a_lone_replica_and_the_tools_replay_with_the_sources_in_the_log():
         assert add(cluster) == 11
 
 
+@pytest.mark.sampled
 def test_a_leader_may_fail_between_two_parts():
     with Cluster(meter(1, size=0)) as cluster:
         for replica in cluster:
@@ -96,6 +99,7 @@ def test_a_leader_may_fail_between_two_parts():
         assert add(cluster) == 12
 
 
+@pytest.mark.sampled
 def test_a_large_build_waits_until_every_voter_can_keep_it():
     with Cluster(meter(1, size=0).with_rules(8)) as cluster:
         cluster.restart(cluster[1], meter(10).with_rules(8))

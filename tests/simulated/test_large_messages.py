@@ -54,6 +54,7 @@ async def ask_many(client, calls):
     return await client.ask_many(calls)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("ask", "sizes_kib"), [(ask_together, [48]), (ask_many, [0, 0, 1, 10, 50, 59, 59])]
 )
@@ -69,6 +70,7 @@ def test_large_replies_do_not_multiply_the_log(ask, sizes_kib):
             assert 400 <= leader.counter("commands") - before <= logged_max
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("round_trip_ms", [1, pytest.param(40, marks=pytest.mark.long)])
 def test_a_flood_causes_no_election_at_50_mbit(round_trip_ms):
     link = {"bytes_per_s": 50_000_000 // 8, "limits": REAL_LIMITS}
@@ -120,6 +122,7 @@ def test_an_open_page_is_welcomed_again_when_the_limit_rises():
         assert cluster.ask(0, build.Blob.keep(b"")) == len(LARGE)
 
 
+@pytest.mark.sampled
 def test_a_rollback_to_a_build_of_version_12_keeps_the_cluster_version():
     with Cluster(build_of(APP).with_rules(12), limits=REAL_LIMITS) as cluster:
         blob = cluster.upgrade(build_of(APP + "RELEASE = 2")).Blob
@@ -131,6 +134,7 @@ def test_a_rollback_to_a_build_of_version_12_keeps_the_cluster_version():
         cluster.converge()
 
 
+@pytest.mark.sampled
 def test_what_is_pending_outlasts_a_rollback_of_the_cluster_version():
     with Cluster(build_of(APP).with_rules(11), limits=REAL_LIMITS) as cluster:
         blob = cluster.upgrade(build_of(APP + "RELEASE = 2")).Blob
@@ -149,6 +153,7 @@ def test_what_is_pending_outlasts_a_rollback_of_the_cluster_version():
         cluster.converge()
 
 
+@pytest.mark.sampled
 def test_large_commands_run_once_through_an_upgrade_and_failovers():
     with Cluster(tallies().with_rules(12), limits=REAL_LIMITS) as cluster:
         workload = Workload(cluster, pause_s=0.1, padding_bytes=1)

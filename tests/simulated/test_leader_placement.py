@@ -22,6 +22,7 @@ def prefer(cluster, replica):
     cluster.run_until(lambda: cluster.current_leader() is replica, within_s=20)
 
 
+@pytest.mark.campaign
 def test_a_leader_that_stops_hands_over_to_a_near_replica():
     with apart(70, far=FAR) as cluster:
         leader = near_leader(cluster)
@@ -30,7 +31,7 @@ def test_a_leader_that_stops_hands_over_to_a_near_replica():
         assert cluster.leader().id != FAR
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("round_trip_ms", [70, 300])
 def test_the_leader_is_near_again_within_20_s_of_each_crash(round_trip_ms):
     with apart(round_trip_ms, far=FAR) as cluster:
@@ -46,7 +47,7 @@ def test_the_leader_is_near_again_within_20_s_of_each_crash(round_trip_ms):
         assert cluster[FAR].said("takes over as the leader: it reaches a quorum in")
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_priority_counts_for_more_than_distance():
     with apart(70, far=FAR) as cluster:
         prefer(cluster, cluster[FAR])
@@ -55,7 +56,7 @@ def test_a_priority_counts_for_more_than_distance():
         assert term_of(cluster) == term
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("ends_by", ["time", "a restart of the former leader"])
 def test_an_operators_choice_stands_for_a_while(ends_by, monkeypatch):
     monkeypatch.setattr(leader_placement, "TENURE_NS", 25_000 * MS)
@@ -71,7 +72,7 @@ def test_an_operators_choice_stands_for_a_while(ends_by, monkeypatch):
             near_leader(cluster, within_s=10)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_an_operators_choice_outlasts_a_broken_link_to_the_former_leader():
     with apart(1) as cluster:
         prefer(cluster, cluster[2])
@@ -84,7 +85,7 @@ def test_an_operators_choice_outlasts_a_broken_link_to_the_former_leader():
         assert cluster.leader().id == 1
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_preferred_member_that_keeps_losing_the_lead_gets_it_ever_more_rarely():
     with apart(1) as cluster:
         prefer(cluster, flaky := cluster[2])
@@ -98,6 +99,7 @@ def test_a_preferred_member_that_keeps_losing_the_lead_gets_it_ever_more_rarely(
             assert cluster.now_s - began_s > pause_s
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("obstacle", ["a slow disk", "a full disk", "an older release"])
 def test_the_lead_does_not_go_to_a_member_that_could_not_keep_it(obstacle):
     build = tallies().with_rules(8) if obstacle == "an older release" else tallies()

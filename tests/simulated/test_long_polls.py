@@ -87,6 +87,7 @@ def requests(monkeypatch):
     return sent
 
 
+@pytest.mark.sampled
 def test_an_idle_worker_rarely_asks_keeps_its_connection_and_starts_at_once(shop, requests):
     worker = shop.add_worker()
     client = worker._client._client
@@ -99,6 +100,7 @@ def test_an_idle_worker_rarely_asks_keeps_its_connection_and_starts_at_once(shop
     assert max(shop.delay_s() for _ in range(5)) < AT_ONCE_S
 
 
+@pytest.mark.campaign
 def test_a_retry_starts_when_it_is_due(shop):
     shop.add_worker()
     shop.failures = 1
@@ -107,6 +109,7 @@ def test_a_retry_starts_when_it_is_due(shop):
     assert 0.075 < shop.start_of(1) - shop.start_of(0) < 0.1 + 2 * AT_ONCE_S
 
 
+@pytest.mark.sampled
 def test_another_worker_takes_over_when_a_lease_has_expired(shop):
     first, _ = shop.add_worker(), shop.add_worker()
     shop.buy(cents=900)
@@ -116,6 +119,7 @@ def test_another_worker_takes_over_when_a_lease_has_expired(shop):
     assert shop.start_of(1) - began_s == pytest.approx(1.1, abs=2 * AT_ONCE_S)
 
 
+@pytest.mark.sampled
 def test_workers_take_turns_and_do_not_race(shop, requests):
     for _ in range(3):
         shop.add_worker()
@@ -126,6 +130,7 @@ def test_workers_take_turns_and_do_not_race(shop, requests):
     assert requests.count(LeaseEffect) == 6
 
 
+@pytest.mark.campaign
 def test_a_burst_wakes_as_many_workers_as_it_needs(shop):
     for _ in range(3):
         shop.add_worker(concurrency=1)
@@ -177,6 +182,7 @@ def test_a_waiting_worker_follows_the_leader_before_there_is_work(shop, fault, w
     assert shop.delay_s() < AT_ONCE_S
 
 
+@pytest.mark.sampled
 def test_a_worker_is_woken_after_a_release_and_after_its_rollback(shop):
     shop.add_worker()
     first = shop.cluster.build
@@ -186,6 +192,7 @@ def test_a_worker_is_woken_after_a_release_and_after_its_rollback(shop):
         assert shop.delay_s() < AT_ONCE_S
 
 
+@pytest.mark.campaign
 def test_a_worker_whose_session_has_expired_starts_at_once():
     cluster = Cluster(build_of(SOURCE), replicated={"session_timeout_ns": 2 * 10**9})
     with cluster, contextlib.ExitStack() as stack:
@@ -197,6 +204,7 @@ def test_a_worker_whose_session_has_expired_starts_at_once():
         assert shop.delay_s() < 2 * AT_ONCE_S and shop.delay_s() < AT_ONCE_S
 
 
+@pytest.mark.campaign
 def test_a_worker_polls_a_replica_that_holds_no_more(shop, requests, monkeypatch):
     """So does one of an older release."""
     monkeypatch.setattr(long_polls, "POLLS_MAX", 0)
@@ -215,6 +223,7 @@ def test_a_query_that_does_not_ask_to_wait_is_answered_at_once(shop):
     assert shop.cluster.now_s - asked_s < AT_ONCE_S
 
 
+@pytest.mark.sampled
 def test_an_idle_exporter_rarely_asks_and_writes_at_once(tmp_path, requests):
     path = tmp_path / "events.jsonl"
 

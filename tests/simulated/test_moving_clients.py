@@ -111,6 +111,7 @@ class Pages:
             self._answered.set_result(None)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", FAULTS)
 def test_all_wait_for_little_more_than_the_election(fault):
     with Cluster(tallies()) as cluster:
@@ -138,6 +139,7 @@ def test_all_wait_for_little_more_than_the_election(fault):
         assert cluster.query(0, tallies().Tally.read()) == 2 * rounds
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("process", ["logic", "journal"])
 def test_a_slow_cluster_causes_no_reconnects_and_few_connections(process):
     with Cluster(tallies(), election_ms=2000 if process == "journal" else 240) as cluster:
@@ -160,6 +162,7 @@ def test_a_slow_cluster_causes_no_reconnects_and_few_connections(process):
         assert [r.generation.gateway.state.connections for r in cluster.followers()] == [0, 0]
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("size", [1, 3])
 def test_a_connection_that_fails_silently_is_replaced_although_the_leader_is_fine(size):
     with Cluster(tallies(), size) as cluster:
@@ -180,6 +183,7 @@ def test_the_connection_to_the_only_replica_outlasts_its_pause():
         assert cluster.complete(call) == 1 and client._link is link
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_old_address_silent", [False, True])
 def test_clients_follow_a_member_to_each_new_address(is_old_address_silent):
     async def connect(protocol, address):
@@ -204,6 +208,7 @@ def test_clients_follow_a_member_to_each_new_address(is_old_address_silent):
         assert {port for _, port in clients[0]._addresses.known} == {7700, 7703}
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("is_learner", [False, True])
 def test_a_subscriber_leaves_a_replica_that_is_cut_off_from_the_leader(is_learner):
     with Cluster(tallies()) as cluster:
@@ -221,6 +226,7 @@ def test_a_subscriber_leaves_a_replica_that_is_cut_off_from_the_leader(is_learne
         assert timed_s(cluster, reading) < (3 if is_learner else 1)
 
 
+@pytest.mark.campaign
 def test_a_subscriber_is_told_that_the_cluster_has_no_leader(caplog):
     with Cluster(tallies()) as cluster:
         reader, followers = cluster.open_client(deadline_s=2), cluster.followers()
@@ -235,6 +241,7 @@ def test_a_subscriber_is_told_that_the_cluster_has_no_leader(caplog):
         assert caplog.messages[1:] == ["This client's subscriptions are served again."]
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("size", [1, 3])
 def test_clients_survive_the_replacement_of_all_members(size):
     with Cluster(tallies(), size) as cluster:
@@ -256,7 +263,7 @@ def test_clients_survive_the_replacement_of_all_members(size):
         assert timed_s(cluster, worker.query(ReadIds([]))) < 1
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_unreachable_advertised_addresses_delay_no_failover():
     with Cluster(tallies()) as cluster:
         client = open_at(cluster, behind_nat(cluster))
@@ -271,6 +278,7 @@ def test_unreachable_advertised_addresses_delay_no_failover():
         assert {host for host, _ in client._addresses.known} == {f"outside-{n}" for n in (1, 2, 3)}
 
 
+@pytest.mark.campaign
 def test_they_do_not_delay_the_return_to_the_only_reachable_address():
     with Cluster(tallies()) as cluster:
         leader = cluster.leader()
@@ -286,6 +294,7 @@ def test_they_do_not_delay_the_return_to_the_only_reachable_address():
         assert not client._addresses.several
 
 
+@pytest.mark.campaign
 def test_a_client_with_one_address_notices_a_power_cut_soon_after_the_restart():
     with Cluster(tallies(), 1, peer_address="") as cluster:
         client, replica = cluster.open_client(), cluster[1]
@@ -298,6 +307,7 @@ def test_a_client_with_one_address_notices_a_power_cut_soon_after_the_restart():
         assert timed_s(cluster, call) < 2
 
 
+@pytest.mark.campaign
 def test_a_long_connect_timeout_does_not_keep_a_client_on_a_dead_connection():
     """The only replica loses power between accepting the connection and greeting it."""
     with Cluster(tallies(), 1) as cluster:

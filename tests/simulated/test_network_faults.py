@@ -11,6 +11,7 @@ def wait_until_all_follow(cluster):
     cluster.run_until(lambda: {replica.counter("leader") for replica in cluster} == {leader.id})
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("clients", [False, True], ids=["clients reach it", "clients do not"])
 def test_an_isolated_leader_is_replaced_and_gives_no_stale_answers(clients):
     with loaded() as (cluster, load):
@@ -41,6 +42,7 @@ def test_an_isolated_follower_delays_no_commands_and_rejoins_without_disruption(
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("cuts", "is_available"),
     [

@@ -114,6 +114,7 @@ def is_active(cluster, build):
     return all(replica.machine.app.written is build.app for replica in cluster)
 
 
+@pytest.mark.sampled
 def test_a_rollback_and_its_return_use_the_prepared_copies(operator):
     cluster, copies = operator.cluster, {}
 
@@ -133,6 +134,7 @@ def test_a_rollback_and_its_return_use_the_prepared_copies(operator):
     assert operator.unprepared == [0, 0]
 
 
+@pytest.mark.sampled
 def test_the_verdict_on_lost_values_is_that_of_the_direct_conversion(operator):
     cluster = operator.cluster
     cluster.ask(3, operator.second.Tally.star())
@@ -151,6 +153,7 @@ def test_the_verdict_on_lost_values_is_that_of_the_direct_conversion(operator):
     assert all(replica.said("Values were dropped") for replica in cluster)
 
 
+@pytest.mark.sampled
 def test_a_rollback_that_cannot_load_the_state_is_refused_without_an_entry(operator):
     cluster, tally = operator.cluster, operator.second.Tally
     for key in 1, 2:
@@ -165,6 +168,7 @@ def test_a_rollback_that_cannot_load_the_state_is_refused_without_an_entry(opera
     assert is_active(cluster, operator.first) and operator.unprepared == [0]
 
 
+@pytest.mark.sampled
 def test_a_rollback_drops_the_actors_of_a_named_class_and_counts_them(operator):
     cluster = operator.cluster
     lamp = "class Lamp(Actor[int]):\n    @command\n    def light(self) -> None: ...\n"
@@ -184,18 +188,21 @@ def test_a_rollback_drops_the_actors_of_a_named_class_and_counts_them(operator):
     assert cluster.control(cluster.leader(), "status")["build_dropped"] == "1 Lamp actor"
 
 
+@pytest.mark.sampled
 def test_a_small_state_rolls_back_at_once(operator, monkeypatch):
     monkeypatch.setattr(preparation, "SMALL_ACTORS", 1_000)
     operator.switch("back")
     assert operator.slept_s < 2 * command.POLL_S and is_active(operator.cluster, operator.first)
 
 
+@pytest.mark.sampled
 def test_with_older_members_the_state_is_converted_at_the_switch(operator, monkeypatch):
     monkeypatch.setattr(preparations, "FIRST_VERSION", 1_000)
     operator.switch("back")
     assert operator.unprepared == [ACTORS] and is_active(operator.cluster, operator.first)
 
 
+@pytest.mark.sampled
 def test_a_preparation_that_never_ends_is_given_up(operator, monkeypatch):
     monkeypatch.setattr(preparer.Preparer, "_is_due", False)
     monkeypatch.setattr(command, "STALLED_S", 1)
@@ -204,6 +211,7 @@ def test_a_preparation_that_never_ends_is_given_up(operator, monkeypatch):
         assert is_active(operator.cluster, build)
 
 
+@pytest.mark.sampled
 def test_now_does_not_wait_for_the_preparation_of_a_rollout(operator, monkeypatch):
     monkeypatch.setattr(preparer.Preparer, "_is_due", False)
     cluster = operator.cluster
@@ -217,6 +225,7 @@ def test_now_does_not_wait_for_the_preparation_of_a_rollout(operator, monkeypatc
     assert operator.slept_s < 2 * command.POLL_S and is_active(cluster, third)
 
 
+@pytest.mark.sampled
 def test_an_interrupted_command_changes_nothing(operator):
     cluster = operator.cluster
     assert not operator.ask(cluster.leader(), CONTROL_UPGRADE, prepare="back")["is_over"]
@@ -226,6 +235,7 @@ def test_an_interrupted_command_changes_nothing(operator):
     assert is_active(cluster, operator.second)
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("operator", range(4), indirect=True)
 def test_the_leader_and_a_follower_are_killed_while_they_prepare(operator):
     cluster, added = operator.cluster, []

@@ -26,6 +26,7 @@ def read_at_a_replaced_leader(cluster):
     return cluster.complete(reader.query(0, TALLY.read(), deadline_s=0.1))
 
 
+@pytest.mark.campaign
 def test_a_replaced_leader_holds_a_query_in_c_and_never_answers_it():
     with Cluster(tallies()) as cluster:
         with pytest.raises(TimedOut):
@@ -35,6 +36,7 @@ def test_a_replaced_leader_holds_a_query_in_c_and_never_answers_it():
         assert not any(replica.consensus.queries.waiting for replica in cluster)
 
 
+@pytest.mark.campaign
 def test_the_simulator_finds_a_planted_stale_read(monkeypatch):
     with stale_read():
         with pytest.raises(Violation, match="stale read"), Cluster(tallies()) as cluster:
@@ -59,7 +61,7 @@ def test_a_learner_does_not_confirm_a_query():
         assert cluster.reached["query held in C"]
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize(("size", "dead"), [(3, 0), (3, 1), (5, 2)])
 def test_commands_and_queries_stay_in_c(size, dead):
     with Cluster(tallies(), size) as cluster:

@@ -26,7 +26,7 @@ def start_behind_a_slow_link(cluster, build):
     return absent
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @with_either_leader
 def test_a_follower_is_not_ready_while_its_snapshot_is_arriving(rules):
     build = tallies().with_rules(rules)
@@ -39,7 +39,7 @@ def test_a_follower_is_not_ready_while_its_snapshot_is_arriving(rules):
         assert ready_at(absent) >= committed
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_snapshot_crosses_a_slow_link_at_the_speed_of_that_link():
     """Each chunk takes several heartbeats, which must not count as its loss."""
     with loaded(pause_s=1) as (cluster, _):
@@ -61,7 +61,7 @@ def test_a_follower_is_not_ready_while_entries_are_on_their_way():
         cluster.heal()
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_follower_with_a_full_disk_takes_snapshots_but_is_not_ready():
     with loaded() as (cluster, _):
         full = cluster.followers()[0]
@@ -79,7 +79,7 @@ def test_a_follower_with_a_full_disk_takes_snapshots_but_is_not_ready():
         cluster.wait_until_ready(full)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_follower_does_not_believe_a_leader_that_has_been_replaced():
     with loaded(5, election_ms=1000, heartbeat_ms=100, pause_s=0.3) as (cluster, load):
         old, restarted = cluster.leader(), cluster.followers()[0]
@@ -94,7 +94,7 @@ def test_a_follower_does_not_believe_a_leader_that_has_been_replaced():
         cluster.heal()
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_joining_member_is_ready_only_when_it_has_caught_up():
     with loaded(pause_s=0.02) as (cluster, _):
         cluster.run(0.5)
@@ -103,7 +103,7 @@ def test_a_joining_member_is_ready_only_when_it_has_caught_up():
         assert ready_at(new) > committed
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @with_either_leader
 def test_a_follower_with_a_slower_disk_becomes_ready_while_clients_write(rules):
     with loaded(build=tallies().with_rules(rules), pause_s=0.02) as (cluster, _):

@@ -115,6 +115,7 @@ def restart_from_snapshot(cluster):
     cluster.restart(cluster[1])
 
 
+@pytest.mark.sampled
 def test_a_new_member_of_the_same_actor_gets_its_history(cluster):
     cluster.upgrade(source(STORED))
     restart_from_snapshot(cluster)
@@ -123,6 +124,7 @@ def test_a_new_member_of_the_same_actor_gets_its_history(cluster):
     assert history(cluster, "eve") == ["old"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("deleting", "creating", "reading"),
     [
@@ -153,6 +155,7 @@ def test_one_command_may_delete_an_actor_and_create_the_next(cluster):
     assert history(cluster, "eve") == ["new"]
 
 
+@pytest.mark.campaign
 def test_the_defaults_of_a_missing_actor_admit_nobody_to_its_history(cluster):
     ask(cluster, "close")
     cluster.upgrade(source(CURRENT, default=["eve"]))

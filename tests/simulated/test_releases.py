@@ -56,6 +56,7 @@ app = App(actors=[Customer, Meter])
 """
 
 
+@pytest.mark.campaign
 def test_a_rollback_loses_values_only_by_consent():
     first = build_of(FIRST)
     with Cluster(first) as cluster:
@@ -74,7 +75,7 @@ def test_a_rollback_loses_values_only_by_consent():
         cluster.converge()
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_class_is_split_in_one_release_after_a_refused_attempt():
     first = build_of(FIRST)
     with Cluster(first) as cluster:

@@ -39,6 +39,7 @@ def all_at_once(cluster, build):
     cluster.run_until(lambda: all(replica.is_ready for replica in cluster))
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("options", "deploy"), [(ALONE, all_at_once), ({}, all_at_once), ({}, one_by_one)]
 )
@@ -61,6 +62,7 @@ def test_a_renamed_migration_runs_again_only_if_its_author_says_so(options, depl
         cluster.converge()
 
 
+@pytest.mark.sampled
 def test_a_reverted_migration_runs_once_on_all_replicas_when_it_returns():
     without = FIRST.replace("@migration", "").replace("True", "True, past_migrations='double'")
     with Cluster(FIRST) as cluster:

@@ -82,6 +82,8 @@ def body_of(web, verb, method, key=""):
     return response.body
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 def test_a_late_web_server_has_nothing_to_fill_its_wider_type_with(value):
     with Cluster(wide_for_staff(value), size=3) as cluster, serving_eve(cluster) as web:
         query = cluster.build.Employee.show()
@@ -97,6 +99,8 @@ def test_a_late_web_server_has_nothing_to_fill_its_wider_type_with(value):
             assert b"Annabel" in sent and b"secret" not in sent
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 def test_a_stored_reply_gains_nothing_from_a_release_that_widens_its_type(value):
     with Cluster(narrow_for_users(value), size=3) as cluster:
         with serving_eve(cluster) as web:

@@ -80,6 +80,8 @@ def test_guests_fill_the_commands_for_leaving(percent, monkeypatch):
         assert status == (Status.OK if percent else Status.REJECTED)
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @with_and_without
 @pytest.mark.parametrize("kind", [protocol.WILL, protocol.PRESENT])
 def test_guests_fill_the_timers_by_leaving(percent, kind):
@@ -227,6 +229,7 @@ def test_commands_that_wait_across_a_release_stay_within_the_actor_quota(caller)
         assert shop.state.actors_count == 2
 
 
+@pytest.mark.campaign
 def test_guests_who_wait_for_a_slow_import_stay_within_their_window(monkeypatch):
     load_build, judge = WebServer._load_build, Gate.judge
     reported = guest_window.GuestWindow.reported
@@ -262,6 +265,7 @@ def test_guests_who_wait_for_a_slow_import_stay_within_their_window(monkeypatch)
     assert max(commands_per_report) == LIMIT
 
 
+@pytest.mark.campaign
 def test_idempotency_keys_events_and_evictable_sessions_need_no_reserve(monkeypatch):
     monkeypatch.setattr(receipts, "UNITS_MAX", LIMIT)
     with open_shop(0, {"sessions_max": LIMIT, "events_kept_max": LIMIT}) as shop:
@@ -364,6 +368,7 @@ def test_refusals_do_not_pile_up_in_a_session_while_memory_is_short():
         assert {user.send(number, "hold") for number in range(1, 7)} == {Status.OK}
 
 
+@pytest.mark.sampled
 def test_commands_that_an_overload_holds_back_do_not_use_up_the_reserve():
     with open_shop(50, {"timers_max": 200}) as shop:
         page = Page(shop, GUEST)
@@ -375,6 +380,7 @@ def test_commands_that_an_overload_holds_back_do_not_use_up_the_reserve():
         assert 100 <= len(shop.state.timers.by_id) < 120
 
 
+@pytest.mark.campaign
 def test_a_burst_from_many_pages_does_not_use_up_the_reserve(monkeypatch):
     monkeypatch.setattr(guest_window, "PLACES_MAX", 5)
     with open_shop(50, {"timers_max": LIMIT}) as shop:

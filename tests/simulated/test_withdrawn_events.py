@@ -159,6 +159,8 @@ def follow(request):
 both_directions = pytest.mark.parametrize("is_rollback", [False, True], ids=["release", "rollback"])
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @both_directions
 @pytest.mark.parametrize("options", ["web=False", "web=True, needs_key=True"])
 def test_a_new_audience_does_not_meet_the_old_exposure(follow, options, is_rollback):
@@ -172,6 +174,8 @@ def test_a_new_audience_does_not_meet_the_old_exposure(follow, options, is_rollb
         assert (staff, eve) == ([1], [])
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @both_directions
 def test_a_new_audience_does_not_get_the_history_of_a_withdrawn_event(follow, is_rollback):
     builds = source(STAFF, audience=CURRENT), source(WITH_EVE, "web=False", CURRENT)
@@ -185,6 +189,8 @@ def test_a_new_audience_does_not_get_the_history_of_a_withdrawn_event(follow, is
         assert (staff, eve) == ([1], [])
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @both_directions
 @pytest.mark.parametrize("can_import", [True, False])
 def test_readers_continue_under_an_equal_policy(follow, is_rollback, can_import, monkeypatch):
@@ -203,6 +209,7 @@ def test_readers_continue_under_an_equal_policy(follow, is_rollback, can_import,
         assert staff == eve == [1, 2, 3]
 
 
+@pytest.mark.campaign
 def test_a_build_may_come_and_go_between_two_polls(follow):
     with chat_between(FOR_STAFF, FOR_EVES_BACK_END) as chat:
         staff, eve = follow(chat, "staff"), follow(chat, "eve")
@@ -214,6 +221,7 @@ def test_a_build_may_come_and_go_between_two_polls(follow):
         assert (staff, eve) == ([1, 2], [])
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("reconnects", [True, False])
 def test_a_poll_from_before_an_activation_does_not_resume_the_events(reconnects):
     with chat_between(FOR_EVES_BACK_END, FOR_STAFF) as chat:
@@ -233,6 +241,7 @@ def test_a_poll_from_before_an_activation_does_not_resume_the_events(reconnects)
         assert stream.end == 0
 
 
+@pytest.mark.campaign
 def test_readers_continue_if_the_rules_were_read_from_a_passing_build(follow):
     with chat_between(*CHECKED_BUILDS) as chat:
         staff = follow(chat, "staff", "a")
@@ -249,6 +258,7 @@ def test_readers_continue_if_the_rules_were_read_from_a_passing_build(follow):
         assert staff == [1]
 
 
+@pytest.mark.campaign
 def test_readers_continue_with_a_gateway_that_reports_no_activations(follow, monkeypatch):
     monkeypatch.setattr(frames, "READS_BUILD", 0)
     with chat_between(*CHECKED_BUILDS) as chat:

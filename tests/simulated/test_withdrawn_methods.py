@@ -97,6 +97,8 @@ def openings(cluster):
     return count
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @each_release
 @pytest.mark.parametrize(
     ("verb", "method", "key"), [("query", "peek", ""), ("ask", "open", ""), ("ask", "open", "k")]
@@ -110,6 +112,8 @@ def test_an_http_request_needs_one_build_that_allows_it(web, release, is_open, v
     assert openings(web.cluster) == (is_open and verb == "ask")
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @each_release
 @pytest.mark.parametrize(
     ("kind", "method", "unanswered"),
@@ -133,6 +137,8 @@ def test_a_page_needs_one_build_that_allows_it(web, release, is_open, kind, meth
     assert (b"withdrawn" in page.received) != is_open
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @each_release
 @pytest.mark.parametrize(
     ("kind", "is_early"), [(WILL, True), (WILL, False), (PRESENT, False), (ABSENT, False)]
@@ -157,6 +163,8 @@ def test_a_will_needs_one_build_that_allows_it(web, release, is_open, kind, is_e
     assert openings(cluster) == is_open
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("releases", "is_open"),
     [
@@ -180,6 +188,7 @@ def test_a_withdrawn_will_lasts_while_it_is_marked_and_guarded(web, releases, is
     assert openings(cluster) == is_open
 
 
+@pytest.mark.campaign
 def test_a_command_that_has_run_keeps_its_reply(web):
     web.cluster.upgrade(FOR_USERS)
     first = web.cluster.complete(web.http("ask", "Vault.open", key="k"))
@@ -191,6 +200,7 @@ def test_a_command_that_has_run_keeps_its_reply(web):
     assert openings(web.cluster) == 1
 
 
+@pytest.mark.campaign
 def test_a_release_may_get_the_stamp_of_its_predecessor(monkeypatch):
     monkeypatch.setattr(withdrawn_methods, "BUILD_STAMPS", [STAMP_BITS])
     with served("app", is_late=True) as web:
@@ -200,6 +210,7 @@ def test_a_release_may_get_the_stamp_of_its_predecessor(monkeypatch):
         assert status_of(web, "ask", "knock") == 200
 
 
+@pytest.mark.campaign
 def test_a_rollback_may_keep_the_stamp(monkeypatch):
     monkeypatch.setattr(withdrawn_methods, "BUILD_STAMPS", [STAMP_BITS])
     with Cluster(FOR_BACK_ENDS, size=3) as cluster:
@@ -218,6 +229,7 @@ def test_a_rollback_may_keep_the_stamp(monkeypatch):
 # Web servers that cannot import a release, because their App is not that of the replicas
 
 
+@pytest.mark.campaign
 @each_release
 def test_web_true_counts_only_while_the_active_build_has_it(release, is_open):
     with served("app", is_late=False) as web:
@@ -246,6 +258,8 @@ each_release_for_a_list = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @each_release_for_a_list
 @pytest.mark.parametrize("is_late", [False, True])
 def test_a_listed_method_closes_when_it_loses_its_guard(release, is_open, is_late):
@@ -257,6 +271,8 @@ def test_a_listed_method_closes_when_it_loses_its_guard(release, is_open, is_lat
         assert statuses(web) == {200 if is_open else 404}
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @each_release_for_a_list
 def test_a_listed_will_is_cancelled_when_it_loses_its_guard(release, is_open):
     with served("listing", is_late=True, source=FOR_STAFFS_BACK_END) as web:
@@ -272,6 +288,7 @@ def test_a_listed_will_is_cancelled_when_it_loses_its_guard(release, is_open):
         assert openings(cluster) == is_open
 
 
+@pytest.mark.campaign
 def test_a_listed_method_keeps_needing_a_login():
     with served("listing", is_late=False, source=FOR_USERS) as web:
         web.cluster.upgrade(FOR_BACK_ENDS)
@@ -282,6 +299,7 @@ def test_a_listed_method_keeps_needing_a_login():
         assert statuses(web) == {403}
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("source", "status"), [(FOR_STAFFS_BACK_END, 200), (FOR_STAFF, 404)], ids=["longer", "same"]
 )

@@ -71,6 +71,7 @@ def test_each_effect_has_one_key_and_one_result_while_worker_and_leader_are_kill
         cluster.converge()
 
 
+@pytest.mark.campaign
 def test_an_effect_that_differs_between_replicas_quarantines_only_its_actor():
     number = '-sys.modules["simulated_cluster.interpreter"].host["number"]'
     source = (APPS / "charging.py").read_text().replace('"nothing"', number)
@@ -120,6 +121,7 @@ def test_a_file_gets_each_event_once_while_exporter_and_leader_are_killed(tmp_pa
     assert amounts == list(range(1, batch * round_count + 1))
 
 
+@pytest.mark.campaign
 def test_given_up_effects_survive_a_failover_and_run_with_their_keys():
     sent = []
 

@@ -257,6 +257,7 @@ def test_a_client_without_the_right_certificate_or_token_gets_the_reason(
     assert_times_out(connect, Disconnected, pattern)
 
 
+@pytest.mark.campaign
 def test_a_call_outside_of_a_with_block_names_the_missing_token(secured, authority):
     client = BlockingClient(secured.host, secured.port, authority=authority.certificate)
 
@@ -333,7 +334,7 @@ def test_status_uses_the_certificate_name_and_warns_of_expiry(
     assert warning and warning in with_ca
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_operators_can_inspect_and_extend_a_cluster_with_tls_and_a_token(
     tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -399,6 +400,7 @@ def test_operators_can_inspect_and_extend_a_cluster_with_tls_and_a_token(
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("flags", [["--host", "0.0.0.0"], ["--peer-address", "0.0.0.0:0"]])
 def test_a_replica_on_a_public_address_does_not_start_without_certificates(
     tmp_path: Path, flags: list[str]
@@ -434,6 +436,7 @@ def test_an_attempt_that_the_deadline_cuts_short_does_not_hide_the_reason(
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("is_missing", [False, True], ids=["empty", "missing"])
 def test_a_crash_while_the_token_file_is_unusable_brings_back_no_removed_token(
     tmp_path: Path, is_missing: bool

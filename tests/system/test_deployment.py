@@ -213,6 +213,7 @@ def cluster(world: Machines) -> list[Machine]:
     return replicas
 
 
+@pytest.mark.sampled
 def test_a_web_server_a_replacement_and_quorum_loss(
     world: Machines, cluster: list[Machine]
 ) -> None:

@@ -25,6 +25,7 @@ def metric(directory, name):
     )
 
 
+@pytest.mark.sampled
 def test_a_class_is_given_up_retried_and_discarded(tmp_path):
     def effects(*options, code=0):
         result = leftfold("effects", "--dir", directory, *options)

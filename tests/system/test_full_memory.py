@@ -80,6 +80,7 @@ def free_and_continue(client, stored, command):
     assert len(fill(client, command, 60_000)) > len(stored) // 4
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "command",
     [pytest.param(LARGE, marks=pytest.mark.long), SMALL],
@@ -208,6 +209,7 @@ def test_three_full_replicas_archive_half_of_their_actors_and_take_commands_agai
         assert len(died) == 3, running.output()
 
 
+@pytest.mark.sampled
 def test_one_huge_command_parks_the_replica_and_more_memory_is_the_first_advice(tmp_path):
     with replica(tmp_path / "data", APP) as running:
         under_ulimit(running)
@@ -225,6 +227,7 @@ def test_one_huge_command_parks_the_replica_and_more_memory_is_the_first_advice(
         assert client.query(0, Photo.size()) == LIMIT_BYTES
 
 
+@pytest.mark.sampled
 def test_the_web_server_tells_programs_and_pages_that_memory_is_full(tmp_path):
     with (
         replica(tmp_path / "data", APP, memory_bytes_max=OPTION_BYTES) as running,
@@ -259,6 +262,7 @@ def test_the_web_server_tells_programs_and_pages_that_memory_is_full(tmp_path):
         wait_until(lambda: retry()[0] == 200, "a refusal does not use up the key")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("percent", "for_users"), [("0", 503), ("25", 200)])
 def test_guests_who_fill_memory_leave_the_users_their_reserve(tmp_path, percent, for_users):
     options = "--http", "0", "--caller", "crews:who", "--user-reserve-percent", percent
@@ -277,6 +281,7 @@ def test_guests_who_fill_memory_leave_the_users_their_reserve(tmp_path, percent,
         assert store(50_000, Authorization="Bearer ann") == for_users
 
 
+@pytest.mark.sampled
 def test_a_fix_member_stays_until_it_sends_an_order_and_is_then_told_why(tmp_path):
     app = "photo_desk:app"
     with (

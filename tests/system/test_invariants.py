@@ -18,6 +18,7 @@ def replay(directory: Path, *options: str) -> str:
     return result.stderr + result.stdout
 
 
+@pytest.mark.campaign
 def test_a_broken_invariant_is_reported_and_the_replica_keeps_serving(tmp_path: Path):
     directory = tmp_path / "data"
     with (

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from processes.replica import replica
 
 from leftfold.actors.exchange import LevelChanged, Limit, OrderBook
@@ -11,6 +12,7 @@ ORDERS = 12_000
 """The number of commands sent before anybody subscribes."""
 
 
+@pytest.mark.campaign
 def test_a_late_subscriber_gets_every_retained_event_in_order_and_then_live_ones(
     tmp_path: Path,
 ) -> None:

@@ -33,7 +33,7 @@ def tidy_phones() -> None:
 """
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_runbook_undoes_a_bad_migration(tmp_path):
     data, code = tmp_path / "data", tmp_path / "people.py"
 

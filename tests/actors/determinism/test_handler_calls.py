@@ -226,7 +226,7 @@ def test_the_first_call_gets_the_same_verdict_as_later_calls(
         Other.work()
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_clock_mocked_during_the_first_test_is_checked_in_the_next() -> None:
     program = f"""
 import runpy, time

@@ -116,6 +116,7 @@ class Item(Actor[int]):
 app = App(actors=[Item])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.filterwarnings("ignore:W204")
 def test_every_index_equals_a_scan(seed, monkeypatch):
@@ -204,6 +205,7 @@ def test_an_index_stays_exact_while_groups_of_leaves_come_and_go(span):
     assert not fold.machine.read(lambda: Score.find(order_by="points"))
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("kind", "values"),
     [

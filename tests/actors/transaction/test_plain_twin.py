@@ -86,6 +86,7 @@ def compare(seed, count):
     return totals
 
 
+@pytest.mark.campaign
 def test_every_difference_is_one_that_the_author_was_told_about():
     totals = sum((compare(seed, 40) for seed in range(8)), Counter())
 

@@ -69,6 +69,7 @@ def run_commands(seed, count):
     assert statuses[Status.OK] > count // 2
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", seeds(1, 2))
 def test_a_failed_command_or_call_leaves_nothing_behind(seed):
     run_commands(seed, int(os.environ.get("LEFTFOLD_COMMANDS", "500")))

@@ -54,7 +54,7 @@ def test_compatible_bundled_apps_keep_their_first_release_names(
     assert len(other.names) == 1 and not other.is_same_as(build)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "first"),
     [("leftfold.actors.cache", "cc9a199ff4ffaae8"), ("guarded", "6e56d71caac26728")],
@@ -169,6 +169,7 @@ def test_an_example_has_one_build_under_both_of_its_paths(tmp_path) -> None:
     assert build_of(app, "leftfold.actors.examples.ledger") == released
 
 
+@pytest.mark.campaign
 def test_a_stored_build_gets_its_own_copy_of_an_example_through_an_alias(tmp_path) -> None:
     (tmp_path / "aliased.py").write_text(
         "from leftfold.actors.examples.exchange import app\n"

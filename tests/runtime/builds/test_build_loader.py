@@ -100,6 +100,7 @@ def deposit(app: App, cents: int = 1, key: str = "a") -> int:
     return balance.cents
 
 
+@pytest.mark.campaign
 def test_old_code_runs_alongside_new_code_with_its_own_submodules(tmp_path) -> None:
     files = {
         "bank.py": bank("self.cents += fees.after(command.cents)", "from shop import fees"),
@@ -122,6 +123,7 @@ def test_old_code_runs_alongside_new_code_with_its_own_submodules(tmp_path) -> N
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("files", "name"),
     [(LOOSE, "bank:app"), (PACKAGE, "shop.bank:app"), (WITH_CACHE, "guarded:app")],
@@ -138,6 +140,7 @@ def test_apps_of_every_layout_can_be_stored(files, name: str, tmp_path) -> None:
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("name", ["ledger", "tickets", "exchange", "cache"])
 def test_a_bundled_app_can_be_stored(name: str, tmp_path) -> None:
     name = f"leftfold.actors.{name}:app"
@@ -264,7 +267,7 @@ FROM_FACTORY = (
 """The same app, with the actor's class created inside a function."""
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("source", [NESTED, FROM_FACTORY])
 def test_replicas_started_with_old_or_new_code_agree_through_an_upgrade(
     source: str, tmp_path
@@ -337,6 +340,7 @@ def rate():
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("how", READERS)
 def test_a_build_reads_its_own_version_of_its_data_files(how: str, tmp_path) -> None:
     """Only the file changes, so the two builds have the same name but still differ."""
@@ -354,6 +358,7 @@ def test_a_build_reads_its_own_version_of_its_data_files(how: str, tmp_path) -> 
     assert [deposit(loader.load(build)) for build in (old, loader.offered, old)] == [19, 21, 19]
 
 
+@pytest.mark.campaign
 def test_a_file_read_at_import_is_stored_whatever_its_name(tmp_path, monkeypatch) -> None:
     files = {
         "bank.py": bank(
@@ -369,6 +374,7 @@ def test_a_file_read_at_import_is_stored_whatever_its_name(tmp_path, monkeypatch
     assert [deposit(loader.load(build)) for build in (old, loader.offered)] == [5, 6]
 
 
+@pytest.mark.campaign
 def test_files_that_the_log_does_not_store_are_read_from_disk(tmp_path) -> None:
     """One file is too large and another is a secret. Older releases stored no files at all."""
     reads = "sum(len(Path(__file__).with_name(n).read_text()) for n in ('big.txt', 'secret.txt'))"
@@ -411,6 +417,7 @@ def test_a_build_keeps_the_decimal_context_that_a_library_set(tmp_path, monkeypa
             ]
 
 
+@pytest.mark.campaign
 def test_changed_libraries_are_reported(tmp_path, monkeypatch) -> None:
     files = {
         "rounding.py": "",
@@ -463,7 +470,7 @@ if sys.argv[1:]:
 """
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_django_prometheus_and_logging_see_one_build_at_a_time(tmp_path) -> None:
     def run(vat: int, *arguments: Path) -> list[str]:
         files = {
@@ -518,6 +525,7 @@ UNKEPT = {
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("case", UNKEPT)
 def test_code_that_cannot_be_stored_is_reported_at_startup_and_still_runs(
     case: str, tmp_path, monkeypatch
@@ -559,7 +567,7 @@ def test_a_compiled_module_has_no_source_to_store(tmp_path) -> None:
     assert loader.unkept == "Module bank has no source to compute its build from"
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_library_that_is_missing_for_the_old_code_is_named(tmp_path, monkeypatch) -> None:
     library = write(tmp_path / "site-packages", {"gone_library.py": ""})
     with monkeypatch.context() as installed:
@@ -575,12 +583,14 @@ def test_a_library_that_is_missing_for_the_old_code_is_named(tmp_path, monkeypat
     assert sys.modules["bank"].app is loader.app
 
 
+@pytest.mark.campaign
 def test_a_newer_cluster_version_is_refused_with_the_remedy(tmp_path) -> None:
     loader = started(tmp_path, {"bank.py": bank("pass")})
     with pytest.raises(OperatorError, match=rf"version {NEWEST + 1}, .*start the release that the"):
         loader.load(BuildRecord(loader.offered.names, NEWEST + 1))
 
 
+@pytest.mark.campaign
 def test_an_archive_round_trips_whatever_the_encoding_of_its_sources(tmp_path) -> None:
     files = {"bank.py": bank("pass", "import words")}
     write(tmp_path, files)
@@ -593,7 +603,7 @@ def test_an_archive_round_trips_whatever_the_encoding_of_its_sources(tmp_path) -
     assert not loader.unkept
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_code_that_would_be_refused_today_is_loaded_from_the_log(tmp_path) -> None:
     """A later release may refuse more than the one that wrote the log."""
     faulty = bank(
@@ -609,6 +619,7 @@ def test_code_that_would_be_refused_today_is_loaded_from_the_log(tmp_path) -> No
     assert deposit(loader.load(old), 5) == 5
 
 
+@pytest.mark.sampled
 def test_only_a_trial_that_the_same_sources_have_passed_is_skipped(tmp_path, monkeypatch) -> None:
     def start(source: str, outcome: str) -> tuple[str, bool]:
         trials = []
@@ -629,6 +640,7 @@ def test_only_a_trial_that_the_same_sources_have_passed_is_skipped(tmp_path, mon
     assert start(new, "") == ("", True)
 
 
+@pytest.mark.campaign
 def test_the_trial_is_repeated_when_the_same_sources_read_another_file(tmp_path) -> None:
     def unkept() -> str:
         with imports_undone():

@@ -41,6 +41,7 @@ def test_failures_within_a_batch_keep_the_order_and_cause_no_resend(bank):
     assert [counter for counter, _ in bank.reports] == ["failed"] * 9
 
 
+@pytest.mark.campaign
 def test_a_batch_of_failures_is_not_sent_over_and_over(fold, bank):
     before = len(fold.log)
 

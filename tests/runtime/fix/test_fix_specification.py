@@ -527,6 +527,7 @@ def test_a_logout_behind_a_gap_is_confirmed_once_that_is_filled(fold, bank, last
     assert [bank.next(35) for _ in "12"] == [("8",), ("5",)]
 
 
+@pytest.mark.campaign
 def test_a_logout_behind_a_gap_that_stays_is_confirmed_too(fold, bank):
     bank.send("5", number=4)
 

@@ -76,6 +76,7 @@ def draw_pipeline(rng: random.Random, key: bytes, frame_bytes: int) -> tuple[byt
     return b"".join(requests), b"".join(replies)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", seeds(3, 100))
 def test_every_redis_request_is_answered(seed: int) -> None:
     rng = random.Random(seed)
@@ -96,6 +97,7 @@ def test_every_redis_request_is_answered(seed: int) -> None:
                 assert client.received == replies
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", seeds(1, 30))
 def test_a_redis_client_may_send_a_whole_pipeline_before_it_reads(seed: int) -> None:
     rng = random.Random(seed)

@@ -71,7 +71,7 @@ def test_a_raised_limit_reaches_each_client_in_a_form_that_it_can_read(gateway):
     assert welcome.frame_bytes_max == FRAME_BYTES_MAX
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_10_000_unfinished_frames_stay_within_their_budget(gateway):
     before = resident_bytes()
     clients = begin_frames(gateway, 10_000, FRAME_BYTES_MAX - 1)

@@ -45,6 +45,7 @@ def served_expiry_s(certificates: Certificates) -> int:
     return client.end_s()
 
 
+@pytest.mark.campaign
 def test_renewed_files_are_used_once_key_and_certificate_match(tmp_path: Path) -> None:
     authority = Authority(tmp_path, "ca")
     now = datetime.now(UTC)

@@ -74,6 +74,7 @@ def outcome_of_recovery(directory, before):
     return "started"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 25))]
@@ -208,6 +209,7 @@ def test_a_lone_replica_drops_no_unreadable_block(tmp_path, batch):
     assert block.path.read_bytes() == block.content
 
 
+@pytest.mark.campaign
 def test_nothing_is_dropped_while_the_whole_device_fails(tmp_path):
     def fail(*_):
         raise OSError(errno.EIO, "Input/output error")

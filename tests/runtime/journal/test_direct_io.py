@@ -67,6 +67,8 @@ def written(directory, is_direct):
     return [path.read_bytes() for path in sorted(directory.glob("*.log"))]
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("cause", ["flag", "blocks"])
 def test_direct_and_buffered_io_write_the_same_bytes(tmp_path, monkeypatch, supports_direct, cause):
     monkeypatch.setattr(os, "urandom", bytes)
@@ -91,6 +93,7 @@ def test_records_of_any_size_are_written_in_whole_blocks():
         file, records = file[whole:], records[whole:]
 
 
+@pytest.mark.campaign
 def test_doctor_reports_whether_direct_io_is_in_use(tmp_path, monkeypatch, capsys, supports_direct):
     def journal_finding():
         assert call(["doctor", str(tmp_path), "--json"]) == 0

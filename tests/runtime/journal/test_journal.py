@@ -275,6 +275,7 @@ def test_a_log_of_many_segments_can_be_read_from_any_index(journal):
     journal.close()
 
 
+@pytest.mark.campaign
 def test_sequential_reads_do_not_search_from_the_start(journal, monkeypatch):
     """A replay in small reads visits each record once or twice, not once for every later entry."""
     big = Journal.open(journal.directory.parent / "big", OWNER, segment_bytes=1 << 22)
@@ -327,7 +328,7 @@ def last_record(path):
     return content, offset, offset + RECORD_HEADER_BYTES + size
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_torn_last_batch_is_removed_and_the_log_continues(journal):
     """The last batch is cut at every 7th byte. The log then continues, and the next start finds no
     trace of the torn batch."""
@@ -567,6 +568,7 @@ def test_a_file_size_limit_is_reported_as_a_full_disk(tmp_path):
     journal.close()
 
 
+@pytest.mark.campaign
 def test_a_full_file_system_loses_no_acknowledged_entry(tmp_path):
     """The test fills a 2 MiB tmpfs in its own mount namespace."""
     inside = ["unshare", "-rm", "sh", "-c"]
@@ -608,7 +610,7 @@ for index in range(1, 1000):
 """
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_no_reported_entry_is_lost_when_the_kernel_refuses_a_sync(tmp_path):
     """strace fails the 20th fdatasync of a real process with EIO. After a restart, the journal has
     every entry that was reported durable."""

@@ -75,6 +75,7 @@ def random_run(rng: random.Random, log_index: LogIndex) -> bytes:
     return run
 
 
+@pytest.mark.campaign
 def test_c_and_python_build_the_same_index() -> None:
     seed = random.randrange(1 << 32)
     print("seed", seed)

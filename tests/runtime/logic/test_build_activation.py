@@ -246,6 +246,7 @@ def test_a_term_whose_build_has_one_name_and_no_sources_is_replayed(started) -> 
     assert rings.logic.machine.state.index == 2
 
 
+@pytest.mark.campaign
 def test_whether_a_rollback_is_possible_is_known_after_startup(started) -> None:
     """A rollback entry would crash every replica that lacks a library that the old code needs."""
     log = (*LOG[:2], (EntryKind.UPGRADE, record("second").encode()))

@@ -119,6 +119,7 @@ def test_a_few_small_commands_lead_to_collections(rings, slow_clock):
     assert len(CYCLES) == 100
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("fork", ["snapshot", "digest"])
 def test_a_fork_freezes_no_garbage(rings, monkeypatch, fork):
     monkeypatch.setattr(process, "COLLECT_EVERY_NS", 1 << 62)

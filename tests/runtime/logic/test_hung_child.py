@@ -44,6 +44,7 @@ def seconds_until_killed(child):
     pytest.fail("it was left alone")
 
 
+@pytest.mark.sampled
 def test_a_blocked_child_is_killed_and_the_next_gets_twice_as_long():
     child = ForkedChild("a blocked test child")
     for seconds in (20, 40):
@@ -58,6 +59,7 @@ def test_a_blocked_child_is_killed_and_the_next_gets_twice_as_long():
     assert seconds_until_killed(child)[0] * S_NS == PATIENCE_NS
 
 
+@pytest.mark.campaign
 def test_a_child_that_works_is_left_alone_until_its_budget_is_spent(monkeypatch):
     child, spent_ns = ForkedChild("a busy test child"), [0]
     child.begin(spin)

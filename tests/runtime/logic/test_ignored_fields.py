@@ -182,6 +182,7 @@ def test_a_large_message_is_not_searched(load, connect, size, warnings):
     assert len(warnings_of(machine)) == warnings
 
 
+@pytest.mark.campaign
 def test_a_slow_search_postpones_the_next(load, connect):
     module = load("Money | Voucher")
     machine, till = connect(module, module)

@@ -122,6 +122,7 @@ def guard(tmp_path: Path) -> QueryGuard:
     return QueryGuard(RunningCommand.create(tmp_path / "position"), 50)
 
 
+@pytest.mark.campaign
 def test_a_batch_gets_the_same_answers_as_in_python(guard: QueryGuard) -> None:
     rng, queries = random.Random(1), []
     for number in range(1, 1500):

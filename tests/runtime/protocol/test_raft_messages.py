@@ -83,6 +83,7 @@ def test_a_message_round_trips(message: raft_messages.PeerMessage) -> None:
     assert c_accepts(frame)
 
 
+@pytest.mark.campaign
 @given(any_message(), st.data())
 def test_a_corrupted_message_is_malformed_or_another_valid_message(
     message: raft_messages.PeerMessage, data: st.DataObject
@@ -112,6 +113,7 @@ def test_a_corrupted_message_is_malformed_or_another_valid_message(
         assert check(bytes(slot)).source == decoded.source
 
 
+@pytest.mark.campaign
 def test_random_bytes_after_a_valid_header_are_malformed_or_a_message() -> None:
     seed = random.randrange(2**32)
     print(f"seed {seed}")

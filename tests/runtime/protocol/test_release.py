@@ -11,6 +11,7 @@ from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.protocol.release import VERSION, Release
 
 
+@pytest.mark.campaign
 @pytest.mark.filterwarnings("ignore:.*is still .experimental.")
 def test_the_packages_and_the_manual_have_this_number() -> None:
     assert read_configuration(ROOT / "pyproject.toml")["project"]["version"] == VERSION

@@ -173,6 +173,7 @@ def test_python_and_c_agree_on_slot_types_and_entry_kinds() -> None:
     assert {member.name: member.value for member in EntryKind} == kinds
 
 
+@pytest.mark.campaign
 def test_c_finds_the_fields_of_a_clients_slots_where_python_puts_them() -> None:
     def at(slot: bytes, offset: int, size: int = 2) -> int:
         return int.from_bytes(slot[offset : offset + size], "little")

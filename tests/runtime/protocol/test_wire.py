@@ -214,6 +214,7 @@ def test_a_valid_frame_of_each_type_passes_and_so_does_every_prefix() -> None:
             assert check(frame[:cut]) == lib.WIRE_FINE
 
 
+@pytest.mark.campaign
 def test_each_violation_has_its_own_code() -> None:
     session = session_id(1)
     assert check(struct.pack("<IHH", 40, 0, 0)) == lib.WIRE_UNKNOWN_TYPE

@@ -104,6 +104,7 @@ def test_a_file_in_place_of_the_directory_is_an_operator_error(tmp_path):
         lock_directory(tmp_path / "file")
 
 
+@pytest.mark.campaign
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can switch to another user")
 def test_an_unwritable_directory_is_an_operator_error(tmp_path):
     """The check runs in a subprocess that drops root privileges."""

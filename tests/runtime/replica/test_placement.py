@@ -174,7 +174,7 @@ def test_processes_that_have_exited_are_not_moved(placed: Placement, counters_pa
     assert placed.together
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @several_cores
 @pytest.mark.skipif(len(CORES) >= 4, reason="the default profile here is not shared")
 def test_a_replica_with_one_client_runs_on_one_core(tmp_path: Path) -> None:
@@ -290,7 +290,7 @@ def test_with_local_clients_cpu_time_also_affects_placement(cores_after):
     assert cores_after(60, 20) == [{CORES[1]}] * 4
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @several_cores
 @pytest.mark.parametrize(
     ("above", "below"),
@@ -346,6 +346,7 @@ def test_the_usual_cores_return_when_a_job_no_longer_runs_alone(placed, counters
     assert poll_during_job(placed, counters_path, **change) == usual
 
 
+@pytest.mark.campaign
 @several_cores
 def test_a_follower_with_a_backlog_acknowledges_on_another_core(placed, counters_path):
     placed.local_peers = True

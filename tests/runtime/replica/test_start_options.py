@@ -42,6 +42,8 @@ def test_a_standalone_replica_saves_nothing_and_any_file_can_be_loaded(tmp_path:
         assert StartOptions.load(tmp_path) in (StartOptions(), StartOptions(port=7))
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("content", [b"", b"[1]", b"{", b"\xff" * 64])
 def test_a_start_does_not_forget_its_tokens_with_a_damaged_file(
     tmp_path: Path, content: bytes

@@ -87,6 +87,7 @@ def run(*processes):
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("seed", [0, 1, *in_long(2)])
 def test_no_dead_letter_is_lost_or_retried_twice_despite_kills(tmp_path, seed):
     job, rng = Import(tmp_path, 350), random.Random(seed)
@@ -103,6 +104,7 @@ def test_no_dead_letter_is_lost_or_retried_twice_despite_kills(tmp_path, seed):
     job.cluster.fold.check_replay(every=97)
 
 
+@pytest.mark.sampled
 def test_two_importers_and_two_retries_share_one_file(tmp_path):
     job = Import(tmp_path, 250)
     run(job.importer(), job.importer())
@@ -138,6 +140,7 @@ app = App(actors=[Payer])
 """
 
 
+@pytest.mark.campaign
 def test_the_keys_of_effects_do_not_depend_on_which_messages_were_retried(tmp_path):
     """A restored cluster imports the same stream again, and may reject other messages."""
     build = build_of(PAYER)
@@ -162,6 +165,7 @@ def test_the_keys_of_effects_do_not_depend_on_which_messages_were_retried(tmp_pa
     assert keys[1] != keys[2]
 
 
+@pytest.mark.campaign
 def test_an_import_stops_when_it_cannot_store_and_loses_nothing(tmp_path):
     job = Import(tmp_path, 250)
     with pytest.raises(OperatorError, match="--dead-letters"):
@@ -208,6 +212,7 @@ def test_later_lines_replace_earlier_ones_and_a_torn_line_is_skipped(tmp_path):
     assert stored == [(2, "1"), (3, "3"), (4, "3")]
 
 
+@pytest.mark.campaign
 def test_an_older_cluster_version_keeps_its_snapshot_format_and_reports_each_dead_letter(tmp_path):
     job = Import(tmp_path, 250)
     job.cluster.fold.apply(EntryKind.UPGRADE, BuildRecord("", 5).encode())

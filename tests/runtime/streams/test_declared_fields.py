@@ -89,6 +89,7 @@ def test_what_a_hook_puts_into_an_event_is_exported_as_declared(release, tmp_pat
         assert [json.loads(line)["fields"] for line in path.read_text().splitlines()] == shown
 
 
+@pytest.mark.campaign
 def test_a_format_function_gets_lists_and_named_tuples(release, tmp_path):
     module = release(SOURCE.format(hint="list[Pair]", value="[Pair(Admin('ann'), 1)]"))
     cluster, events = FoldedCluster(module.app), []

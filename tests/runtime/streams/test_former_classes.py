@@ -41,6 +41,7 @@ def exported(cluster, module, path, format=None):
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("emitting", "later", "is_rollback"),
     [
@@ -70,6 +71,8 @@ def test_it_writes_what_the_emitting_build_would(release, tmp_path, emitting, la
     assert exported(cluster, later, tmp_path / "late") == expected
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("price", "format"), [("Decimal", str), ("Annotated[Decimal, Was('cost')]", None)]
 )

@@ -108,6 +108,7 @@ def link(request, server_of):
     return Link(server_of(request.param))
 
 
+@pytest.mark.sampled
 @on(*SERVERS)
 def test_two_exporters_write_each_event_once_and_in_order(link):
     run(link.exporter())
@@ -128,7 +129,7 @@ def test_two_exporters_write_each_event_once_and_in_order(link):
     }
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @on(*SERVERS)
 def test_a_sink_that_loses_its_events_is_refilled_while_idle(link):
     async def main():
@@ -181,6 +182,8 @@ def test_a_foreign_stream_is_not_written_to(link):
     assert link.server.payloads(link.name) == [b"theirs"]
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @on(*BROKERS)
 def test_a_custom_format_may_skip_more_events_than_are_retained(link):
     def rare(event):
@@ -217,6 +220,7 @@ def test_a_dropped_hold_ends_the_export_until_the_gap_is_accepted(link):
     assert link.exported() == [96, 97, 98, 99, 100]
 
 
+@pytest.mark.campaign
 @on("file")
 def test_a_file_truncated_at_any_byte_is_completed(link):
     link.emit(2)
@@ -266,6 +270,7 @@ def test_a_table_keeps_the_audience_of_private_events(link):
     assert not events.warnings
 
 
+@pytest.mark.campaign
 @on("postgresql")
 def test_an_earlier_releases_table_gets_the_audience_once_it_needs_it(link):
     events, table = Announcements(link), link.name
@@ -285,7 +290,7 @@ def test_an_earlier_releases_table_gets_the_audience_once_it_needs_it(link):
     assert "NULL in the existing rows" in events.warnings.pop() and not events.warnings
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @on("postgresql")
 @pytest.mark.parametrize(
     ("statement", "cause"),
@@ -320,6 +325,8 @@ def test_an_exporter_names_the_session_that_it_waits_for(link, monkeypatch, stat
     assert events.audiences() == [None, ["ann"]]
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @on(*BROKERS, "file")
 def test_two_importers_apply_each_message_once_and_bad_ones_block_nothing(link):
     bad = {
@@ -342,6 +349,7 @@ def test_two_importers_apply_each_message_once_and_bad_ones_block_nothing(link):
         assert reason in letter.reason
 
 
+@pytest.mark.campaign
 @on(*BROKERS)
 def test_expired_messages_stop_an_import_only_if_they_were_not_imported(link):
     for cents in (1, 10):
@@ -368,6 +376,8 @@ def test_a_new_stream_under_the_old_name_is_detected(link):
         run(link.importer())
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @on(*BROKERS)
 def test_an_idle_importer_is_woken_and_does_not_poll(link, monkeypatch):
     async def counted(**options):
@@ -391,6 +401,7 @@ def test_an_idle_importer_is_woken_and_does_not_poll(link, monkeypatch):
     assert len(reads) <= 12
 
 
+@pytest.mark.campaign
 @on("nats")
 def test_an_importer_waits_for_a_source_that_has_lost_its_tail(link):
     async def main():
@@ -527,6 +538,7 @@ def test_the_limits_of_a_source_are_reported_at_startup(link):
     assert link.cluster.logged[0].endswith("it has max_age, max_msgs_per_subject.")
 
 
+@pytest.mark.campaign
 @on("nats")
 def test_large_messages_are_read_in_several_pulls(link):
     link.publish(*[pay(1).ljust(900_000)] * 12)
@@ -535,6 +547,8 @@ def test_large_messages_are_read_in_several_pulls(link):
     assert link.imported() == [*range(1, 13)]
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @on("nats", "postgresql", "file")
 def test_an_event_that_the_sink_rejects_is_reported_after_earlier_ones_are_written(link):
     def format(event):
@@ -579,6 +593,7 @@ def test_an_export_to_a_work_queue_resumes_when_its_messages_are_gone(link, is_k
     assert exporter.written == link.server.count(link.name) == 2
 
 
+@pytest.mark.sampled
 @on("postgresql")
 def test_exporters_work_through_pgbouncer_in_transaction_mode(link):
     with PgBouncer(link.server) as link.server:
@@ -617,6 +632,7 @@ def test_a_refused_login_is_not_retried(link):
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @on("file")
 @pytest.mark.parametrize(
     "directives", ["create", "copytruncate\ncompress", "nocreate\ncompress\ndelaycompress"]
@@ -711,6 +727,7 @@ def test_a_running_export_knows_its_end_better_than_its_hold(link, monkeypatch):
     assert link.exported() == [3] and link.cluster.logged == []
 
 
+@pytest.mark.campaign
 @on("file")
 def test_an_event_between_the_two_steps_of_copytruncate_is_written_again(link):
     async def main():
@@ -922,6 +939,7 @@ def test_a_new_stream_of_posts_says_that_it_lacks_only_exported_ones(link, tmp_p
     assert 30 <= export_posts(east, link.stream(), accept_gap=True) < 80
 
 
+@pytest.mark.campaign
 def test_a_hold_with_unsent_posts_is_released_only_with_consent(monkeypatch, capsys, tmp_path):
     def send(_, request):
         return east.fold.ask_system(request)

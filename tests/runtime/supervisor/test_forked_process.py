@@ -17,6 +17,7 @@ def test_a_python_that_cannot_start_is_an_operator_error() -> None:
         fork_processes({"gateway": {"descriptors": []}}, {"PYTHONHOME": "/nowhere"})
 
 
+@pytest.mark.campaign
 def test_wait_and_kill_behave_as_in_popen() -> None:
     pid = os.fork()
     if not pid:
@@ -31,11 +32,13 @@ def test_wait_and_kill_behave_as_in_popen() -> None:
     process.kill()  # It has exited, so no process that reuses its id gets the signal.
 
 
+@pytest.mark.campaign
 def test_wait_works_with_many_open_files() -> None:
     with high_descriptors():
         test_wait_and_kill_behave_as_in_popen()
 
 
+@pytest.mark.campaign
 def test_a_python_without_pidfd_open_uses_the_system_call(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(os, "pidfd_open", raising=False)
     test_wait_and_kill_behave_as_in_popen()

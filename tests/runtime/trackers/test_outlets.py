@@ -88,6 +88,7 @@ def test_opentelemetry_counts_unless_the_innermost_block_is_muted(is_muted):
     assert [point.value for point in metric.data.data_points] == [1 if is_muted else 6]
 
 
+@pytest.mark.campaign
 def test_a_library_is_wrapped_when_it_is_imported_later(tmp_path, monkeypatch):
     (tmp_path / "late_tracker.py").write_text("def send(text): return text")
     monkeypatch.syspath_prepend(tmp_path)

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import weakref
 
+import pytest
 from processes.replica import DEADLINE_S
 
 from leftfold.runtime.web import short_pauses
@@ -14,6 +15,7 @@ class Cycle:
         self.itself = self
 
 
+@pytest.mark.campaign
 def test_old_garbage_waits_until_the_memory_has_grown(monkeypatch):
     blocks = [100]
     monkeypatch.setattr(short_pauses, "INTERVAL_S", 0)

@@ -40,6 +40,7 @@ def worker_with(function, orders, concurrency):
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_hung_call_loses_its_slot_and_its_late_result_counts(release, is_async):
     def charge(effect, key):
@@ -103,7 +104,7 @@ def test_a_declared_concurrency_is_never_exceeded_so_the_worker_exits(release):
     assert len(entered) == 2
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_too_many_hung_calls_end_the_worker(release, monkeypatch):
     monkeypatch.setattr(process, "HUNG_MAX", 1)
 
@@ -131,7 +132,7 @@ asyncio.run(main())
 IN_THREADS = "await asyncio.gather(*(asyncio.to_thread(hang) for _ in range(40)))"
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("work", "what"), [("hang()", "event loop"), (IN_THREADS, "thread of asyncio.to_thread")]
 )
@@ -144,7 +145,7 @@ def test_the_watchdog_ends_a_worker_whose_loop_or_threads_are_blocked(work, what
         assert re.search(rf"{what} has been blocked for \d+ s, in .*hang \(<string>:9\)", output)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("work", ["hang()", IN_THREADS])
 def test_sigterm_ends_it_in_bounded_time(work):
     command = [sys.executable, "-c", WATCHED.format(work=work, lease_s=1)]

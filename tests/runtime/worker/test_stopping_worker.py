@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 from apps.charging import Buy, Charged, Order, app
 from services.external_services import FoldedCluster, until
 
@@ -57,6 +58,7 @@ def test_it_does_not_wait_forever_for_leases(monkeypatch):
     assert cluster.fold.actor(Order, "a").results == []
 
 
+@pytest.mark.campaign
 def test_it_warns_of_results_that_the_cluster_has_not_confirmed():
     cluster = stop_while_held(FinishEffect, replies=False)
 

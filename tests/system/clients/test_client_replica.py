@@ -36,7 +36,7 @@ def signal_all(running: RunningReplica, signal_: signal.Signals) -> None:
         os.kill(pid, signal_)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_client_that_is_killed_repeatedly_continues_its_session(tmp_path: Path) -> None:
     """Commands are in flight each time; none is applied twice, and the next process learns which
     were applied."""
@@ -79,7 +79,7 @@ def test_a_client_that_is_killed_repeatedly_continues_its_session(tmp_path: Path
                     assert before == Total(total.value, total.commands + 1)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_an_unknown_outcome_is_resolved_when_the_replica_resumes(
     tmp_path: Path,
 ) -> None:
@@ -120,7 +120,7 @@ def test_histories_are_linearizable_while_processes_of_the_replica_are_killed(
     print(f"{report.answered} answered, {report.unknown} unknown, gap {report.gap_s:.2f} s")
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_outcomes_are_resolved_after_several_resumptions(tmp_path: Path) -> None:
     with replica(tmp_path / "r") as running:
         address = f"127.0.0.1:{running.port}"

@@ -15,6 +15,7 @@ class Stranger(Actor[str]):
     def greet(self) -> None: ...
 
 
+@pytest.mark.campaign
 def test_the_same_calls_work_in_memory_and_through_both_clients(tmp_path):
     def pay_bob(client):
         alice = client.at(Account, "alice")

@@ -52,6 +52,7 @@ def server(address, tmp_path_factory):
         yield running
 
 
+@pytest.mark.campaign
 def test_both_clients_raise_the_class(address):
     async def ask():
         async with Client.connect(address) as client:
@@ -105,7 +106,7 @@ def test_http_has_the_name_and_the_fields_that_openapi_describes(server, headers
         jsonschema.validate(problem | {"rejection": OVER_BUDGET | {"name": "SoldOut"}}, schema)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.skipif(not shutil.which("node"), reason="needs node")
 def test_a_page_gets_the_name_and_the_fields(server):
     script = (FOLDER / "leftfold.js").as_uri()

@@ -65,6 +65,7 @@ def read_published(path: Path) -> list[Operation]:
     return history + [operation for operation in open_.values() if operation.f != "read"]
 
 
+@pytest.mark.campaign
 @pytest.mark.skipif(
     not PUBLISHED.is_dir(), reason=f"{PUBLISHED} is absent; LEFTFOLD_DATA names its parent"
 )
@@ -147,6 +148,8 @@ def test_the_checker_agrees_with_a_search_through_all_orders(kind: str) -> None:
     assert min(verdicts.values()) > 20, verdicts
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("kind", MODELS)
 def test_linearizable_histories_are_accepted_even_with_unknown_outcomes(kind: str) -> None:
     seed = random.randrange(2**32)
@@ -158,7 +161,7 @@ def test_linearizable_histories_are_accepted_even_with_unknown_outcomes(kind: st
         assert verdict, verdict
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_histories_with_a_fault_are_rejected() -> None:
     seed = random.randrange(2**32)
     print(f"seed {seed}")

@@ -88,6 +88,7 @@ def finish_all(clients: list[CheckingClient]) -> None:
 # Answers
 
 
+@pytest.mark.campaign
 def test_a_repeated_command_gets_the_same_answer_even_after_restarts(directory: Path) -> None:
     """Commands are durable, and so are their answers, until the client confirms that it has
     them."""
@@ -182,6 +183,7 @@ def test_killing_the_supervisor_ends_all_processes_and_the_next_start_recovers(
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("signal_number", [signal.SIGINT, signal.SIGHUP])
 def test_sigint_and_sighup_let_the_replica_answer_accepted_commands_and_stop(
     directory: Path, signal_number: signal.Signals

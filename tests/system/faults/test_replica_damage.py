@@ -220,6 +220,8 @@ REFUSED: list[Callable[[Path, Path], str]] = [
 ]
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("damage", REFUSED, ids=lambda damage: damage.__name__)
 def test_a_start_with_unusable_files_prints_one_line_and_changes_nothing(
     directory: Path,
@@ -325,6 +327,7 @@ def test_two_snapshots_with_swapped_names_are_both_reported_as_damaged(
     assert "snapshot" in message, message
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("is_replaced", [False, True])
 def test_a_replica_stops_when_its_directory_is_gone(
     directory: Path, killed: KilledReplica, is_replaced: bool
@@ -491,6 +494,7 @@ def test_a_replica_starts_again_on_a_full_disk(small_disk: Path, killed: KilledR
         wait_until(lambda: "disk is nearly full" in running.output(), "a warning", running.output)
 
 
+@pytest.mark.campaign
 def test_a_start_that_needs_space_on_a_full_disk_prints_one_line_and_loses_nothing(
     small_disk: Path, killed: KilledReplica
 ) -> None:

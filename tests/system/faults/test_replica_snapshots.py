@@ -152,6 +152,7 @@ def keep(client: FrameConnection, request: int, text_bytes: int) -> frames.Frame
 # Writing and restoring
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     "limits", [TransportLimits(), TransportLimits.smallest()], ids=["default", "smallest"]
 )
@@ -219,6 +220,7 @@ def test_a_replica_that_stopped_without_a_snapshot_replays_its_log(directory: Pa
         assert client.read()["value"] == 5
 
 
+@pytest.mark.campaign
 def test_a_second_request_for_a_snapshot_is_rejected_while_the_first_one_runs(
     directory: Path,
 ) -> None:
@@ -330,6 +332,7 @@ def blocked_child(running: RunningReplica) -> int:
 
 @pytest.mark.parametrize("victim", ["child", "logic", "journal", "supervisor"])
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 def test_kill_9_during_a_snapshot_loses_only_that_snapshot(directory: Path, victim: str) -> None:
     with replica(directory, "hoarding:app") as running, connected(running) as client:
         for request in range(1, 41):
@@ -423,6 +426,7 @@ def test_a_second_signal_cancels_the_shutdown_snapshot(
 # State and code that are incompatible
 
 
+@pytest.mark.campaign
 def test_an_unserializable_actor_is_quarantined_and_the_next_snapshot_succeeds(
     directory: Path,
 ) -> None:
@@ -669,7 +673,7 @@ def test_a_skipped_command_stays_skipped_after_a_snapshot_is_restored(directory:
 # The disk limit
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_replica_that_reaches_its_disk_limit_frees_space_with_snapshots(
     directory: Path,
 ) -> None:
@@ -698,7 +702,7 @@ def test_a_replica_that_reaches_its_disk_limit_frees_space_with_snapshots(
         assert sum(path.stat().st_size for path in kept) < 1400 * KIB
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_replica_that_cannot_free_space_refuses_commands_and_answers_queries(
     directory: Path,
 ) -> None:
@@ -734,6 +738,7 @@ def test_a_replica_that_cannot_free_space_refuses_commands_and_answers_queries(
         assert running.stop() == 0
 
 
+@pytest.mark.campaign
 def test_a_disk_limit_that_is_too_small_for_any_log_is_refused(directory: Path) -> None:
     assert "too small" in refusal(directory, disk_bytes_max=1024)
     with pytest.raises(OperatorError, match="more than 0"):

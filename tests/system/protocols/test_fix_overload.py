@@ -19,7 +19,7 @@ from leftfold.runtime.fix.connection import FIRST_BATCH, Connection, next_batch_
 APP = "fix_slow:app"
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_backlog_that_outlasts_the_grace_period_hangs_up_on_nobody(tmp_path):
     orders = [str(number) for number in range(20)]
     with (

@@ -86,6 +86,7 @@ def in_threads(count: int, work: Callable[[], object]) -> None:
         raise failures[0]
 
 
+@pytest.mark.sampled
 def test_locks_and_pipelines_of_redis_py(port: int) -> None:
     client: Any = redis.Redis(port=port, db=1, decode_responses=True)
 
@@ -114,7 +115,7 @@ def test_locks_and_pipelines_of_redis_py(port: int) -> None:
     client.close()
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_django_redis(port: int) -> None:
     with django_cache(f"redis://default:any@127.0.0.1:{port}/2") as cache:
         cache.set("hits", 0, timeout=None)
@@ -131,6 +132,7 @@ def test_django_redis(port: int) -> None:
         assert cache.get("hits") is None
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("strategy", ["FixedWindow", "SlidingWindowCounter"])
 def test_limits(port: int, strategy: str) -> None:
     store = storage.storage_from_string(f"redis://127.0.0.1:{port}/3")

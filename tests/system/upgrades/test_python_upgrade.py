@@ -72,6 +72,7 @@ def shop(addresses: str, totals: list[float], stop: Event) -> int:
         return cart.count()
 
 
+@pytest.mark.sampled
 def test_a_rolling_restart_to_another_python_quarantines_nothing(
     other: tuple[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -31,6 +31,7 @@ def ask(server: RunningWebServer, message: str, key: str = "", **fields: Any) ->
     )
 
 
+@pytest.mark.campaign
 def test_the_same_idempotency_key_gets_the_same_answer(server: RunningWebServer) -> None:
     order = {"order_id": 7, "side": "buy", "price": 100, "quantity": 5}
     placed = (200, {"traded": 0, "resting": 5, "cancelled": 0})

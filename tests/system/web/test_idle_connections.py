@@ -23,6 +23,8 @@ def read_script(client):
     assert response.read() and response.status == 200
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("has_tls", [False, True])
 def test_the_longest_idle_connections_give_way(tmp_path, has_tls):
     options, tls = (), None

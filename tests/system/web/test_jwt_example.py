@@ -49,6 +49,7 @@ def test_it_says_why_it_refuses_a_token(provider, who, caplog):
     assert who("") is None and len(caplog.messages) == len(wrong)
 
 
+@pytest.mark.campaign
 def test_it_follows_a_rotation_and_takes_an_outage_for_no_refusal(provider, who, monkeypatch):
     provider.status, old = HTTPStatus.SERVICE_UNAVAILABLE, provider.token()
     with pytest.raises(jwt.PyJWKClientConnectionError):

@@ -87,6 +87,7 @@ def test_guests_other_tenants_and_removed_members_are_refused_everything(tmp_pat
         assert send(server, "ann", f"/ask/Invitation/{code}/accept")[0] == HTTPStatus.CONFLICT
 
 
+@pytest.mark.campaign
 def test_a_webhook_goes_through_the_proxy_even_to_loopback(monkeypatch):
     async def refuse(reader, writer):
         requests.append(await reader.readuntil(b"\r\n\r\n"))

@@ -100,6 +100,7 @@ def call(
 # Private data
 
 
+@pytest.mark.campaign
 def test_a_private_event_reaches_its_audience_only(page: Page, server: RunningWebServer) -> None:
     call(server, "ann", "/ask/Room/secrets/Say", {"text": "earlier", "to": ["ann"]})
     stream = request(server, "/events/Room/Said", Authorization="Bearer eve")
@@ -141,6 +142,7 @@ def test_a_recipient_does_not_learn_the_other_recipients(server: RunningWebServe
         assert connection.bytes().endswith(b"hello")
 
 
+@pytest.mark.campaign
 def test_the_operator_is_warned_of_public_events_and_of_exceptions(
     page: Page, server: RunningWebServer, directory: Path
 ) -> None:
@@ -157,7 +159,7 @@ def test_the_operator_is_warned_of_public_events_and_of_exceptions(
 # Tokens
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_token_is_renewed_on_the_open_connection_or_the_connection_closes(page: Page) -> None:
     states, reason = run(
         page,
@@ -176,6 +178,7 @@ def test_a_token_is_renewed_on_the_open_connection_or_the_connection_closes(page
     assert (states, reason) == (["live"], "The token is not accepted.")
 
 
+@pytest.mark.campaign
 def test_a_revoked_token_disconnects_pages_and_event_streams(
     page: Page, server: RunningWebServer, tmp_path: Path
 ) -> None:
@@ -189,6 +192,7 @@ def test_a_revoked_token_disconnects_pages_and_event_streams(
     assert run(page, "return reaches(app, 'lost')") == "The token is not accepted."
 
 
+@pytest.mark.campaign
 def test_a_slow_or_failing_caller_function_delays_only_its_own_page(
     page: Page, tmp_path: Path
 ) -> None:
@@ -262,6 +266,7 @@ def test_a_waiting_command_never_runs_as_the_next_user(
 # Limits
 
 
+@pytest.mark.campaign
 def test_a_page_survives_every_limit(page: Page, server: RunningWebServer) -> None:
     created, errors, states = run(
         page,
@@ -407,6 +412,7 @@ def test_a_bad_request_is_refused_immediately(
 # Live queries and presence
 
 
+@pytest.mark.campaign
 def test_after_synced_live_queries_show_the_pages_own_commands(page: Page) -> None:
     counts = run(
         page,
@@ -509,6 +515,7 @@ def test_files_are_cached_compressed_and_routed(server: RunningWebServer) -> Non
         assert missing.status == 404
 
 
+@pytest.mark.campaign
 def test_a_page_under_a_prefix_connects_under_that_prefix(
     chromium: Browser, server: RunningWebServer
 ) -> None:
@@ -572,7 +579,7 @@ def test_a_web_server_and_its_pages_follow_an_upgrade(
             chromium.close(page)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_an_open_page_follows_a_restore(chromium: Browser, directory: Path, tmp_path: Path) -> None:
     backup = tmp_path / "backup.tar"
     options = ("--static", str(directory / "pages"), "--caller", "whispers:who")
@@ -615,7 +622,7 @@ def test_an_open_page_follows_a_restore(chromium: Browser, directory: Path, tmp_
             chromium.close(page)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_pages_use_the_marked_methods_of_plain_actors_by_name(
     chromium: Browser, directory: Path, tmp_path: Path
 ) -> None:

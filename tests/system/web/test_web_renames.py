@@ -23,6 +23,7 @@ def server(tmp_path_factory):
         yield web
 
 
+@pytest.mark.sampled
 def test_a_page_may_use_former_names(server):
     page = """
         const app = connect("ann"), notes = app.Notes("ann"), events = [];
@@ -51,6 +52,7 @@ def test_an_event_stream_may_use_former_names(server):
         assert response.headers.get_content_type() == "text/event-stream"
 
 
+@pytest.mark.sampled
 def test_an_http_request_may_use_former_names(server):
     headers = {"Authorization": "Bearer bob", "Content-Type": "application/json"}
     command = Request(f"{server.url}/ask/Notes/bob/jot", b'{"text": "one"}', headers)

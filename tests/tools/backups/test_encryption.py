@@ -52,6 +52,8 @@ def everything() -> set[Path]:
     return set(Path().rglob("*"))
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @needs_pyrage
 @pytest.mark.parametrize(
     "target",
@@ -82,7 +84,7 @@ def test_any_of_the_keys_restores_and_only_encrypted_bytes_are_stored(target: st
 
 
 @needs_pyrage
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_s3_and_pipes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys):
     key = new_key(Path("key"))
     with mock_bucket(tmp_path, monkeypatch) as url:
@@ -170,6 +172,7 @@ def test_a_wrong_key_or_a_short_write_fails_the_backup(monkeypatch, capsys):
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @needs_pyrage
 @pytest.mark.parametrize("gap", ["\n", "\r\n\n# the second\n", " ", ","])
 def test_every_ssh_key_in_one_text_can_restore(gap):
@@ -216,7 +219,7 @@ def test_the_example_of_the_manual_and_the_program_age_in_both_directions():
         assert restores("theirs.tar.age", "--identity", "key.txt")
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_plain_text_in_an_encrypted_series_is_reported(capsys):
     cluster, now = load_identity(Path("data")).cluster_id.hex(), datetime.now(UTC)
     history = lineage_of(open_history(Path("data"))).history
@@ -238,6 +241,7 @@ def test_a_schedule_removes_the_plain_text_that_a_killed_backup_has_left(monkeyp
     assert not os.listdir("tmp")
 
 
+@pytest.mark.campaign
 @needs_pyrage
 @pytest.mark.parametrize("source", ["file", "variable"])
 def test_a_manual_backup_uses_the_replicas_keys(source, monkeypatch):
@@ -261,6 +265,7 @@ def test_a_manual_backup_fails_if_the_replicas_keys_are_unusable():
     assert everything() == before
 
 
+@pytest.mark.campaign
 @needs_pyrage
 def test_a_backup_finds_the_keys_of_the_last_start_and_says_what_it_has_used(capsys):
     key = new_key(Path("a"))
@@ -283,6 +288,7 @@ def test_keys_that_only_age_takes_are_named_for_what_they_are(capsys):
     assert not restores("b.tar", "--identity", "pkcs8") and "PKCS#8" in capsys.readouterr().err
 
 
+@pytest.mark.sampled
 def test_ages_take_the_units_of_keep_and_a_mistaken_one_is_noticed():
     ages = [Retention.parse("all", age) for age in ("6m", "2w", "6mo", "1y")]
     assert [age.max_age_s // 86_400 for age in ages] == [0, 14, 180, 365]

@@ -6,7 +6,7 @@ from attrs import evolve
 from leftfold.tools.benchmarks import lookups
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_each_kind_is_checked_and_timed(capsys):
     results = lookups.run(loans=4_000, rounds=1)
     lookups.show(results)
@@ -16,6 +16,7 @@ def test_each_kind_is_checked_and_timed(capsys):
     assert f"{results['mean_ratio']:.2f}" in capsys.readouterr().out
 
 
+@pytest.mark.campaign
 def test_a_result_that_differs_from_sqlite_stops_the_run(monkeypatch):
     name, kind = next(iter(lookups.KINDS.items()))
     monkeypatch.setitem(lookups.KINDS, name, evolve(kind, run=lambda _: []))

@@ -11,6 +11,7 @@ from leftfold.tools.benchmarks.load import frames_load as load
 from leftfold.tools.benchmarks.load import plain_ledger_app
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("module", [bundled, plain_ledger_app])
 def test_every_transfer_of_a_load_is_applied_once(module) -> None:
     fold = Fold(module.app, Limits(session_window=64))

@@ -1,5 +1,7 @@
 """A rollback takes time for what the command has changed, however large the state is."""
 
+import pytest
+
 from leftfold import Actor, App, Rejected, Table, command
 from leftfold.tools.benchmarks.load.driver import Driver
 
@@ -17,6 +19,7 @@ class Holder(Actor[str]):
         raise Rejected("on purpose")
 
 
+@pytest.mark.campaign
 def test_the_rollback_of_a_deletion_does_not_rebuild_a_nearly_full_table():
     def first_rollback_ns():
         driver = Driver(App(actors=[Holder]))

@@ -29,6 +29,7 @@ def end_s(files: TlsFiles) -> int:
     return Certificates(files, print).valid.end_s
 
 
+@pytest.mark.campaign
 def test_certificates_for_a_cluster_are_made_and_renewed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -31,6 +31,7 @@ def checked(*command: str) -> str:
     return process.stdout + process.stderr
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
 @pytest.mark.parametrize("name", ["bank.service", "bank-metrics.service", "bank-worker.service"])
 def test_systemd_finds_nothing_wrong_with_the_unit(name, capsys) -> None:
@@ -52,7 +53,7 @@ def test_the_metrics_are_served_from_the_replicas_directory(platform, capsys) ->
     assert f'dir = "{options["directory"]}"' in text and options["host"] == "::"
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_manifests_fit_their_schemas() -> None:
     for platform in ("compose", "kubernetes"):
         assert call(["deploy", platform, "bank:app", "--web", "--worker", "--to", platform]) == 0
@@ -93,7 +94,7 @@ def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
     assert (options["host"], options["member"]) == ("::", ("1=a:7800", "2=[fd00::2]:7800"))
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("platform", "config", "host", "static"),
     [
@@ -123,6 +124,7 @@ def test_the_web_section_is_carried_over_without_its_secret(platform, config, ho
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("platform", "config", "members", "written"),
     [
@@ -144,7 +146,7 @@ def test_the_fix_section_gets_an_empty_list_of_members(platform, config, members
     assert platform != "kubernetes" or file.name in Path("d/kustomization.yaml").read_text()
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("platform", "config", "writable"),
     [
@@ -174,7 +176,7 @@ def test_the_manual_names_the_data_directory_and_how_to_pass_a_flag(monkeypatch)
     assert f"`--skip {options['skip'][0]}`" in page
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> None:
     assert call(["deploy", "compose", "bank:app", "--to", "d"]) == 0
     volumes = yaml.safe_load(Path("d/compose.yaml").read_text())["services"]["bank-1"]["volumes"]
@@ -235,6 +237,7 @@ def test_encryption_and_the_periods_of_forgetting_are_carried_over(platform, cap
     assert platform == "systemd" or "leftfold[age," in files["Containerfile"]
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("platform", ["systemd", "compose", "kubernetes"])
 def test_every_setting_is_carried_over_or_named(platform, capsys, monkeypatch):
     run = {"backup": "s3://b/p", "backup-every": "15m", "memory-max-gib": 4, "fast-path": False}
@@ -267,6 +270,8 @@ def specs_by_kind(text: str) -> dict[str, Any]:
     return {each["kind"]: each["spec"] for each in yaml.safe_load_all(text)}
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("platform", ["systemd", "compose", "kubernetes"])
 def test_backups_that_stay_with_the_data_get_a_warning(platform, capsys):
     command = f"{platform} leftfold.actors.ledger:app"
@@ -292,6 +297,7 @@ def test_placement_and_storage_are_options(spread, are_hosts_apart, zones_min, c
     assert (claim["storageClassName"], claim["resources"]["requests"]["storage"]) == ("fast", "5Gi")
 
 
+@pytest.mark.campaign
 def test_prometheus_gets_the_pods_and_every_alert(capsys):
     files = generated(capsys, "kubernetes bank:app --prometheus")["files"]
 
@@ -342,6 +348,7 @@ def send(letter: Letter, key: str) -> int:
 """
 
 
+@pytest.mark.campaign
 def test_an_app_with_effects_gets_a_worker_with_its_token(capsys):
     Path("deployed_letters.py").write_text(LETTERS)
     Path("deployed_courier.py").write_text(COURIER)

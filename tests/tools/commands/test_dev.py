@@ -113,7 +113,7 @@ def root(tmp_path: Path) -> Iterator[Path]:
     assert shm_leftovers(directory / "leftfold-data") == []
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_it_starts_the_console(root: Path):
     with Dev(root) as dev:
         url = re.search(r"Console on (\S+)", dev.wait_for("Console on "))[1]
@@ -122,7 +122,7 @@ def test_it_starts_the_console(root: Path):
         assert dev.process.wait(DEADLINE_S) == 0
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_save_shows_changed_replies_and_the_new_code_keeps_the_state(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -225,7 +225,7 @@ def tally_call(root: Path, method: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen(words, cwd=root, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_handlers_are_heard_and_a_save_gets_past_an_endless_loop(root: Path):
     (root / "bank.py").write_text(TALLY)
     with Dev(root, "--no-console") as dev:
@@ -324,7 +324,7 @@ def test_values_are_dropped_only_after_an_answer(root: Path):
         os.close(terminal)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_an_incompatible_change_offers_empty_data_and_keeps_the_old(root: Path):
     (root / "bank.py").write_text(COUNTER)
     keyboard, terminal = os.openpty()
@@ -391,7 +391,7 @@ def test_a_new_package_is_a_save_and_the_replicas_files_are_not(root, path, is_n
     assert is_save(root / path, root, root / "leftfold-data", "bank:app", is_new=is_new) == reloads
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_save_ends_an_import_that_hangs(root: Path):
     with Dev(root, "--no-console") as dev:
         dev.wait_for("Ready on")
@@ -404,7 +404,7 @@ def test_a_save_ends_an_import_that_hangs(root: Path):
         dev.wait_for("Ready on", times=2)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_an_older_copy_that_replaces_the_project_is_left_intact(root: Path):
     (root / "bank.py").write_text(COUNTER)
     with Dev(root, "--web=0", "--no-console") as dev:
@@ -426,7 +426,7 @@ def test_an_older_copy_that_replaces_the_project_is_left_intact(root: Path):
         assert add(url, {"step": 1}) == "2"
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_replica_does_not_outlive_dev(root: Path) -> None:
     dev = Dev(root)
     dev.wait_for("Ready on")
@@ -445,7 +445,7 @@ def children_of(pid: int) -> list[int]:
     return [int(child) for path in lists for child in path.read_text().split()]
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_check_reads_the_code_late_and_reports_after_the_log_is_gone(root: Path, monkeypatch):
     (root / "bank.py").write_text(COUNTER)
     with Dev(root, "--web=0", "--no-console") as dev:
@@ -467,7 +467,7 @@ def test_a_check_reads_the_code_late_and_reports_after_the_log_is_gone(root: Pat
             assert wait_until(check.report, "the report")["different_answers"] == 1
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_save_does_not_stop_a_replica_whose_log_has_a_hole(root: Path):
     source = COUNTER.replace("step: int", "step: int, note: str = ''")
     (root / "bank.py").write_text(source)
@@ -485,7 +485,7 @@ def test_a_save_does_not_stop_a_replica_whose_log_has_a_hole(root: Path):
         assert add(url, {"step": 1}) == "61"
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_save_starts_no_interpreter_and_imports_the_app_six_times(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ):
@@ -538,6 +538,7 @@ def test_without_watchfiles_the_remedy_is_named(
     assert "pip install watchfiles" in capsys.readouterr().err
 
 
+@pytest.mark.campaign
 def test_a_save_within_the_same_second_does_not_use_stale_bytecode(tmp_path: Path) -> None:
     """Python validates cached bytecode only by the source's size and its mtime in seconds."""
     source = tmp_path / "same_second.py"

@@ -16,7 +16,7 @@ from leftfold.tools.commands.new import new
 from leftfold.tools.replicas.local_cluster import free_ports
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_project_passes_its_test_and_runs_without_arguments(tmp_path):
     new(tmp_path / "My-Poll")
 
@@ -48,7 +48,7 @@ def test_an_existing_compose_file_is_kept(tmp_path):
     assert (tmp_path / "shop/compose.yaml").read_text() == "mine"
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_commands_of_the_compose_file_serve_the_project(tmp_path):
     """Without containers, so on loopback addresses and free ports."""
     project = tmp_path / "poll"

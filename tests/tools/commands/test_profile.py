@@ -86,7 +86,7 @@ def content_of(page: Path) -> dict[str, Any]:
     return content
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_page_of_a_replica_under_load_draws_everything_in_a_browser(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -139,7 +139,7 @@ def test_the_page_loads_nothing_external_and_escapes_its_data(tmp_path: Path) ->
     assert content_of(path) == {"app": "</script><script>alert(1)</script>"}
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_without_py_spy_the_page_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(flames, "find", lambda: None)
     monkeypatch.setattr("leftfold.tools.commands.profile.find", lambda: None)
@@ -198,7 +198,7 @@ def test_a_dead_replica_is_an_error(tmp_path: Path, capsys: pytest.CaptureFixtur
     assert "is not running" in capsys.readouterr().err
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_page_that_breaks_is_noticed(tmp_path: Path) -> None:
     page = tmp_path / "report.html"
     page.write_text(page_of({"app": "no data"}))

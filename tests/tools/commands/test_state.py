@@ -58,6 +58,7 @@ def log(tmp_path: Path) -> Iterator[WrittenLog]:
     log.close()
 
 
+@pytest.mark.campaign
 def test_a_directory_shows_the_state_at_any_position(log: WrittenLog) -> None:
     at_end = state_json("Ledger", "main", "--dir", log.directory)
     at_three = state_json("Ledger", "main", "--dir", log.directory, "--at", "3.0")
@@ -69,7 +70,7 @@ def test_a_directory_shows_the_state_at_any_position(log: WrittenLog) -> None:
     assert (at_three["index"], at_three["ordinal"]) == (3, 0)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_time_is_in_the_operators_zone_although_the_replay_is_in_utc(log: WrittenLog) -> None:
     start = datetime.fromtimestamp(START_NS / 1e9, timezone(timedelta(hours=9)))
     at = (start + timedelta(seconds=5.5)).replace(tzinfo=None)  # There is one entry a second.
@@ -81,6 +82,7 @@ def test_a_time_is_in_the_operators_zone_although_the_replay_is_in_utc(log: Writ
     assert shown["state"]["accounts"] == {"alice": 30, "bob": 30}
 
 
+@pytest.mark.campaign
 def test_a_compacted_log_is_read_from_its_snapshot(log: WrittenLog) -> None:
     log.snapshot(8)
     assert discard_before(log.journal, 9) > 0
@@ -149,7 +151,7 @@ def last_index(running: RunningReplica) -> int:
     return open_history(running.directory).last
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_running_replica_is_asked_and_its_log_does_not_grow(directory: Path) -> None:
     with replica(directory) as running:
         with connected(running) as client:
@@ -235,7 +237,7 @@ def test_addresses_are_parsed_and_validated() -> None:
             parse_address(wrong)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_follower_is_asked_for_its_leader_and_without_one_for_whom_it_lacks(
     tmp_path: Path, monkeypatch, capsys
 ) -> None:

@@ -99,6 +99,7 @@ def check(log: WrittenLog, cwd: Path, *more: object, code: int) -> Any:
     return json.loads(process.stdout)
 
 
+@pytest.mark.sampled
 def test_different_replies_are_reported_by_command_and_by_actor(
     log: WrittenLog, sources: dict[str, Path]
 ) -> None:
@@ -139,7 +140,7 @@ def test_check_names_the_directory_that_it_picked(
     assert "ignores --connect" in capsys.readouterr().err
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["first", "same", "unused"])
 def test_equivalent_code_passes(log: WrittenLog, sources: dict[str, Path], name: str) -> None:
     """A new field that keeps its default is not a difference."""
@@ -148,7 +149,7 @@ def test_equivalent_code_passes(log: WrittenLog, sources: dict[str, Path], name:
     assert (report["passes"], report["commands"], report["build_has_sources"]) == (True, 4, True)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_code_that_cannot_load_the_state_is_refused_with_the_reason(
     log: WrittenLog, sources: dict[str, Path]
 ) -> None:
@@ -162,7 +163,7 @@ def test_code_that_cannot_load_the_state_is_refused_with_the_reason(
     assert "SyntaxError" in broken.stderr
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_each_breaking_change_is_printed_once(tmp_path: Path) -> None:
     old = FIRST.replace("    cents: int = 0\n", "    cents: int = 0\n    sales: int = 0\n")
     first = write_sources(tmp_path / "old", old)
@@ -179,7 +180,7 @@ def test_each_breaking_change_is_printed_once(tmp_path: Path) -> None:
     assert output.startswith("error: The cluster would refuse") and output.count("error:") == 1
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_refused_build_is_not_reported_as_active(
     sources: dict[str, Path], tmp_path: Path
 ) -> None:
@@ -200,7 +201,7 @@ def test_a_refused_build_is_not_reported_as_active(
     assert (report["build"], report["commands"]) == (record.name, 1)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_commands_that_newer_rules_treat_differently_are_shown(tmp_path: Path) -> None:
     """The code is the same. Under version 5 the second sale quarantines the till."""
     text = FIRST.replace("return Total", "1 // command.cents\n        return Total")
@@ -219,7 +220,7 @@ def test_commands_that_newer_rules_treat_differently_are_shown(tmp_path: Path) -
     assert re.search(r"3\.2  Sell.* was QUARANTINED.* would be Total\(cents=105\)", output)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_without_the_old_sources_nothing_is_claimed(
     sources: dict[str, Path], tmp_path: Path
 ) -> None:
@@ -234,7 +235,7 @@ def test_without_the_old_sources_nothing_is_claimed(
     assert "does not have the sources of the active build" in output
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_an_operator_rolls_a_build_back_and_forward(
     sources: dict[str, Path], tmp_path: Path
 ) -> None:
@@ -282,7 +283,7 @@ def test_an_operator_rolls_a_build_back_and_forward(
     assert shm_leftovers(directory) == []
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_refused_rollback_names_its_cause(sources: dict[str, Path], tmp_path: Path) -> None:
     directory = tmp_path / "data"
     sell = load_app(NAME, sources["first"]).messages[2]
@@ -410,7 +411,7 @@ app = App(actors=[User, Address])
 )
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_split_loses_nothing_and_is_known_to_have_no_way_back(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     whole, split = write_sources(tmp_path / "a", WHOLE), write_sources(tmp_path / "b", SPLIT)
@@ -469,7 +470,7 @@ app = App(actors=[User, Visit])
 )
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_large_migration_is_counted_by_class_and_field(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     old, new = write_sources(tmp_path / "a", CROWD), write_sources(tmp_path / "b", CROWD_SPLIT)
@@ -528,7 +529,7 @@ CROWD_UPCAST = (
 )
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_upcast_actors_are_counted_and_a_migration_runs_once_on_each_state(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     old, new = write_sources(tmp_path / "a", CROWD), write_sources(tmp_path / "b", CROWD_UPCAST)
@@ -548,7 +549,7 @@ def test_upcast_actors_are_counted_and_a_migration_runs_once_on_each_state(tmp_p
     assert work["migrate"] == 3
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_only_the_actors_that_a_command_or_a_migration_changes_are_compared(tmp_path: Path) -> None:
     """The migration sees the last command's work on one side only."""
     directory, old = tmp_path / "data", write_sources(tmp_path / "a", CROWD)
@@ -586,7 +587,7 @@ class Till:
 )
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("factor", [1, 2])
 def test_the_check_shows_what_an_upcaster_does(
     sources: dict[str, Path], tmp_path: Path, factor: int
@@ -625,7 +626,7 @@ def _log_of_three_tills(tmp_path: Path) -> Path:
     return tmp_path / "data"
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_check_loads_a_snapshot_once_and_finds_what_only_one_side_changes(
     tmp_path: Path,
 ) -> None:
@@ -645,7 +646,7 @@ def test_the_check_loads_a_snapshot_once_and_finds_what_only_one_side_changes(
     assert work["restore_nearest"] == 1
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_diff_of_two_positions_reads_only_the_actors_that_have_changed(tmp_path: Path) -> None:
     directory = _log_of_three_tills(tmp_path)
 
@@ -718,7 +719,7 @@ def test_only_an_uncommitted_switch_times_out(monkeypatch: pytest.MonkeyPatch) -
         command._wait_until_applied(("127.0.0.1", 0), 8)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_check_shows_that_it_waits_for_the_state(
     log: WrittenLog,
     sources: dict[str, Path],

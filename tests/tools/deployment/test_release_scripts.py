@@ -34,6 +34,7 @@ def release(state, *arguments, **changes):
     return done
 
 
+@pytest.mark.sampled
 def test_a_second_release_of_the_same_code_keeps_the_image_for_a_rollback():
     assert call(["deploy", "compose", "bank:app", "--no-worker", "--to", "d"]) == 0
     state = {"tags": {}, "builds": 0, "containers": dict.fromkeys(docker_stand_in.REPLICAS, "1/0")}
@@ -62,6 +63,7 @@ def images(state):
     return list(state["pods"].values())
 
 
+@pytest.mark.sampled
 def test_a_broken_image_reaches_one_pod_even_if_the_others_lose_their_quorum(pods):
     assert "bank-2 is not ready" in release(pods, image=BROKEN).stderr
     assert pods["strategy"] == pods["declared_strategy"]
@@ -81,6 +83,7 @@ def test_pods_that_all_need_the_release_get_it_by_force(pods):
     assert images(pods) == ["2"] * 3
 
 
+@pytest.mark.sampled
 def test_a_container_of_a_worker_gets_only_an_active_build():
     assert call(["deploy", "compose", "bank:app", "--no-worker", "--to", "d"]) == 0
     containers = dict.fromkeys([*docker_stand_in.REPLICAS, "worker"], "1/0")
@@ -93,6 +96,7 @@ def test_a_container_of_a_worker_gets_only_an_active_build():
     assert state["containers"]["worker"] == "3/2"
 
 
+@pytest.mark.sampled
 def test_a_pod_of_a_worker_gets_only_an_active_build(pods):
     assert release(pods, image="2", worker="1", is_refused=True).returncode == 1
     assert (images(pods), pods["worker"]) == (["2"] * 3, "1")

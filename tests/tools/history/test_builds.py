@@ -65,6 +65,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
     log.close()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["first", "second", "elsewhere"])
 def test_the_state_comes_from_the_builds_that_were_active(shop: Shop, name: str) -> None:
     assert shop.till(name, 3) == {"cents": 100}
@@ -76,6 +77,7 @@ def test_a_named_app_replays_all_entries(shop: Shop) -> None:
     assert shop.till("second", 7, "--app", NAME) == {"cents": 570, "sales": 3}
 
 
+@pytest.mark.sampled
 def test_a_warning_says_when_the_local_code_is_another_build(shop: Shop) -> None:
     first, second = shop.names
     warning = shop.run("second", "replay", LOG, "--to", 3).stderr
@@ -87,7 +89,7 @@ def test_a_warning_says_when_the_local_code_is_another_build(shop: Shop) -> None
     assert shop.run("elsewhere", "replay", LOG, "--to", 5).stderr == ""
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_debugger_and_tracebacks_show_the_lines_of_that_time(shop: Shop) -> None:
     typed = "longlist\n!import traceback; traceback.print_stack()\np self\ncontinue\n"
 
@@ -103,6 +105,7 @@ def test_the_debugger_and_tracebacks_show_the_lines_of_that_time(shop: Shop) -> 
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("condition", "position"),
     [
@@ -144,14 +147,14 @@ def test_the_log_shows_builds_and_decodes_by_them(shop: Shop) -> None:
     assert counted["entries"]["upgrade"] == 2
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_reply_is_that_of_the_build_that_gave_it(shop: Shop) -> None:
     trace = json.loads(shop.run("first", "trace", LOG, SESSION.hex(), 2, "--json").stdout)
 
     assert trace["reply"] == {"status": "OK", "reply": "Total", "fields": {"cents": 300}}
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_digests_do_not_depend_on_the_current_directory(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -66,7 +66,7 @@ def test_the_state_is_the_same_from_a_snapshot_and_from_the_beginning(log: Writt
         assert expected.digest == actual.digest
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_digests_are_those_of_the_whole_log_when_its_beginning_is_gone(log: WrittenLog) -> None:
     whole, before = digest_log(log.directory), digest_log(log.directory, 30)
     log.snapshot(20)
@@ -82,6 +82,7 @@ def test_the_digests_are_those_of_the_whole_log_when_its_beginning_is_gone(log: 
         assert expected.commands > actual.commands > 0
 
 
+@pytest.mark.campaign
 def test_replay_works_on_a_log_whose_beginning_is_gone(log: WrittenLog) -> None:
     whole = replay(log, "--json", "--to", "30.0").stdout
     log.snapshot(20)

@@ -24,7 +24,7 @@ def recorded(tmp_path: Path, values: list[int]) -> HistogramSnapshot:
         return counters.histograms["ns"].snapshot()
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "draw",
     [
@@ -104,6 +104,7 @@ def test_a_log_is_read_by_the_oracle_line_by_line(tmp_path: Path) -> None:
     assert histograms[0].get_max_value() == pytest.approx(3_000_000, rel=1 / 128)
 
 
+@pytest.mark.campaign
 def test_a_window_is_what_was_recorded_in_it(tmp_path: Path) -> None:
     seed = random.randrange(2**32)
     print(f"seed {seed}")

@@ -95,7 +95,7 @@ def choice(line, method):
             return chosen.args[0]
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("running", "stopped", "expected"),
     [
@@ -191,6 +191,7 @@ def test_a_mistaken_flag_never_leads_to_the_default_address(line):
     assert choice(line, "_address_list") in (cli.EXIT_OPERATOR, cli.EXIT_USAGE)
 
 
+@pytest.mark.campaign
 def test_a_worker_with_the_replicas_variables_may_start_before_it(ports, monkeypatch):
     monkeypatch.setenv("LEFTFOLD_DIR", "variable")
     monkeypatch.setenv("LEFTFOLD_PORT", str(ports["variable"]))

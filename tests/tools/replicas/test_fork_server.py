@@ -42,6 +42,7 @@ def run(server: ForkServer, argument: str) -> tuple[Fork, object]:
         return fork, json.load(output)
 
 
+@pytest.mark.campaign
 def test_each_fork_has_its_own_invocation(server: ForkServer, tmp_path: Path, monkeypatch):
     server.prepare()
     interpreter = server.pid
@@ -54,6 +55,7 @@ def test_each_fork_has_its_own_invocation(server: ForkServer, tmp_path: Path, mo
     assert server.pid == interpreter
 
 
+@pytest.mark.campaign
 def test_a_killed_server_takes_its_fork_along_and_is_replaced(server: ForkServer):
     fork, _ = run(server, "wait")
 

@@ -66,6 +66,7 @@ def ask(port: int, path: str) -> tuple[int, str]:
             return error.code, error.read().decode().strip()
 
 
+@pytest.mark.campaign
 def test_probes_are_answered_from_the_start_to_the_end(
     tmp_path: Path, publish: Publish, capfd: pytest.CaptureFixture[str]
 ) -> None:

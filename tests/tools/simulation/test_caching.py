@@ -2,6 +2,8 @@
 
 from datetime import timedelta
 
+import pytest
+
 from leftfold import Actor, App, Rejected, command, index, invariant, timer
 from leftfold.actors.indexes.lookups import Lookup
 from leftfold.actors.simulation.run import Trial
@@ -60,6 +62,7 @@ def trial_with_a_task(*invariants):
     return trial
 
 
+@pytest.mark.sampled
 def test_results_follow_commands_timers_deletions_and_restarts():
     assert not simulate(app, histories=6, determinism=False).never_succeeded
 

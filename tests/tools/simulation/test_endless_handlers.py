@@ -31,6 +31,7 @@ class Catching(Actor[str]):
             raise Rejected("it failed") from error
 
 
+@pytest.mark.sampled
 def test_a_handler_cannot_catch_the_limit():
     with pytest.raises(SimulationFailed, match=r"Catching\.run has run 10,000 lines"):
         simulated(Catching)
@@ -58,6 +59,7 @@ class Delegating(Actor[str]):
         helpers.count_down(count)
 
 
+@pytest.mark.sampled
 def test_the_lines_of_other_modules_count():
     with pytest.raises(SimulationFailed, match=r"Delegating\.run has run 10,000 lines"):
         simulated(Delegating)
@@ -104,6 +106,7 @@ class Square(Actor[str]):
         return small(side) ** 2
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("cls", [Span, Board, Total, Backoff])
 def test_no_huge_integer_goes_where_nothing_could_stop_it(cls):
     assert simulated(cls).commands

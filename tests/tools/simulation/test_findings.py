@@ -34,6 +34,7 @@ def check_printed_test(text):
         names["test_jar_has_room"]()
 
 
+@pytest.mark.campaign
 def test_ctrl_c_gives_the_shortest_history_so_far(monkeypatch, capsys):
     error_of, lengths = Finding._error_of, []
 
@@ -56,6 +57,7 @@ def test_ctrl_c_gives_the_shortest_history_so_far(monkeypatch, capsys):
     check_printed_test(str(interrupt.value))
 
 
+@pytest.mark.sampled
 def test_shrinking_has_a_deadline(monkeypatch, tmp_path):
     shrink = Finding.shrink
 

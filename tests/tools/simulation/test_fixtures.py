@@ -121,6 +121,7 @@ def printed_and_run(fixture, app):
     return run_test(source.function("test_it"), app)
 
 
+@pytest.mark.campaign
 def test_a_search_leaves_the_fixture_midway_and_shrinks_its_steps(app):
     fold = Folded(app, seed=7, now=datetime(2031, 5, 1, tzinfo=UTC))
     send_a_parcel(fold)
@@ -136,7 +137,7 @@ def test_a_search_leaves_the_fixture_midway_and_shrinks_its_steps(app):
     assert fold.machine.state_digest() == digest
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize("year", [2020, 2031])
 def test_the_replay_in_another_process_starts_at_the_fixtures_time(year, tmp_path):
     now = datetime(year, 5, 1, tzinfo=UTC)
@@ -145,6 +146,7 @@ def test_the_replay_in_another_process_starts_at_the_fixtures_time(year, tmp_pat
         simulate(cents.app, start=fold, histories=2, directory=tmp_path)
 
 
+@pytest.mark.campaign
 def test_an_invariant_that_the_fixture_itself_breaks_is_reported(app):
     fold = Folded(app)
     fold.at(Parcel, send_a_parcel(fold)).withdraw()
@@ -154,6 +156,7 @@ def test_an_invariant_that_the_fixture_itself_breaks_is_reported(app):
     assert len(failure.history) == 3
 
 
+@pytest.mark.sampled
 def test_the_invariants_of_a_scenario_are_checked(app):
     scenario = Scenario(app, invariants=[none_is_lost])
     send_a_parcel(scenario)
@@ -188,6 +191,7 @@ def test_the_printed_steps_write_the_same_log(app, cls):
     assert scenario.machine.limits == fold.machine.limits
 
 
+@pytest.mark.campaign
 def test_a_given_state_comes_before_every_history(app):
     scenario = Scenario(app)
     scenario.given(UUID(int=5), Parcel(stage="weighed"))
@@ -212,7 +216,7 @@ def test_a_fixture_of_the_previous_version_is_upgraded(is_upgraded):
     assert setup.fixture == (steps.Ask("a", euros.Save(0)), Upgrade())
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_fixture_of_the_previous_version_is_searched():
     fold = Folded(euros.app)
     fold.ask("a", euros.Save(0))
@@ -222,6 +226,7 @@ def test_a_fixture_of_the_previous_version_is_searched():
     assert Upgrade() in failure.history
 
 
+@pytest.mark.campaign
 def test_a_long_fixture_does_not_use_up_the_budget(app, monkeypatch):
     monkeypatch.setattr(guidance, "BUDGET_STEPS_MAX", 50)
     fold = Folded(app)
@@ -231,6 +236,7 @@ def test_a_long_fixture_does_not_use_up_the_budget(app, monkeypatch):
     assert simulate(app, start=fold, steps_max=5, determinism=False).histories > 1
 
 
+@pytest.mark.campaign
 def test_a_shallow_run_shows_how_to_start_from_a_fixture(app):
     with pytest.warns(UserWarning, match=r"(?s)Counter\.accept: .*simulate\(app, start=fold\)"):
         simulate(app, histories=1, steps_max=5, determinism=False)
@@ -283,6 +289,7 @@ def test_a_post_can_be_returned_by_a_cluster_whose_posts_were_carried():
     assert east.actor(Lender, "ann").lent == 0
 
 
+@pytest.mark.campaign
 def test_a_post_that_came_back_in_the_fixture_comes_back_only_once():
     app = App(actors=[Friend, Lender])
     clusters = {"east": Folded(app), "west": Folded(app)}

@@ -89,6 +89,7 @@ class Bill(Actor[str]):
         self.cents = 0
 
 
+@pytest.mark.campaign
 def test_the_arguments_that_get_past_a_rejection_are_learned():
     result = simulated(Bill, histories=15)
 

@@ -57,6 +57,8 @@ class Page(Actor[str], allow="users"):
             raise Rejected("only for an editor")
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("actors", [[Staff, Product], [Staff, Budget], [User, Page]])
 def test_it_takes_the_role_that_a_command_needs(actors):
     simulation = simulate(App(actors=actors), histories=12, determinism=False)
@@ -64,6 +66,7 @@ def test_it_takes_the_role_that_a_command_needs(actors):
     assert not simulation.never_succeeded
 
 
+@pytest.mark.campaign
 def test_it_keeps_to_the_listed_callers():
     app = App(actors=[Staff, Product])
 

@@ -49,6 +49,7 @@ class Calendar(Actor[str]):
         assert self.context.now.year == 2023
 
 
+@pytest.mark.campaign
 def test_a_search_ends_although_it_leaves_out_the_step_that_stops_a_timer():
     app = App(actors=[Alarm])
     fold = Folded(app)
@@ -60,6 +61,7 @@ def test_a_search_ends_although_it_leaves_out_the_step_that_stops_a_timer():
     assert simulate(app, start=fold, histories=12, determinism=False).histories == 12
 
 
+@pytest.mark.campaign
 def test_shrinking_ends_although_it_removes_the_step_that_stops_a_timer():
     setup = Setup(App(actors=[Alarm, Calendar]), None, (), None)
     history = [

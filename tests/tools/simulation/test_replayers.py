@@ -29,6 +29,7 @@ refused = App(actors=[Lamp], name="counter")
 second = App(actors=[Fast], name="counter")
 
 
+@pytest.mark.campaign
 def test_a_refused_app_keeps_its_number_in_the_log():
     scenario = Scenario(first)
     scenario.ask("a", Slow.add())

@@ -54,6 +54,7 @@ def written(database, *columns, is_computed=False):
     return [*as_json[0].values()], as_csv[0], [*as_parquet[0].values()], notes
 
 
+@pytest.mark.campaign
 def test_a_key_that_is_a_list_is_named_by_its_json(database):
     value = {("a", "b, c"): 1, (): 2}
 

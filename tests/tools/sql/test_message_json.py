@@ -25,6 +25,7 @@ def app_that_echoes(hint):
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
 def test_every_type_in_every_other(sample, monkeypatch):
     for hint, value in nestings(sample):

@@ -27,6 +27,8 @@ def ask(tmp_path_factory):
     return lambda statement: answer_of(directory, statement)
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("statement", "remedy"),
     [
@@ -46,6 +48,7 @@ def test_a_name_that_differs_only_in_case_is_refused(ask, statement, remedy):
     assert str(refused.value).endswith(remedy)
 
 
+@pytest.mark.campaign
 def test_every_field_has_a_name_that_reaches_it(ask):
     answer = ask("""
         select t, T_2, T_1, q.Key, q._key, top.b, top.B_1, "order", "true", नाम, u.n, e.n,
@@ -58,6 +61,7 @@ def test_every_field_has_a_name_that_reaches_it(ask):
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("statement", "note"),
     [
@@ -88,6 +92,7 @@ def test_a_keyword_as_a_name_is_explained(ask):
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("column", ["balance", "odd", "units", "mixed"])
 @pytest.mark.parametrize(
     "statement",
@@ -108,7 +113,7 @@ def test_numbers_of_any_size_compare_as_numbers(ask, statement, column):
     assert ["rounded" in note for note in notes] == [True] * (column in ("balance", "odd"))
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_only_decimals_that_share_no_type_are_rounded_and_only_to_compute(ask):
     statement = "select max(balance), sum(balance), min(odd), sum(units), sum(mixed) from Fund"
     total = Decimal("250000009.003333333333333333")

@@ -140,6 +140,7 @@ def test_what_a_statement_reads_without_naming_it_is_loaded(query, statement, ex
     assert expected in query(statement, format="json").decode()
 
 
+@pytest.mark.campaign
 def test_each_command_is_listed_once_with_its_outcome(query: Query) -> None:
     statement = (
         "select log_index, ordinal, key, message, fields.count, status, error, reply from commands"
@@ -165,6 +166,7 @@ def test_events_join_with_the_state_of_the_same_position(query: Query) -> None:
     assert query(statement, "6") == [(3, "Stocked", 10, 10, START_NS // 10**9 + 3)]
 
 
+@pytest.mark.campaign
 def test_without_a_statement_the_tables_are_listed(query: Query) -> None:
     tables = {table for table, _, _ in query(None)}
 
@@ -181,6 +183,7 @@ def test_csv_holds_no_formula(query: Query) -> None:
     assert row == ["'=1+1", "-5", "' -2", "'\tx", ""]
 
 
+@pytest.mark.campaign
 def test_csv_keeps_negative_numbers_null_and_the_empty_string_apart(query: Query) -> None:
     statement = """
         select key as a, fields.count as b, '-1.5E+3' as c, -interval 1 hour as d, '-1+1' as e,
@@ -203,7 +206,7 @@ def test_parquet_keeps_the_types(query: Query) -> None:
     assert row == {"big": 2**70 + 1, "day": day, "sizes": [1, 2], "a": 1, "a_": 2}
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_large_result_keeps_its_order(query: Query) -> None:
     statement = "select range from range(200000) order by hash(range) % 2, range desc"
 
@@ -265,7 +268,7 @@ def test_datetimes_keep_their_instant_and_sets_are_sorted() -> None:
 # With a real worker
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_table_is_truncated_and_escapes_control_characters(directory: Path, capfd) -> None:
     statement = """select total, chr(27) || '[2J[b]' as x from Shelf, "Order" order by total"""
 
@@ -276,7 +279,7 @@ def test_a_table_is_truncated_and_escapes_control_characters(directory: Path, ca
     assert "The first 1 row, as of entry 7" in output.err
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_time_is_local_and_a_failure_leaves_the_file(directory: Path, tmp_path: Path) -> None:
     report = tmp_path / "report.csv"
 
@@ -295,19 +298,19 @@ def test_a_time_is_local_and_a_failure_leaves_the_file(directory: Path, tmp_path
     assert os.listdir(tmp_path) == ["report.csv"]
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_an_error_is_indented_with_spaces_which_the_terminal_shows(directory: Path) -> None:
     with pytest.raises(OperatorError, match="\n    Candidate functions"):
         run_sql(directory, "select sum(true, true)")
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_statement_is_stopped_at_its_time_limit(directory: Path) -> None:
     with pytest.raises(OperatorError, match=r"took longer than 0\.1 s"):
         run_sql(directory, "select sum(range) from range(1e15::bigint)", limits=SqlLimits(0.1))
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "statement",
     [
@@ -327,7 +330,7 @@ def test_without_the_extra_it_says_what_to_install(directory: Path, monkeypatch,
     assert "pip install duckdb pyarrow" in capsys.readouterr().err
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_a_running_replica_of_plain_actors(tmp_path: Path) -> None:
     statement = """
         select message, fields.cents, status, caller, cents, (select count(*) from events)
@@ -348,6 +351,7 @@ def test_a_running_replica_of_plain_actors(tmp_path: Path) -> None:
     assert "deposit" in rows[0][0] and "transfer" in rows[1][0]
 
 
+@pytest.mark.campaign
 def test_a_nested_value_in_csv_is_valid_json(query: Query) -> None:
     statement = """select ['nan'::double, '-inf', 1.5] as a, ['NaN', 'x" NaN'] as b"""
 
@@ -356,7 +360,7 @@ def test_a_nested_value_in_csv_is_valid_json(query: Query) -> None:
     assert row == ['["NaN","-Infinity",1.5]', '["NaN","x\\" NaN"]']
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_command_shows_progress_beside_its_result(
     directory: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -39,6 +39,8 @@ def directory(tmp_path_factory):
     return save_log(funds(BALANCES), "awkward:app", tmp_path_factory.mktemp("funds") / "data")
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("format", ["json", "csv"])
 def test_a_repair_puts_back_the_same_places(directory, format):
     answer = answer_of(directory, "select key, balance from Fund order by key", format=format)
@@ -50,6 +52,8 @@ def test_a_repair_puts_back_the_same_places(directory, format):
     assert answer.notes == []
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("statement", "keys"),
     [
@@ -68,11 +72,14 @@ def test_a_statement_may_join_filter_and_sort(directory, statement, keys):
     assert answer.notes == [] and b"decimal_" not in answer.output
 
 
+@pytest.mark.campaign
 def test_they_stay_numbers_in_json(directory):
     answer = answer_of(directory, "select balance from Fund where key = 'a'")
     assert answer.output == b'[\n{"balance":9.5}\n]\n'
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("statement", "warns"),
     [
@@ -94,6 +101,7 @@ def test_padded_values_that_could_be_set_get_a_warning(directory, statement, war
     ] * warns
 
 
+@pytest.mark.campaign
 def test_a_statement_may_compute_with_whole_rows(directory):
     ((text,),) = answer_of(directory, "select f::varchar from Fund f where key = 'a'").rows
     assert "'balance': 9.5" in text

@@ -37,6 +37,7 @@ def test_a_burst_is_kept_without_waiting_unless_it_is_huge(monkeypatch, length, 
     assert shown.count("said") in kept
 
 
+@pytest.mark.campaign
 def test_events_are_queued_while_the_reader_blocks_and_dropped_ones_are_counted() -> None:
     shown: list[Any] = []
     reads, stuck = threading.Event(), threading.Event()

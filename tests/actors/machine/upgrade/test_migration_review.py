@@ -46,6 +46,7 @@ COPYING = account(
 BACKFILL = once("fill", "context.for_each(Account.copy())")
 
 
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     "later",
     [

@@ -76,6 +76,8 @@ class Model:
         return b"".join([*(content for _, content in self.snapshots), *(e.body for e in entries)])
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("share", "slot_bytes_max"), [(1.0, 1 << 16), (1.5, 1 << 16), (1.5, 1_500)]
 )

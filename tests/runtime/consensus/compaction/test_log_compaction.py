@@ -2,11 +2,13 @@
 
 from pathlib import Path
 
+import pytest
 from harnesses.consensus_rings import ConsensusRings
 
 from leftfold.runtime.protocol.transfer_slots import ReceivedSnapshot, pack_received
 
 
+@pytest.mark.campaign
 def test_a_received_snapshot_without_members_does_not_change_the_members(
     tmp_path: Path,
 ) -> None:

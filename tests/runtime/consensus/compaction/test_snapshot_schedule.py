@@ -1,6 +1,8 @@
 """A snapshot is taken when the log is long enough, on request, and at a clean stop; never two at a
 time."""
 
+import pytest
+
 from leftfold.runtime.consensus.compaction.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.protocol import slots
 
@@ -93,6 +95,7 @@ def test_the_end_of_an_unknown_snapshot_is_ignored() -> None:
     assert snapshots.taken == 0 and snapshots.busy
 
 
+@pytest.mark.campaign
 def test_the_journal_decides_from_which_entry_the_log_is_kept() -> None:
     snapshots = SnapshotSchedule(log_bytes=1000)
     taken(snapshots, 7)

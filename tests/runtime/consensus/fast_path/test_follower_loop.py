@@ -35,6 +35,7 @@ from leftfold.runtime.replica.config import TransportLimits
 LIMITS = {"ample": TransportLimits(), "tiny": TransportLimits.smallest()}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("limits", LIMITS)
 @pytest.mark.parametrize(
     ("hostile", "clogged"),
@@ -156,6 +157,7 @@ def test_unusual_slots_are_left_in_the_ring_for_python(c: Follower, case: str) -
     assert follower_loop.step() == lib.FOLLOWER_OTHER, "the slot is still in the ring"
 
 
+@pytest.mark.campaign
 def test_an_acknowledgement_waits_for_its_own_write(c: Follower) -> None:
     follower_loop = enter_fast_path(c)
     first = next_entry(c)
@@ -181,6 +183,7 @@ def test_an_acknowledgement_waits_for_its_own_write(c: Follower) -> None:
     assert c.shell.raft.durable == second.index
 
 
+@pytest.mark.campaign
 def test_the_fast_path_returns_when_its_tables_are_full_and_python_continues(c: Follower) -> None:
     follower_loop = enter_fast_path(c)
     first, iterations = c.shell.raft.log.last, 0
@@ -196,6 +199,7 @@ def test_the_fast_path_returns_when_its_tables_are_full_and_python_continues(c: 
     assert c.shell.raft.log.last == first + iterations + 1
 
 
+@pytest.mark.campaign
 def test_an_iteration_without_room_in_the_ring_leaves_the_pending_writes_unchanged(
     c: Follower,
 ) -> None:

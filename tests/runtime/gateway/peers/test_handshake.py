@@ -59,6 +59,7 @@ def hellos(draw: st.DrawFn) -> Hello:
     )
 
 
+@pytest.mark.sampled
 @given(hellos(), st.binary(max_size=20))
 def test_a_greeting_round_trips_whatever_follows_it(greeting: Hello, trailing: bytes) -> None:
     frame = greeting.encode()
@@ -108,7 +109,7 @@ def test_a_first_release_refusal_names_the_expected_python_version() -> None:
     assert python_expected("it refuses this replica: Replica 1 runs build 7 of the app") is None
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_any_bytes_are_decoded_or_refused() -> None:
     seed = random.randrange(2**32)
     print(f"seed {seed}")

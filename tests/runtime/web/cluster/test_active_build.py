@@ -4,6 +4,7 @@ import asyncio
 import json
 from typing import Any
 
+import pytest
 from tips import app
 
 from leftfold import Folded
@@ -21,6 +22,7 @@ class Calls:
         return 1, self.fold.ask_system(request)
 
 
+@pytest.mark.campaign
 def test_the_schema_has_the_ids_that_this_log_has_assigned() -> None:
     fold = Folded(app)
     fold.machine.state.ids["Jar.tip"] = 40_000

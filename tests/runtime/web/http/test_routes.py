@@ -32,6 +32,7 @@ def get(static, path):
     return status, body
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("has_pages", [False, True])
 def test_a_missing_favicon_is_204_and_other_missing_files_are_404(tmp_path, has_pages):
     static = tmp_path if has_pages else None
@@ -40,6 +41,8 @@ def test_a_missing_favicon_is_204_and_other_missing_files_are_404(tmp_path, has_
     assert get(static, "/images/favicon.ico")[0] == 404
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     ("path", "is_served"),
     [
@@ -57,6 +60,7 @@ def test_which_files_of_the_app_are_served(tmp_path, path, is_served):
     assert (get(tmp_path, f"/{path}") == (200, b"content")) == is_served
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("headers", "status"),
     [
@@ -75,6 +79,7 @@ def test_another_site_cannot_embed_what_needs_a_login(headers, status):
     assert [each for each, _, _ in answered] == [status, status, status, 200]
 
 
+@pytest.mark.sampled
 def test_a_proxy_that_replaces_the_host_header_is_named_as_the_cause():
     [(status, _, body)] = responses(request(QUERY).replace(b"localhost", b"upstream"))
 
@@ -82,6 +87,7 @@ def test_a_proxy_that_replaces_the_host_header_is_named_as_the_cause():
     assert b"the host 'upstream'. Behind a proxy, pass on the client's Host header" in body
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("proxies", "lines"), [((), 1), (("127.0.0.1",), 0)])
 def test_an_operator_who_has_named_no_proxy_is_told_once(capsys, proxies, lines):
     responses(*[request("GET /", "X-Forwarded-For: 192.0.2.1")] * 3, trusted_proxies=proxies)
@@ -89,6 +95,7 @@ def test_an_operator_who_has_named_no_proxy_is_told_once(capsys, proxies, lines)
     assert capsys.readouterr().err.count("--trusted-proxy") == lines
 
 
+@pytest.mark.sampled
 def test_refused_origins_are_printed_at_a_limited_rate(capsys):
     origin, key = "Origin: https://other.example", f"Sec-WebSocket-Key: {'A' * 22}=="
     line = "Refused a request from 127.0.0.1: --origin does not list 'https://other.example'."
@@ -99,6 +106,8 @@ def test_refused_origins_are_printed_at_a_limited_rate(capsys):
     assert LINES_MAX <= capsys.readouterr().err.count(line) < 2 * LINES_MAX
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(
     "headers", [UPGRADE, UPGRADE[1:], [*UPGRADE, "Sec-WebSocket-Key: " + "A" * 10_000]]
 )
@@ -108,6 +117,8 @@ def test_an_invalid_handshake_gets_400(headers):
     assert status == 400
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("is_on", [False, True])
 @pytest.mark.parametrize("origins", [(), ("https://shop.example",)])
 def test_security_headers_are_on_every_response_or_on_none(is_on, origins):
@@ -117,6 +128,7 @@ def test_security_headers_are_on_every_response_or_on_none(is_on, origins):
         assert ("frame-ancestors 'self'" in headers.values()) == is_on
 
 
+@pytest.mark.sampled
 def test_an_unknown_expectation_gets_417():
     [(status, _, _)] = responses(request(QUERY, "Expect: a-miracle"))
 

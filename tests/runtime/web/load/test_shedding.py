@@ -70,6 +70,7 @@ def test_only_calls_are_refused_and_the_connection_goes_on(run):
     run(overloaded(talk))
 
 
+@pytest.mark.sampled
 def test_an_early_refusal_is_the_same_as_a_late_one(run, monkeypatch):
     async def talk(connection):
         headers = f"Origin: {ORIGIN}", "Authorization: Bearer secret"
@@ -83,6 +84,7 @@ def test_an_early_refusal_is_the_same_as_a_late_one(run, monkeypatch):
     run(overloaded(talk))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("line", "status"), [(SAY, 503), ("POST /healthz", 405)])
 def test_a_body_that_arrives_later_is_not_taken_for_a_request(run, line, status):
     async def talk(connection):
@@ -94,6 +96,7 @@ def test_a_body_that_arrives_later_is_not_taken_for_a_request(run, line, status)
     run(overloaded(talk))
 
 
+@pytest.mark.sampled
 def test_pipelined_requests_are_each_answered(run):
     async def talk(connection):
         connection.writer.write(request(body="{}") + request("GET /leftfold.js") + request())
@@ -102,6 +105,7 @@ def test_pipelined_requests_are_each_answered(run):
     run(overloaded(talk))
 
 
+@pytest.mark.campaign
 def test_a_connection_with_tls_is_refused_and_then_becomes_a_websocket(run, tmp_path):
     authority = Authority(tmp_path, "authority")
     files, server = authority.issue("web", "127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -123,6 +127,8 @@ def test_a_connection_with_tls_is_refused_and_then_becomes_a_websocket(run, tmp_
     run(overloaded(talk, tls=(server, client)))
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("caller_of", [None, lambda token: None])
 @pytest.mark.parametrize("header", ["Authorization: Bearer Expired", "Cookie: user=Zoë"])
 def test_failed_logins_take_no_room(run, caller_of, header):
@@ -132,6 +138,8 @@ def test_failed_logins_take_no_room(run, caller_of, header):
     run(overloaded(talk, waiting=0, caller_of=caller_of))
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("header", ["Authorization: Bearer ", "Cookie: user="])
 def test_one_users_flood_does_not_shut_out_the_others_behind_its_proxy(header):
     server = WebServer(WebConfig(app="whispers:app", caller_of=lambda token: token), app)
@@ -147,6 +155,7 @@ def test_one_users_flood_does_not_shut_out_the_others_behind_its_proxy(header):
     assert not is_refused("ann")
 
 
+@pytest.mark.sampled
 def test_a_refusal_does_not_overtake_a_slow_response(run):
     is_sent = asyncio.Event()
 
@@ -163,6 +172,8 @@ def test_a_refusal_does_not_overtake_a_slow_response(run):
     run(overloaded(talk, caller_of=who))
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("sent", [request(version="1.0"), request(SAY, "Connection: Close")])
 def test_a_connection_for_one_request_ends_after_its_refusal(run, sent):
     async def talk(connection):
@@ -240,6 +251,8 @@ def test_only_a_backlog_that_does_not_shrink_swamps_the_server(lengths, is_swamp
     assert bool(reports) == is_swamped
 
 
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("lag_s", [0.06, overload.LAG_S_MAX])
 def test_a_swamped_server_keeps_enough_in_flight_for_the_rate_that_it_had(lag_s):
     rate_per_s = 3_000

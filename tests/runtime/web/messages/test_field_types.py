@@ -280,7 +280,7 @@ def in_node(tmp_path: Path, script: str, given: Any) -> Any:
     return json.loads(output)
 
 
-@pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_javascript_client_reads_and_writes_every_value(tmp_path):
     cases = [case(at) for at in range(len(SAMPLES))]
     given = [(web_schema.web_schema(app), encode(sent).hex()) for app, sent in cases]
@@ -298,6 +298,7 @@ def test_javascript_confuses_neither_names_nor_containers(tmp_path):
     assert app.decode(1, bytes.fromhex(body)) == Put([7], 1, 5, 3)
 
 
+@pytest.mark.campaign
 def test_pages_of_both_builds_read_and_write_a_renamed_field(tmp_path):
     app, Put, _ = app_of({"tags": Annotated[set[str], Was("labels", "marks")]})
     script = """[
@@ -318,6 +319,7 @@ def test_pages_of_both_builds_read_and_write_a_renamed_field(tmp_path):
     assert edited == [encode(Put({"a", "b"})).hex()] * 9
 
 
+@pytest.mark.campaign
 def test_a_copy_with_a_renamed_field_fits_a_message_that_has_only_one_of_its_names(tmp_path):
     renamed, Row, _ = app_of({"title": Annotated[str, Was("subject")]})
     row = "new Reader(unhex(given[2]), given[0]).message(1)"
@@ -329,6 +331,7 @@ def test_a_copy_with_a_renamed_field_fits_a_message_that_has_only_one_of_its_nam
         assert body == encode(Put("new")).hex()
 
 
+@pytest.mark.campaign
 def test_javascript_prefers_a_constant_to_a_float(tmp_path):
     Level = enum.IntEnum("Level", {"LOW": 1})
     app, Put, _ = app_of({"levels": list[float | Level]})
@@ -336,12 +339,14 @@ def test_javascript_prefers_a_constant_to_a_float(tmp_path):
     assert repr(app.decode(1, bytes.fromhex(body))) == repr(Put([Level.LOW, 2.0]))
 
 
+@pytest.mark.campaign
 def test_javascript_never_rounds_or_wraps_a_key(tmp_path):
     script = """[() => encodeKey("int", 2n ** 64n + 1n, "A"), () => decodeKey("int", encodeKey("int", 2n ** 53n + 1n))]
       .map(call => { try { return String(call()); } catch (error) { return error.name; } })"""
     assert in_node(tmp_path, script, None) == ["TypeError", "RangeError"]
 
 
+@pytest.mark.campaign
 def test_javascript_changes_neither_a_large_constant_nor_broken_text(tmp_path):
     large = 2**53 + 1
     app, Put, _ = app_of({"id": Literal[1, large], "texts": list[str]}, texts=[])
@@ -414,6 +419,7 @@ def test_a_wrong_constant_in_a_query_string_is_named():
         message_of_parameters(Get, [("size", "1.0000000000000000001")])
 
 
+@pytest.mark.campaign
 def test_a_page_can_combine_the_members_of_a_flag(tmp_path):
     days = enum.IntFlag("Days", "SATURDAY SUNDAY")
     app, Put, _ = app_of({"days": days, "size": enum.IntEnum("Size", "SMALL LARGE")})

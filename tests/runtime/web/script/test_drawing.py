@@ -45,6 +45,7 @@ def run(body):
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.campaign
 def test_after_a_reconnect_a_page_waits_for_all_answers_and_never_goes_back():
     run("""const app = connect({ url: "ws://scripted" }), shown = [];
         for (const at of [0, 1]) app.Room(`${at}`).live("count", {}, count => { shown[at] = count; });
@@ -67,6 +68,7 @@ def test_after_a_reconnect_a_page_waits_for_all_answers_and_never_goes_back():
         assert.deepEqual(shown, [7, 3])""")
 
 
+@pytest.mark.sampled
 def test_only_a_change_that_needs_no_answer_is_drawn_before_the_first():
     run("""const app = connect({ url: "ws://scripted" }), room = app.Room("new"), shown = [];
         const ask = change => room.ask("open", {}, { optimistic: update => update(room, "count", change) }).catch(() => {});
@@ -85,6 +87,7 @@ def test_only_a_change_that_needs_no_answer_is_drawn_before_the_first():
         assert.deepEqual(shown, [7, 8, null, "Forbidden"])""")
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("ending", ["app.close()", "app.renew()"])
 def test_a_supplied_answer_ends_with_its_command_or_its_login(ending):
     run(f"""const app = connect({{ url: "ws://scripted" }}), room = app.Room("new"), shown = [];
@@ -99,6 +102,7 @@ def test_a_supplied_answer_ends_with_its_command_or_its_login(ending):
         assert.deepEqual(shown, [7, null])""")
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("ending", ["app.renew()", "answer(1, 10, 0, FORBIDDEN)"])
 def test_a_kept_answer_is_erased_with_the_login_or_the_access(ending):
     run(f"""const app = connect({{ url: "ws://scripted" }}), shown = [];
@@ -109,6 +113,7 @@ def test_a_kept_answer_is_erased_with_the_login_or_the_access(ending):
         assert.deepEqual(shown, [null])""")
 
 
+@pytest.mark.campaign
 def test_unchanged_parts_stay_the_same_objects():
     run("""const old = { cards: [1, 2, 3].map(id => ({ id, tags: new Set([id]) })), by: new Map([["a", [1]], ["b", [2]]]) };
         const fresh = clone(old);
@@ -119,6 +124,7 @@ def test_unchanged_parts_stay_the_same_objects():
         assert(kept.cards[0] === old.cards[2] && kept.cards[1].tags === old.cards[1].tags && kept.by.get("a") === old.by.get("a"))""")
 
 
+@pytest.mark.campaign
 def test_what_a_page_has_done_to_an_answer_does_not_reach_the_next():
     run("""const old = [{ id: 1 }, { id: 2 }], fresh = clone(old);
         old.reverse()[0].list = old;

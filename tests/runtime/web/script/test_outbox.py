@@ -19,6 +19,7 @@ def node(*arguments):
     return json.loads(done.stdout)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", [25, pytest.param(rounds(1_000), marks=pytest.mark.campaign)])
 def test_each_call_runs_once_as_its_user_or_is_reported(count):
     outcomes = node(MODEL, FOLDER, "0", str(count))
@@ -26,6 +27,7 @@ def test_each_call_runs_once_as_its_user_or_is_reported(count):
     assert {"ran", "resumed ran", "CallerChanged", "resumed CallerChanged"} <= outcomes.keys()
 
 
+@pytest.mark.campaign
 def test_a_page_has_the_states_and_transitions_of_a_python_client():
     script = f"import {{ TRANSITIONS }} from {json.dumps(str(FOLDER / 'leftfold-session.js'))};"
     table = node("--input-type=module", "-e", script + "console.log(JSON.stringify(TRANSITIONS));")
@@ -40,6 +42,7 @@ def with_values(body):
     return node("--input-type=module", "-e", script + body)
 
 
+@pytest.mark.campaign
 def test_a_stored_copy_encodes_like_the_original():
     original, copy = with_values("""
         const types = { text: "str", numbers: ["list", "float"], big: "int", raw: "bytes", at: "datetime",
@@ -65,6 +68,7 @@ def test_a_stored_copy_encodes_like_the_original():
     assert b"from a getter".hex() in copy
 
 
+@pytest.mark.campaign
 def test_half_an_emoji_is_named_with_its_place_and_a_remedy():
     messages = with_values("""
         const text = "ok 🌍".slice(0, 4), write = type => values.writeFields(new values.Writer(), [["text", type]], { text }, "say", {});

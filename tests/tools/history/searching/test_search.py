@@ -137,6 +137,7 @@ def replay(directory: Path, *arguments: str, typed: str = "") -> subprocess.Comp
     return leftfold("replay", directory, *arguments, cwd=APPS, typed=typed)
 
 
+@pytest.mark.campaign
 def test_until_shows_the_same_state_as_to(directory: Path) -> None:
     until = replay(directory, "--json", "--until", 'Account["alice"].cents < 100')
     to = replay(directory, "--json", "--to", "3.2")
@@ -155,6 +156,7 @@ def test_until_prints_the_command_and_a_readable_time(directory: Path) -> None:
     assert command == "command         Transfer(cents=70, to='bob') to alice"
 
 
+@pytest.mark.campaign
 def test_the_debugger_opens_in_the_handler_that_made_it_hold(directory: Path) -> None:
     process = replay(
         directory, "--pdb", "--until", "'bob' in Account", typed="p command.cents\ncontinue\n"
