@@ -174,20 +174,18 @@ class AudienceRule:
     """The `allow=` that decides; None if an @audience method does, or nothing."""
     callers: DefaultAudience | None
     """None if it lists no callers, so that the event is stored as a public one."""
+    is_current: bool
+    """Whether the event stores no callers, although the rule lists them."""
 
     @classmethod
     def of(cls, actor: type, event: type | None = None) -> Self:
         """The rule for an event of an actor class; by default, for those without their own guard."""
         admits, guard = readers_of(actor, event), event_guard(event)
+        is_current = admits is Admits.CURRENT
         if guard is None and has_audience_method(actor):
-            return cls(admits, None, _callers_by_method(actor))
+            return cls(admits, None, _callers_by_method(actor), is_current)
         guard = guard or class_guard(actor)
-        return cls(admits, guard, _allowed_callers(guard))
-
-    @property
-    def is_current(self) -> bool:
-        """Whether the event stores no callers, although the rule lists them."""
-        return self.admits is Admits.CURRENT
+        return cls(admits, guard, _allowed_callers(guard), is_current)
 
     @property
     def is_function(self) -> bool:

@@ -58,7 +58,6 @@ from .program import Program
 from .recording.activities import Activity
 from .recording.change_log import ChangeLog
 from .recording.observers import Observers
-from .recording.old_time import OLD_TIME
 from .recording.read_log import ReadLog
 from .recording.witness import Witness
 from .self_test import check_interpreter
@@ -213,14 +212,8 @@ class Executor(ABC):
             return None
         verdict = guard.is_function and self._run_guard(guard, target, key, caller)
         if verdict is False:
-            return self._not_allowed(target)
+            return self.answers.not_allowed(target)
         return None if verdict is True else verdict
-
-    def _not_allowed(self, target: Target) -> Answer:
-        status, id, reason = self.answers.not_allowed(target)
-        if OLD_TIME.obstacle:
-            reason += f": {OLD_TIME.cause}".encode()
-        return status, id, reason
 
     @property
     def ids_by_name(self) -> Table[bytes, int] | None:

@@ -233,13 +233,11 @@ class TransactionExecutor(Executor):
     def guard_lists(
         self, guard: Guard, actor: ActorType, key: bytes, caller: str, name: str
     ) -> bool:
-        if OLD_TIME.is_for_guards_only:
-            return OLD_TIME.judge(partial(self._lists, guard, actor, key, caller, name))
-        return self._lists(guard, actor, key, caller, name)
-
-    def _lists(self, guard: Guard, actor: ActorType, key: bytes, caller: str, name: str) -> bool:
         """The function runs in a transaction of its own, which is always rolled back. A missing actor
         is created in it, so the function sees the defaults."""
+        if OLD_TIME.is_for_guards_only and not OLD_TIME.is_hidden:
+            # `judge` hides the time, and comes back here.
+            return OLD_TIME.judge(partial(self.guard_lists, guard, actor, key, caller, name))
         context, is_query = self.context, self.context._asking is not None
         instances = self._state.actors[actor.id]
 
@@ -278,7 +276,7 @@ class TransactionExecutor(Executor):
         if outcome is not False:
             guard, name = target.route.guard, target.route.method.name
             _report_refusal(guard, name, target.actor, outcome, has_actor=key in target.instances)
-        return self._not_allowed(target)
+        return self.answers.not_allowed(target)
 
     # Commands
 
