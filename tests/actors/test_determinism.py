@@ -90,6 +90,9 @@ ALLOWED = {  # Random is seeded from the position.
     ("judging/value_changes.py", "datetime"),
     # A `Folded` that recovers discards what its replay prints.
     ("machine/interruptions.py", "io"),
+    # They cache what warnings and reports say about a build, which is not replicated.
+    ("access/function_source.py", "weakref"),
+    ("predicting/declared_access.py", "weakref"),
 }
 
 
@@ -100,7 +103,8 @@ def digests_in_subprocess(hash_seed: str, log_seed: int) -> str:
     return result.stdout
 
 
-@pytest.mark.sampled
+@pytest.mark.campaign
+@pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("log_seed", [1, 2])
 def test_the_same_log_gives_the_same_digests_under_other_hash_seeds(log_seed: int) -> None:
     digests = {digests_in_subprocess(hash_seed, log_seed) for hash_seed in ("0", "1", "random")}
