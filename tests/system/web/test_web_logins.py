@@ -559,7 +559,7 @@ def test_a_web_server_and_its_pages_follow_an_upgrade(
             page.wait("seen.length === 1")
             first.end()
             (tmp_path / "rumors.py").write_text(
-                upgraded.replace("import App,", "import upcast, App,")
+                upgraded.replace("from leftfold import (", "from leftfold import (upcast,")
             )
             with replica(**start, port=port), BlockingClient("127.0.0.1", port) as client:
                 wait_until(lambda: "likes" in str(call(web, "", "/openapi.json")), "the new build")
