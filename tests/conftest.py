@@ -22,6 +22,7 @@ from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.actors.codec import set_order
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY, EntryRules
 from leftfold.runtime.start_time import shorten_start
+from leftfold.runtime.trackers.outlets import muted_outlets
 
 TEST_APPS = {file.stem for file in (SUPPORT / "apps").glob("*.py")}
 MAY_SKIP_ON_CI = {
@@ -175,6 +176,14 @@ def collected_garbage() -> Generator[None]:
     yield
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True, scope="session")
+def wrapped_outlets() -> None:
+    """The first use installs an import hook for the life of the process. If that were in a test that
+    restores `sys.meta_path`, no later test would find its libraries wrapped."""
+    with muted_outlets():
+        pass
 
 
 @pytest.fixture(autouse=True, scope="session")
