@@ -50,4 +50,5 @@ def test_the_lowest_versions_pass_a_sample_of_the_suite(tmp_path):
         [python, "-c", "import attrs; print(attrs.__file__)"], text=True
     )
     assert found.startswith(str(packages))
-    subprocess.run([python, "-m", "pytest", "-q", "-m", "not long", *SAMPLE], cwd=ROOT, check=True)
+    tests = [python, "-m", "pytest", "-q", "-m", "sampled or not long", *SAMPLE]
+    subprocess.run(tests, cwd=ROOT, check=True)

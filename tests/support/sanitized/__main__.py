@@ -11,6 +11,7 @@ from sanitized.build import SanitizedBuild, runtime_library
 from sanitized.invariants import require_invariants
 
 PYTEST = "-m pytest -q -p no:xdist --assert=plain"  # Rewriting assertions takes long here.
+WHOLE = f"{PYTEST} -m 'sampled or not long'"
 SHORT_STEPS = {
     "the command loop, back pressure and the Redis port": (
         f"{PYTEST} -m 'not long' tests/actors/machine/test_command_loop.py "
@@ -19,17 +20,17 @@ SHORT_STEPS = {
 }
 STEPS = {
     **SHORT_STEPS,
-    "the machine": f"{PYTEST} tests/actors",
-    "the clients": f"{PYTEST} tests/runtime/client",
-    "the gateway": f"{PYTEST} tests/runtime/gateway",
+    "the machine": f"{WHOLE} tests/actors",
+    "the clients": f"{WHOLE} tests/runtime/client",
+    "the gateway": f"{WHOLE} tests/runtime/gateway",
     "rings and fast paths": (
-        f"{PYTEST} tests/shm tests/runtime/consensus/fast_path "
+        f"{WHOLE} tests/shm tests/runtime/consensus/fast_path "
         "tests/runtime/consensus/admission tests/runtime/replica/test_request_costs.py "
         "tests/runtime/journal/test_batch_writer.py tests/runtime/logic/test_entry_io.py"
     ),
     "generated apps": "-m generated_apps --seeds 0-9 --jobs 1",
     "simulated clusters": "-m simulated_cluster --seeds 0-3",
-    "redis-benchmark": f"{PYTEST} -m 'not long' tests/system/protocols/test_redis_clients.py -k benchmark",
+    "redis-benchmark": f"{WHOLE} tests/system/protocols/test_redis_clients.py -k benchmark",
     "the load generator": "-m leftfold.tools bench replica --commands 50000 --rate 500 --seconds 2",
 }
 PLANTED_FAULTS = """
