@@ -210,7 +210,8 @@ class Consensus:
             if lifecycle.serving:  # Until then, this replica must repair a difference itself.
                 self.divergence.compare(now_ns)
             self.repair.poll(now_ns)
-            self.watchdog.check_members(now_ns, is_fit_to_lead=self._is_fit_to_lead)
+            is_ready = self.readiness.is_ready and self._takes_clients
+            self.watchdog.check_members(now_ns, is_ready=is_ready, has_room=not self.memory.refusal)
         self._settle_difference(now_ns)
         self.skips.poll(now_ns, lambda body: self._propose_skip(body, now_ns))
         interval_ns = self.tick_ns if self.divergence.urgent else HOUSEKEEPING_NS
@@ -253,10 +254,6 @@ class Consensus:
         if self.time_entries.due_ns < until_ns and self.time_entries.is_armed(now_ns):
             until_ns = self.time_entries.due_ns
         return max(0, until_ns - now_ns)
-
-    @property
-    def _is_fit_to_lead(self) -> bool:
-        return self.readiness.is_ready and self._takes_clients and not self.memory.refusal
 
     @property
     def _takes_clients(self) -> bool:

@@ -53,9 +53,9 @@ class Watchdog:
         self._durable, self._disk_checked_ns = raft.durable, now_ns
         self.counters.counters["disk_stalled"].set(self._disk_waited_ns >= DISK_STALLED_NS)
 
-    def check_members(self, now_ns: int, *, is_fit_to_lead: bool) -> None:
+    def check_members(self, now_ns: int, *, is_ready: bool, has_room: bool) -> None:
         """Run the checks that need other members."""
         self.standstill.poll(now_ns)
         self.disk_handover.poll(now_ns, self.lag_handover.lagging)
         self.stragglers.poll(now_ns, self.lag_handover.lagging)
-        self.placement.poll(now_ns, is_ready=is_fit_to_lead)
+        self.placement.poll(now_ns, is_ready=is_ready, has_room=has_room)

@@ -56,6 +56,26 @@ def test_a_priority_counts_for_more_than_distance():
         assert term_of(cluster) == term
 
 
+@pytest.mark.campaign
+def test_a_leader_whose_memory_is_full_hands_over_to_a_higher_priority():
+    with apart(1, build := tallies()) as cluster:
+        full, roomy = cluster.leader(), cluster.followers()[0]
+        full.consensus.memory.refusal = "Memory is full."
+        prefer(cluster, roomy)
+        assert full.said("takes over as the leader: it has a higher priority")
+        cluster.ask(100, build.Ballast.fill(1))
+
+
+@pytest.mark.sampled
+def test_full_memory_alone_does_not_move_the_lead():
+    """A leader with more room would accept commands for which this replica has none."""
+    with apart(1) as cluster:
+        term = term_of(cluster)
+        cluster.leader().consensus.memory.refusal = "Memory is full."
+        cluster.run(9)
+        assert term_of(cluster) == term
+
+
 @pytest.mark.sampled
 @pytest.mark.parametrize("ends_by", ["time", "a restart of the former leader"])
 def test_an_operators_choice_stands_for_a_while(ends_by, monkeypatch):
@@ -100,7 +120,9 @@ def test_a_preferred_member_that_keeps_losing_the_lead_gets_it_ever_more_rarely(
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("obstacle", ["a slow disk", "a full disk", "an older release"])
+@pytest.mark.parametrize(
+    "obstacle", ["a slow disk", "a full disk", "full memory", "an older release"]
+)
 def test_the_lead_does_not_go_to_a_member_that_could_not_keep_it(obstacle):
     build = tallies().with_rules(8) if obstacle == "an older release" else tallies()
     with apart(1, build) as cluster:
@@ -111,6 +133,8 @@ def test_the_lead_does_not_go_to_a_member_that_could_not_keep_it(obstacle):
         unfit.disk.is_nearly_full = obstacle == "a full disk"
         if obstacle == "a slow disk":
             unfit.disk.sync_ns = 200 * MS
+        if obstacle == "full memory":
+            unfit.consensus.memory.refusal = "Memory is full."
         cluster.ask(100, build.Ballast.fill(1))
         cluster.run(9)
         assert term_of(cluster) == term

@@ -1,6 +1,6 @@
 """Decides when memory is full, so that a leader refuses commands before they enter the log
-(memory_refusal.py). No handler may decide that, since memory use differs between replicas. Nor does
-the leader hand over: the others hold the same state.
+(memory_refusal.py). No handler may decide that, since memory use differs between replicas. Nor is
+full memory a reason to hand over: the others hold the same state.
 
 The last tenth of the limit, up to RESERVE_BYTES_MAX, is a reserve for queries, timers and the
 commands that free memory; `Thresholds` divides it. There are two figures. The kernel's is what is

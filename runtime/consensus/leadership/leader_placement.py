@@ -84,11 +84,15 @@ class LeaderPlacement:
     _declining: Backoff = field(factory=Backoff, init=False)
     _is_willing: bool = field(default=False, init=False)
 
-    def poll(self, now_ns: int, *, is_ready: bool) -> None:
-        """Hand over if it is time to. To be called several times a second."""
+    def poll(self, now_ns: int, *, is_ready: bool, has_room: bool) -> None:
+        """Hand over if it is time to. To be called several times a second.
+
+        A replica without room in its memory does not offer to lead, but still hands over.
+        """
         self._follow_role(now_ns)
         reaches_quorum = self.network.quorum_round_trip_ns > 0
-        self._is_willing = is_ready and reaches_quorum and now_ns >= self._declining.until_ns
+        is_able = is_ready and has_room and reaches_quorum
+        self._is_willing = is_able and now_ns >= self._declining.until_ns
         tenure = self._tenure
         if tenure is None or not is_ready:
             return
