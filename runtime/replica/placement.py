@@ -29,6 +29,10 @@ that send at their own pace keep batches small until a backlog has formed, so by
 four would crowd one core, fall behind, spread out, catch up and crowd it again. A steady load can
 also be close to one of the thresholds, so each return that does not last delays the next (`Backoff`).
 
+A replica chooses its core without knowing what else runs there, such as another replica with the same
+id. So logic may use every core while it runs, or waits to run, nearly all the time. It rarely sleeps
+then, so sharing a core would save few wake-ups, and the kernel can move it to one that is free.
+
 With `shared`, no process spins if the other replicas run on the same machine: there twelve
 processes keep two cores awake, and spinning would take time from the others. Without it a single
 command takes 0.84 times as long, and its p99 is half. With `spread` they spin only briefly then. The
@@ -167,6 +171,14 @@ def cpu_time_ns(pid: int) -> int:
     return 0
 
 
+def runnable_time_ns(pid: int) -> int:
+    """Return how long a process has run or waited for a core, or 0 if the kernel does not report it."""
+    with contextlib.suppress(OSError):
+        running_ns, waiting_ns, *_ = Path(f"/proc/{pid}/schedstat").read_bytes().split()
+        return int(running_ns) + int(waiting_ns)
+    return 0
+
+
 def spare_time_ns(cores: Collection[int]) -> int:
     """Return how long these cores have been idle or run work of low priority, such as a snapshot's;
     0 if the kernel does not report it."""
@@ -265,6 +277,10 @@ class Placement:
     metrics: dict[str, Counters] = field(factory=dict[str, Counters], init=False)
     _times_ns: tuple[int, ...] = field(default=(), init=False)
     """The clock, the CPU time of gateway and logic, and the spare time, at the last check."""
+    _runnable_ns: tuple[int, ...] = field(default=(), init=False)
+    """The clock and logic's runnable time at the last check."""
+    _is_logic_saturated: bool = field(default=False, init=False)
+    """Whether logic would keep a core busy, if it had one to itself."""
     _seen: tuple[int, ...] = field(default=(0, 0, 0, 0), init=False)
     _last: Traffic = field(factory=Traffic, init=False)
     _quiet: int = field(default=0, init=False)
@@ -295,7 +311,8 @@ class Placement:
     def begin(self, pids: Mapping[str, int], metrics_file: Path) -> None:
         """Place the processes, once the replica is ready."""
         self.pids = dict(pids)
-        self._times_ns = ()
+        self._times_ns = self._runnable_ns = ()
+        self._is_logic_saturated = False
         self._quiet = self._loaded = 0
         self._backoff = Backoff()
         self._arrangement, self._assigned = Arrangement.ANYWHERE, {}
@@ -324,12 +341,13 @@ class Placement:
         if not traffic.bytes_in and not traffic.batches:
             self._times_ns = ()
             return
+        self._is_logic_saturated = self._runnable_share() >= BUSY_SHARE
         wanted = self._arrangement_for(traffic, before)
         may_share = self._backoff.allows_sharing(traffic, together=self.together)
         if wanted is Arrangement.TOGETHER:
             if not may_share:
-                return
-            if not self.together:
+                wanted = self._arrangement
+            elif not self.together:
                 self._backoff.shared()
         elif self.together:
             self._backoff.left(traffic, before)
@@ -379,6 +397,15 @@ class Placement:
         elapsed, gateway, logic, spare = map(sub, self._times_ns, before)
         return gateway / elapsed, logic / elapsed, spare / elapsed
 
+    def _runnable_share(self) -> float:
+        """Return for what share of the time since the last check logic has run or waited to run."""
+        before = self._runnable_ns
+        self._runnable_ns = time.monotonic_ns(), runnable_time_ns(self.pids[LOGIC])
+        if not before:
+            return 0
+        elapsed, runnable = map(sub, self._runnable_ns, before)
+        return runnable / elapsed
+
     def _arrange(self, arrangement: Arrangement) -> None:
         self._arrangement = arrangement
         for process, cores in self._cores_in(arrangement).items():
@@ -391,13 +418,16 @@ class Placement:
         if arrangement is Arrangement.ANYWHERE:
             return dict.fromkeys(PROCESSES, cores)
         if arrangement is Arrangement.LOGIC_ALONE:
-            logic = self._core(1)
-            return dict.fromkeys(PROCESSES, cores - logic) | {LOGIC: logic}
+            vacated = self._core(1)
+            logic = cores if self._is_logic_saturated else vacated
+            return dict.fromkeys(PROCESSES, cores - vacated) | {LOGIC: logic}
         if self.local_peers and not self._last.is_concurrent and (by_role := self._by_role()):
             logic, others = by_role
             return dict.fromkeys(PROCESSES, others) | {LOGIC: logic}
         own = self._core(0)
-        return dict.fromkeys(PROCESSES, own) | {GATEWAY: own if self.local else cores - own}
+        gateway = own if self.local else cores - own
+        logic = cores if self._is_logic_saturated else own
+        return dict.fromkeys(PROCESSES, own) | {GATEWAY: gateway, LOGIC: logic}
 
     def _by_role(self) -> tuple[frozenset[int], frozenset[int]] | None:
         """Return the cores of logic and of the other three among replicas on one machine, if logic

@@ -184,8 +184,8 @@ def run(
         reply can be compared.
     placement
         How the replica's processes are assigned to cores: shared (for machines with few cores),
-        spread (the kernel chooses) or dedicated (one core each). Default: depends on the number of
-        cores.
+        spread (the kernel chooses) or dedicated (one each of the first four cores, so give replicas
+        on one machine different cores with taskset). Default: depends on the number of cores.
     slow_ms
         Log each call, sync or pause that takes at least this long. 0 turns the slow log off.
     handler_budget_ms

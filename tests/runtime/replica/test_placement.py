@@ -24,6 +24,7 @@ from leftfold.runtime.replica.placement import (
     Placement,
     is_local,
     profile_for,
+    runnable_time_ns,
     spare_time_ns,
     spin_ns,
 )
@@ -94,8 +95,10 @@ def counters_path(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def placed(counters_path: Path) -> Iterator[Placement]:
+def placed(counters_path: Path, monkeypatch) -> Iterator[Placement]:
     """Four idle processes, placed as on a machine with few cores."""
+    # They are busy while they start.
+    monkeypatch.setattr("leftfold.runtime.replica.placement.runnable_time_ns", lambda _: 0)
     command = [sys.executable, "-c", "input()"]
     processes = {
         name: subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL)
@@ -233,17 +236,21 @@ def test_spare_time_is_idle_or_of_low_priority(tmp_path, monkeypatch):
 @pytest.fixture
 def cores_after(placed, counters_path, monkeypatch):
     """Polls a local replica under a load, given in percent of a core, and returns its cores."""
-    times_ns = dict.fromkeys(["clock", CORES, *placed.pids.values()], 0)
+    times_ns = dict.fromkeys(["clock", "runnable", CORES, *placed.pids.values()], 0)
     monkeypatch.setattr("leftfold.runtime.replica.placement.cpu_time_ns", times_ns.get)
     monkeypatch.setattr("leftfold.runtime.replica.placement.spare_time_ns", times_ns.get)
+    monkeypatch.setattr(
+        "leftfold.runtime.replica.placement.runnable_time_ns", lambda _: times_ns["runnable"]
+    )
     monkeypatch.setattr("time.monotonic_ns", lambda: times_ns["clock"])
     placed.local = True
 
-    def poll(gateway, logic, *, spare=0, batch_bytes=45_000, polls=3):
+    def poll(gateway, logic, *, waiting=0, spare=0, batch_bytes=45_000, polls=3):
         for _ in range(polls):
             times_ns["clock"] += 100
             times_ns[placed.pids[GATEWAY]] += gateway
             times_ns[placed.pids[LOGIC]] += logic
+            times_ns["runnable"] += logic + waiting
             times_ns[CORES] += spare and spare + 100 * (len(CORES) - 2)
             record_load(
                 counters_path,
@@ -284,10 +291,35 @@ def test_a_burst_gets_the_core_before_it_is_measured(cores_after):
 @several_cores
 def test_with_local_clients_cpu_time_also_affects_placement(cores_after):
     *others, logic = cores_after(15, 90)
-    assert len(logic) == 1
-    assert others == [set(CORES) - logic] * 3
+    assert logic == set(CORES)
+    assert others == [set(CORES) - {CORES[2 % len(CORES)]}] * 3
     assert cores_after(15, 50) == [set(CORES)] * 4, "another program takes half of that core"
     assert cores_after(60, 20) == [{CORES[1]}] * 4
+
+
+@several_cores
+@pytest.mark.parametrize(
+    ("is_local", "batch_bytes"),
+    [(True, 5_000), (True, 150), (False, 5_000)],
+    ids=["logic alone", "one slow command at a time", "remote clients"],
+)
+def test_logic_may_leave_a_core_that_another_replica_has_also_chosen(
+    cores_after, placed, is_local, batch_bytes
+):
+    placed.local = is_local
+    load = {"spare": 85, "batch_bytes": batch_bytes}
+    *others, logic = usual = cores_after(5, 48, **load)
+    assert len(logic) == 1
+    unpinned = [*others, set(CORES)]
+    assert cores_after(5, 48, waiting=48, polls=1, **load) == unpinned
+    assert cores_after(5, 95, polls=20, **load) == unpinned, "it has found a free core"
+    assert cores_after(5, 48, **load) == usual
+
+
+def test_runnable_time_includes_the_wait_for_a_core(monkeypatch):
+    assert runnable_time_ns(2**22) == 0
+    monkeypatch.setattr(Path, "read_bytes", lambda _: b"300 20 1\n")
+    assert runnable_time_ns(1) == 320
 
 
 @pytest.mark.sampled
