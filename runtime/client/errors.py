@@ -221,14 +221,14 @@ class ReplyTooLarge(RequestRefused):
             self.applied = False  # It was a query.
 
     def __str__(self) -> str:
-        # A replica's reason may give only the size, or also the limit and a remedy.
-        has_limit = "are allowed" in self.reason
-        reason = (
-            self.reason if has_limit else f"{self.reason}, which is more than the cluster can send"
-        )
-        if self.applied:
-            return f"{reason}; the command was applied nevertheless"
-        return reason if has_limit else f"{reason}: ask for it in pages"
+        # A replica's reason gives the size, and may add the limit and a remedy.
+        problem, _, remedy = self.reason.partition(": ")
+        if "are allowed" not in problem:
+            problem += ", which is more than the cluster can send"
+        if not self.applied:
+            return f"{problem}: {remedy or 'ask for it in pages'}"
+        reason = f"{problem}: {remedy}" if remedy else problem
+        return f"{reason}; the command was applied nevertheless"
 
 
 class Skipped(RequestRefused):

@@ -19,6 +19,7 @@ from attrs import define, field, frozen
 from ....actors.app import App
 from ....actors.errors import Rejected
 from ....actors.limits import MESSAGE_BYTES_MAX
+from ....actors.machine_state.receipts import UNIT_BYTES
 from ....actors.message_sizes import arguments_too_large
 from ....actors.post import EncodedCommand
 from ....actors.protocol.slot_layout import Status
@@ -48,6 +49,10 @@ from .json_requests import (
     message_of_parameters,
 )
 
+TOO_MANY_KEYS = (
+    "This caller has used too many idempotency keys within an hour. "
+    f"Every {UNIT_BYTES} bytes of a command's reply count as one more key."
+)
 T = TypeVar("T")
 Answered = tuple[int, Outcome]
 """A log index, and the outcome there."""
@@ -292,7 +297,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         parts, command, caller = self._parts, once.command, self.client.principal.caller.encode()
         reply = await parts.keys.run_once(once, caller, self.user, is_probe=self._is_probe)
         if reply is None:
-            raise too_many("This caller has used too many idempotency keys within an hour.", 60)
+            raise too_many(TOO_MANY_KEYS, 60)
         if reply.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
             # Before cluster version 6, a key is a session with one request.
             plain = command.message_id, command.version, command.key, command.body, caller

@@ -476,6 +476,9 @@ export function encodeKey(kind, key, actor) {
     new DataView(bytes.buffer).setBigInt64(0, BigInt(key), true);
     return bytes;
   }
+  if (kind === "str" && Array.isArray(key)) {
+    throw new TypeError(`the key of ${actor} is str, and not an array: for a tuple, pass JSON.stringify(key)`);
+  }
   throw new TypeError(`the key of ${actor} is ${kind}, and not ${String(key)}`);
 }
 

@@ -30,6 +30,15 @@ def test_reply_too_large_is_applied_for_a_command_but_not_a_query() -> None:
     assert not query.applied and "ask for it in pages" in str(query)
 
 
+def test_reply_too_large_states_the_problem_before_the_remedy() -> None:
+    assert str(ReplyTooLarge("the reply has 300000 bytes: return less", 5, 1)) == (
+        "the reply has 300000 bytes, which is more than the cluster can send: return less; "
+        "the command was applied nevertheless"
+    )
+    complete = "the answer has 9 bytes, and 8 are allowed: let top return one page at a time"
+    assert str(ReplyTooLarge(complete, 5, 0xFFFF_FFFF)) == complete
+
+
 def test_an_unknown_status_leaves_the_outcome_unknown() -> None:
     assert getattr(failure(200, b"new", 1, 1), "applied", True) is None
     assert getattr(failure(Status.BAD_REQUEST, b"", 1, 1), "applied", True) is False

@@ -369,6 +369,7 @@ def test_guests_share_no_idempotency_keys(directory, running):
     with serving(directory, running, "--caller", "lounge:who", "--caller-keys", "2") as web:
         assert [knock(group, "1") for group in "aab"] == [(200, 1), (200, 1), (200, 2)]
         assert [knock("a", key)[0] for key in "231"] == [200, 429, 200]
+        assert "256 bytes of a command's reply count as one more key" in str(knock("a", "4")[1])
         assert [knock("b", "2")[0], knock("", "1")[0]] == [200, 200]
         headers = {"Idempotency-Key": "1"}
         assert call(web, "visitor", "/ask/Door/front/knock", {}, **headers)[0] == 422

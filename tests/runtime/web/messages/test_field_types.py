@@ -347,6 +347,15 @@ def test_javascript_never_rounds_or_wraps_a_key(tmp_path):
 
 
 @pytest.mark.campaign
+def test_javascript_says_how_to_pass_a_tuple_as_a_key(tmp_path):
+    script = """[["EURUSD", 3], 3]
+      .map(key => { try { encodeKey("str", key, "Book"); } catch (error) { return error.message; } })"""
+    for_array, for_number = in_node(tmp_path, script, None)
+    assert "JSON.stringify(key)" in for_array
+    assert for_number == "the key of Book is str, and not 3"
+
+
+@pytest.mark.campaign
 def test_javascript_changes_neither_a_large_constant_nor_broken_text(tmp_path):
     large = 2**53 + 1
     app, Put, _ = app_of({"id": Literal[1, large], "texts": list[str]}, texts=[])
