@@ -182,4 +182,4 @@ def each_seat_is_free_or_in_one_order() -> None:
         assert 0 <= show.free == show.seats - taken[show.key]
 
 
-app = App(actors=[Show, Order], name="box_office", strict_releases=True)
+app = App(actors=[Show, Order], name="box_office", strict_releases=True, deny_by_default=True)
