@@ -107,7 +107,7 @@ HELP = {
         "sequenced_to_durable_ns": "Time from sequencing an entry until it is on disk.",
         "sequenced_to_applied_ns": "Time from sequencing an entry until it is applied.",
         "admission_wait_ns": "How long queued requests waited for admission.",
-        "entry_bytes": "Size of each entry.",
+        "entry_bytes": "Size of each entry of commands that this replica has proposed as the leader.",
     },
     JOURNAL: {
         "batches": "Writes to the log.",
@@ -115,7 +115,7 @@ HELP = {
         "syncs": "Calls to fdatasync.",
         "durable_index": "Index of the last entry synced to this replica's disk.",
         "segments": "Number of log segment files.",
-        "disk_bytes": "Size of the log and snapshots on disk.",
+        "disk_bytes": "Size of the log and snapshots on disk, without the history and kept states.",
         "snapshot_written_bytes": "Bytes written so far for the snapshot in progress.",
         "oldest_snapshot_index": "Index of the last entry that the oldest snapshot covers.",
         "log_begin_ms": "How far back the log reaches, as a Unix timestamp in milliseconds.",
