@@ -98,9 +98,10 @@ def noting_reads(cls: type[Context]) -> tuple[Any, ContextReads]:
 
         def read(context: Context) -> object:
             setattr(has_read, name, True)
+            value = descriptor.__get__(context)  # `cls` may note it too, even if it is hidden.
             if name == "time_ns":  # live_queries.c replaces the class that would check this.
                 OLD_TIME.check()
-            return descriptor.__get__(context)
+            return value
 
         return property(read)
 
