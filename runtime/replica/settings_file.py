@@ -4,6 +4,7 @@
     [app]    the application's own settings (actors/settings.py)
     [web]    options of `leftfold web`
     [fix]    options of `leftfold fix`
+    [routes] a service beside the web server (tools/replicas/own_routes.py)
 
 Every mistake is an OperatorError with the file and the line.
 """
@@ -22,7 +23,7 @@ from ..errors import OperatorError
 
 FILE_NAME = "leftfold.toml"
 FILE_VARIABLE = "LEFTFOLD_CONFIG"
-TABLES = ("run", "app", "web", "fix")
+TABLES = ("run", "app", "web", "fix", "routes")
 KEY = re.compile(r"""\s*(\[*)([\w\s."'-]+)[=\]]""")
 
 

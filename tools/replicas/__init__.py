@@ -2,6 +2,7 @@
 
 status_file.py        the status of a replica's processes, from its directory
 run_settings.py       the options of `leftfold run` from leftfold.toml and LEFTFOLD_*
+own_routes.py         the paths that a service of the app's own answers, from leftfold.toml
 shared_interpreter.py lets its supervisor share the imports of the four processes
 configured_app.py     imports an app with its settings, and finds unused ones
 backup_record.py      the last good backup and failed attempts, for status and metrics
