@@ -11,7 +11,7 @@ Fields, @upcast  read what an older version of a class wrote
 @migration changes the state once, when its build is activated (migration.py)
 Job        the counts of a job that `context.for_each` has started
 @audience, UsualAudience  the callers who may receive an actor's events
-Guest, Unbounded  what an app tells its web server (access/web_options.py)
+Guest, Unbounded, @remember_login  what an app tells its web server (access/web_options.py)
 @invariant what must hold after every command (invariants.py)
 setting    a value of [app] in leftfold.toml (settings.py)
 unchecked  lets measurements read the clock within a handler
@@ -60,7 +60,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from .access.private_events import UsualAudience, audience
-    from .access.web_options import Guest, Unbounded
+    from .access.web_options import Guest, Unbounded, remember_login
     from .actor import actor, handler, on_result, on_returned, on_timer, returned, state
     from .app import App
     from .base_error import LeftfoldError
@@ -136,6 +136,7 @@ __all__ = [
     "on_returned",
     "on_timer",
     "query",
+    "remember_login",
     "returned",
     "runs",
     "setting",
@@ -148,7 +149,7 @@ __all__ = [
 
 _NAMES = {
     "access.private_events": "UsualAudience audience",
-    "access.web_options": "Guest Unbounded",
+    "access.web_options": "Guest Unbounded remember_login",
     "actor": "actor handler on_result on_returned on_timer returned state",
     "app": "App",
     "base_error": "LeftfoldError",

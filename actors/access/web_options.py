@@ -1,6 +1,15 @@
 """What an app tells its web server (runtime/web/), which replicas ignore."""
 
+import inspect
+import math
+from collections.abc import Callable
+from typing import Any, TypeVar, cast
+
 from attrs import frozen
+
+from ..errors import DefinitionError
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Unbounded:
@@ -33,3 +42,60 @@ class Guest:
 
     group: str = ""
     """Guests in the same group share one set of limits. For example, pass `request.address`."""
+
+
+def remember_login(*, for_s: float) -> Callable[[F], F]:
+    """Lets the web server reuse the result of the `--caller` function for requests with the same token.
+
+        @remember_login(for_s=60)
+        def who(token: str) -> str | None:
+            return user_of(token)
+
+    A revoked token can then be accepted for up to `for_s` seconds, but never after the expiry that the
+    function has returned. Refusals and exceptions are not remembered. The function must not take the
+    request, and this must be its outermost decorator.
+    """
+    if type(for_s) not in (int, float) or not 0 < for_s < math.inf:
+        raise DefinitionError(
+            f"remember_login needs a positive number of seconds, as in for_s=60, and not {for_s!r}."
+        )
+
+    def declare(function: F) -> F:
+        if parameter := request_parameter(function):
+            raise DefinitionError(
+                "remember_login tells logins apart by their tokens alone, but this function also "
+                f"takes the request, as `{parameter.name}`. Remove that parameter or the decorator."
+            )
+        return cast("F", RememberedCaller(function, for_s))
+
+    return declare
+
+
+@frozen
+class RememberedCaller:
+    """A caller function with `remember_login`. It is no mere attribute of the function, which
+    `functools.wraps` would copy to a wrapper whose own checks must not be skipped."""
+
+    function: Callable[..., Any]
+    for_s: float
+
+    def __call__(self, *arguments: object, **keywords: object) -> Any:
+        """Only the web server remembers anything."""
+        return self.function(*arguments, **keywords)
+
+
+def request_parameter(function: Callable[..., Any]) -> inspect.Parameter | None:
+    """The parameter in which a caller function takes the request, if it does."""
+    try:
+        parameters = list(inspect.signature(function).parameters.values())
+    except ValueError:  # A built-in, such as str, has no signature.
+        return None
+    return next(filter(_takes_request, parameters[1:]), None)
+
+
+def _takes_request(parameter: inspect.Parameter) -> bool:
+    """One with a default may be for something else, as in `who(token, secret=SECRET)`."""
+    if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+        return False
+    is_named_so = parameter.name in ("request", "req") or "Request" in str(parameter.annotation)
+    return is_named_so or parameter.default is parameter.empty

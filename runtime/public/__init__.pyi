@@ -81,6 +81,7 @@ from leftfold.actors import on_returned as on_returned
 from leftfold.actors import on_timer as on_timer
 from leftfold.runtime.client import outcomes_of as outcomes_of
 from leftfold.actors import query as query
+from leftfold.actors import remember_login as remember_login
 from leftfold.actors import returned as returned
 from leftfold.actors import runs as runs
 from leftfold.actors import setting as setting

@@ -16,7 +16,7 @@ SECTIONS = {
             "effect Effect runs on_result Retry GaveUp Cancelled effect_cancelled effect_attempt "
             "PermanentError RetryAfter EffectPending"
         ),
-        "Pages and logins": "audience UsualAudience Guest Unbounded",
+        "Pages and logins": "audience UsualAudience Guest remember_login Unbounded",
         "Releases": "Was upcast Fields migration former take_timers FormerTimer",
         "Shards": "returned Returned",
         "Exceptions": "LeftfoldError ActorsError DefinitionError TargetQuarantined",

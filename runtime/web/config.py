@@ -47,6 +47,9 @@ class WebLimits:
     """Per HTTP request. With its escapes, JSON can be six times as long as the arguments."""
     login_s_max: float = 10.0
     """How long the caller function may take."""
+    remembered_users_max: int = 100_000
+    """Tokens, with `remember_login`. The oldest is forgotten first."""
+    remembered_guests_max: int = 10_000
     output_bytes_max: int = 256 * KIB
     """Queued for one browser, above which it gets no more events and is not read."""
     slow_s_max: float = 60.0

@@ -4,6 +4,7 @@ gate.py           does a request's waiting, and then judges it
 gate_requests.py  what a protocol gives the gate, and what it gets back
 client.py         a page, a stream or an HTTP request that has logged in
 logins.py         checks who is calling, and until when
+login_memory.py   remembers verified logins for a stated time
 principal.py      who a connection or a request acts for
 policy.py         what a principal may call and receive under one build
 own_list.py       its rules for a web server whose App lists other messages

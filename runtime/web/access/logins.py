@@ -5,7 +5,8 @@
 
 The function returns a name, a number, a UUID or a Guest, optionally with the time at which the login
 expires, or None to refuse. It never runs on the event loop unless it is async, so a slow one delays only its own page.
-An open connection is checked again at an interval, which is how a revocation reaches it.
+An open connection is checked again at an interval, which is how a revocation reaches it. That check
+never uses a remembered login (login_memory.py).
 
 Guarantees: any refusal ends a login, whatever the client has sent meanwhile. Nothing that is printed
 or raised here holds a token, a header or the text of the function's exceptions.
@@ -20,7 +21,6 @@ import time
 import traceback
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import suppress
 from datetime import datetime
 from functools import cached_property, partial
 from pathlib import Path
@@ -29,13 +29,14 @@ from uuid import UUID
 
 from attrs import define, evolve, field, frozen
 
-from ....actors.access.web_options import Guest
+from ....actors.access.web_options import Guest, RememberedCaller, request_parameter
 from ...errors import OperatorError
 from ...protocol.client_frames import CALLER_BYTES_MAX
 from ...replica.durable_files import file_stamp
 from ...replica.token_file import PREVIOUS_TOKENS_STAY, Token, read_token_file, unnamed
 from ..config import WebConfig
 from ..time_limit import TimeLimit
+from .login_memory import LoginMemory
 from .principal import Principal
 from .refusal_log import RefusalLog
 
@@ -46,6 +47,8 @@ RENEW_BEFORE_S = 10.0
 """How long before its expiry a page is asked for a new token; at most half of what is left."""
 NAME_TYPES = (str, int, UUID)
 EXPIRED = "The login has expired."
+OWN_FRAMES = (__name__, LoginMemory.__module__, "asyncio.", "concurrent.")
+"""The modules that the report of a failure leaves out."""
 
 
 @frozen
@@ -78,6 +81,8 @@ class Logins:
 
     config: WebConfig
     warn: Callable[[str], None]
+    _function: Callable[..., Any] | None = field(init=False)
+    _memory: LoginMemory | None = field(default=None, init=False)
     _request_parameter: inspect.Parameter | None = field(default=None, init=False)
     _threads: ThreadPoolExecutor = field(
         factory=lambda: ThreadPoolExecutor(THREADS_MAX, "caller"), init=False
@@ -91,19 +96,24 @@ class Logins:
 
     def __attrs_post_init__(self) -> None:
         self._refusals = RefusalLog("a login", self.warn)
-        self._is_async = inspect.iscoroutinefunction(self.config.caller_of)
+        function = self.config.caller_of
+        if isinstance(function, RememberedCaller):
+            self._memory = LoginMemory(function.for_s, self.config.limits)
+            function = function.function
+        self._function = function
+        self._is_async = inspect.iscoroutinefunction(function)
         self._option_tokens = tuple(unnamed(self.config.tokens))
         self._file_tokens = self.config.file_tokens
-        if self.config.caller_of is not None:
-            with suppress(ValueError):  # A built-in, such as str, has no signature.
-                _, *others = inspect.signature(self.config.caller_of).parameters.values()
-                self._request_parameter = next(filter(_takes_request, others), None)
+        if function is not None:
+            self._request_parameter = request_parameter(function)
 
     @cached_property
     def _time_limit(self) -> TimeLimit:
         return TimeLimit(self.config.limits.login_s_max)
 
-    async def check(self, token: str, request: LoginRequest) -> Principal | None:
+    async def check(
+        self, token: str, request: LoginRequest, *, may_recall: bool = True
+    ) -> Principal | None:
         """Who sends this token; None if it is not accepted. Raises LoginFailed."""
         may_write = True
         if tokens := self._option_tokens + self._file_tokens:
@@ -112,10 +122,10 @@ class Logins:
                 self._refusals.note(request.address, "it has none of the shared tokens")
                 return None
             may_write = "read" not in roles
-        function = self.config.caller_of
-        if function is None:
+        if self._function is None:
             return Principal("", may_write=may_write)
-        principal = await self._ask(function, token, request)
+        recalled = self._memory.recall(token) if self._memory and may_recall else None
+        principal = recalled or await self._ask(self._function, token, request)
         if principal is None:
             self._refusals.note(request.address, "the caller function has named no user")
             return None
@@ -134,14 +144,9 @@ class Logins:
             call = partial(call, **{parameter.name: request})
         try:
             with self._time_limit:
-                if self._is_async:
-                    result = call()
-                else:
-                    future = self._threads.submit(call)
-                    self._calls.add(future)
-                    future.add_done_callback(self._calls.discard)
-                    result = await asyncio.wrap_future(future)
-                return _principal_of(await result if inspect.isawaitable(result) else result)
+                if self._memory is None:
+                    return await self._run(call)
+                return await self._memory.verify(token, partial(self._run, call))
         except (Exception, SystemExit, asyncio.CancelledError) as error:  # noqa: BLE001
             # The function may also have awaited something that somebody else has cancelled.
             task = asyncio.current_task()
@@ -150,6 +155,16 @@ class Logins:
             self.warn(f"--caller failed on a token: {_describe(error)}")
         # This is outside the handler, so that no error tracker finds the function's exception.
         raise LoginFailed("The login could not be checked: try again.")
+
+    async def _run(self, call: Callable[[], Any]) -> Principal | None:
+        if self._is_async:
+            result = call()
+        else:
+            future = self._threads.submit(call)
+            self._calls.add(future)
+            future.add_done_callback(self._calls.discard)
+            result = await asyncio.wrap_future(future)
+        return _principal_of(await result if inspect.isawaitable(result) else result)
 
     async def follow_token_file(self) -> None:
         """Reload the file of shared tokens whenever it has changed, until cancelled."""
@@ -186,14 +201,6 @@ def _roles_of(token: str, tokens: tuple[Token, ...]) -> list[str]:
     return [each.role for each in tokens if hmac.compare_digest(offered, each.secret.encode())]
 
 
-def _takes_request(parameter: inspect.Parameter) -> bool:
-    """One with a default may be for something else, as in `who(token, secret=SECRET)`."""
-    if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
-        return False
-    is_named_so = parameter.name in ("request", "req") or "Request" in str(parameter.annotation)
-    return is_named_so or parameter.default is parameter.empty
-
-
 def _describe(error: BaseException) -> str:
     """Say what was raised, and where. An exception's text may quote a credential in any encoding,
     so no filter could make it safe."""
@@ -209,7 +216,7 @@ def _describe(error: BaseException) -> str:
     places = [
         f"{Path(frame.f_code.co_filename).name}:{line}"
         for frame, line in traceback.walk_tb(error.__traceback__)
-        if not frame.f_globals.get("__name__", "").startswith((__name__, "asyncio.", "concurrent."))
+        if not frame.f_globals.get("__name__", "").startswith(OWN_FRAMES)
     ]
     if places:
         text += f" at {' > '.join(places)}"
@@ -272,7 +279,7 @@ class LoginWatch:
     async def _check(self) -> None:
         checked = self.token
         try:
-            principal = await self.logins.check(checked, self.request)
+            principal = await self.logins.check(checked, self.request, may_recall=False)
         except LoginFailed as failed:
             self.end(str(failed))
             return
