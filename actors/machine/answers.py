@@ -34,7 +34,6 @@ from ..schema.routes import ActorType, decode_key
 from .cursor import Cursor
 from .nested_guards import not_allowed_to_call
 from .program import Program
-from .recording.old_time import OLD_TIME
 from .targets import Target
 
 OK = int(Status.OK)
@@ -79,10 +78,7 @@ class Answers:
 
     def not_allowed(self, target: Target) -> Answer:
         """The answer to a caller whom the guard does not admit."""
-        status, id, reason = self.text(Status.FORBIDDEN, not_allowed_to_call(target.route))
-        if OLD_TIME.obstacle:
-            reason += f": {OLD_TIME.cause}".encode()
-        return status, id, reason
+        return self.text(Status.FORBIDDEN, not_allowed_to_call(target.route))
 
     def forbidden(self, error: Forbidden, target: Target) -> Answer:
         """The answer after a handler has raised `Forbidden`. Without a reason, it has the words of

@@ -13,6 +13,7 @@ from ..app_warnings import Listener, warn
 from ..errors import StrictViolation
 from ..fields.required_fields import without_unset_fields
 from ..schema.routes import ActorType, Route, decode_key
+from .recording.old_time import OLD_TIME
 from .warnings.broken_guards import warn_if_broken
 
 Instances = Mapping[bytes, object]
@@ -27,6 +28,9 @@ def admits(route: Route, instances: Instances, key: bytes, caller: str | None) -
         return False
     if not guard.is_function:
         return guard.allow == USERS or caller == str(decode_key(actor.key, key))
+    if OLD_TIME.is_for_guards_only and not OLD_TIME.is_hidden:
+        # `judge` hides the time, and comes back here.
+        return OLD_TIME.judge(partial(admits, route, instances, key, caller))
     lists_caller = partial(_lists, guard, actor, instances, key, caller)
     try:
         with Listener():  # It drops the warning about a query that writes, which a guard may do.
@@ -56,7 +60,8 @@ def _lists(guard: Guard, actor: ActorType, instances: Instances, key: bytes, cal
 
 def not_allowed_to_call(route: Route) -> str:
     """The reason of a refusal, for a client as for a handler."""
-    return f"this caller is not allowed to call {route.method.name} here"
+    reason = f"this caller is not allowed to call {route.method.name} here"
+    return f"{reason}: {OLD_TIME.cause}" if OLD_TIME.obstacle else reason
 
 
 def warn_of_skipped_guard(route: Route) -> None:

@@ -47,6 +47,14 @@ class Exam(Actor[str], allow=lambda exam: ["ann", "bob", "eve"]{options}):
     def peek(self) -> int:
         return self.context.query(self.key, Exam.count(), guarded=True)
 
+    @query(allow=lambda exam: exam.teachers if exam.context.time_ns else None)
+    def solution(self) -> int:
+        return 42
+
+    @query(allow="anyone")
+    def quote(self) -> int:
+        return self.context.query(self.key, Exam.solution(), guarded=True)
+
 app = App(actors=[Exam])
 """
 KINDS = "Announced", "Noted", "Opened"
@@ -63,6 +71,20 @@ def test_a_handlers_refusal_is_rolled_back_on_every_replica():
 
         cluster.converge()
         assert [each.machine.instance(exam, "a").teachers for each in cluster] == [["ann"]] * 3
+
+
+def test_the_guard_of_a_nested_query_gets_no_old_time_on_a_full_disk():
+    with Cluster(APP.format(options=""), size=1) as cluster:
+        exam = cluster.build.Exam
+        cluster.ask("a", exam.note())
+        assert cluster.query("a", exam.quote(), caller="ann") == 42
+
+        cluster[1].disk.is_nearly_full = True
+        cluster.run_until(lambda: cluster[1].counter("disk_full"))
+        cluster.run(0.5)
+
+        with pytest.raises(Forbidden, match="disk is full"):
+            cluster.query("a", exam.quote(), caller="ann")
 
 
 def serve(site, cluster):
