@@ -14,7 +14,7 @@ from paths import APPS
 pytestmark = pytest.mark.campaign
 
 VERDICTS = (
-    *("command ran", "command refused", "command kept out of the log"),
+    *("command ran", "command refused", "command kept out of the log", "refused by a handler"),
     *("will ran", "presence ran", "live answered", "live refused"),
     *("subscription accepted", "subscription refused", "page logged out", "HTTP 401"),
     *("removed user left", "logged-out user left"),

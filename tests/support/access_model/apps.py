@@ -10,11 +10,11 @@ from functools import cache
 from attrs import evolve
 from simulated_cluster import build_of
 
-from .model import FUNCTIONS, Rules
+from .model import FUNCTIONS, RELAYS, Rules
 
 CLASSES = ("Club", "Team")
 METHODS = ("say", "leave", "read", "mine")
-MESSAGES = (*METHODS, "Said")
+MESSAGES = (*METHODS, *RELAYS, "Said")
 RULES = (
     None,
     "anyone",
@@ -28,6 +28,7 @@ RULES = (
     "caller",
 )
 AUDIENCES = (*[None] * 4, *["current"] * 3, "members", "staff", "shift", "others", "others")
+RELAYING = ("guarded", "guarded", "guarded", "members", "members", "open")
 BUILDS = 3
 LISTS = {
     "members": (
@@ -56,7 +57,7 @@ from typing import Annotated
 
 from simulated_cluster.costs import spend
 
-from leftfold import Actor, App, Context, Index, audience, command, event, query, timer
+from leftfold import Actor, App, Context, Forbidden, Index, audience, command, event, query, timer
 
 
 class Ledger(Actor[int]):
@@ -242,6 +243,18 @@ class {name}(Actor[str], emits=[{cls}Said], {options}):
     def mine(self) -> str:
         return f"{{self.last}} for {{self.context.caller or ''}}"
 
+    @command({relay}, allow="anyone")
+    def relay(self, text: str, to: list[str] | None = None) -> str:
+        reply = self.context.ask(self.key, {cls}.say(text, to), guarded={is_guarded})
+        {check}
+        return reply
+
+    @query({peek}, allow="anyone")
+    def peek(self) -> str:
+        last = self.context.query(self.key, {cls}.read(), guarded={is_guarded})
+        {check}
+        return last
+
     @command(allow="anyone")
     def manage(
         self, text: str, to: list[str] | None = None, names: list[str] | None = None, crowd: int = 0
@@ -255,6 +268,10 @@ class {name}(Actor[str], emits=[{cls}Said], {options}):
         self._note(text)
         self.context.delete()
 """
+
+CHECK = """\
+if self.context.caller not in self.members:
+            raise Forbidden"""
 
 AUDIENCE = """
     @audience
@@ -275,8 +292,8 @@ listing = App(
     actors=ACTORS,
     strict_releases=True,
     web=[
-        *(Club.say, Club.leave, Club.read, Club.mine, ClubSaid),
-        *(Team.say, Team.leave, Team.read, Team.mine, TeamSaid),
+        *(Club.say, Club.leave, Club.read, Club.mine, Club.relay, Club.peek, ClubSaid),
+        *(Team.say, Team.leave, Team.read, Team.mine, Team.relay, Team.peek, TeamSaid),
     ],
 )
 """
@@ -306,6 +323,7 @@ def _draw_rules(rng):
         exposed=frozenset(name for name in MESSAGES if rng.random() < 0.9),
         style=rng.randrange(STYLES),
         event=rng.choice(RULES) if rng.random() < 0.3 else None,
+        relays=rng.choice(RELAYING),
     )
 
 
@@ -314,7 +332,8 @@ def _changed(rng, rules):
     if rng.random() < 0.15:
         return _for_back_ends(rng, rules)
     other = _draw_rules(rng)
-    parts = *["allow"] * 3, "methods", "audience", "event", "needs_key", "leaves", "exposed"
+    parts = ["allow"] * 3
+    parts += "methods", "audience", "event", "needs_key", "leaves", "exposed", "relays"
     changes = {part: getattr(other, part) for part in rng.sample(parts, rng.choice((1, 1, 3)))}
     return _consistent(evolve(rules, **changes))
 
@@ -353,6 +372,8 @@ def _class_source(cls, rules):
     options["Said"] += f", {_allow(rules.event, rules.style)}"
     if rules.needs_key is not None:
         options["Said"] += f", needs_key={rules.needs_key}"
+    options["is_guarded"] = rules.relays == "guarded"
+    options["check"] = CHECK if rules.relays == "members" else ""
     options["options"] = _allow(rules.allow, rules.style)
     if rules.audience == "current":
         options["options"] += ', audience="current"'

@@ -4,6 +4,7 @@ import json
 from http import HTTPStatus
 
 from .judge import MISSING, REFUSED, Subscription, require
+from .model import RELAYS
 from .pages import RETRY_S, TRANSIT_S
 from .wire import HttpConnection
 
@@ -88,8 +89,11 @@ class Call(HttpClient):
         request.is_over_limit = status == HTTPStatus.TOO_MANY_REQUESTS
         if status == HTTPStatus.OK:
             self.judge.answered(request, body)
+        elif status == HTTPStatus.FORBIDDEN:
+            self.judge.forbidden(request)
         elif status == HTTPStatus.GONE:
-            require(self.judge.has_run(request), "410 for a command that has not run", self)
+            may_be_stored = self.judge.has_run(request) or request.method in RELAYS
+            require(may_be_stored, "410 for a command that no handler has seen", self)
         else:
             require(status in REFUSALS, f"a request failed with {body}", self)
             self.judge.answered(request, MISSING if body["title"] == "NoSuchActor" else REFUSED)

@@ -12,7 +12,16 @@ from math import inf
 from attrs import Factory, define, evolve, field
 from simulated_cluster import SECOND
 
-from .model import RELEASE_S, Event, Login, Room, World, may_run_after_restore
+from .model import (
+    RELAYS,
+    RELEASE_S,
+    Event,
+    Login,
+    Room,
+    World,
+    may_run_after_restore,
+    may_run_on_retry,
+)
 from .wire import EPOCH_S
 
 WILLS = ("will", "presence")
@@ -46,6 +55,8 @@ class Request:
     """Whether founders.py judges a refusal for the actor quota."""
     is_over_limit: bool = field(default=False, repr=False)
     """Whether its status was 429."""
+    is_refused_by_handler: bool = field(default=False, repr=False)
+    """Whether an attempt over HTTP certainly was."""
 
     @property
     def text(self):
@@ -212,6 +223,8 @@ class Judge:
         else:
             is_meant = may_run_after_restore(request.sent_s, self.restored_s)
             require(is_meant, "a command for the former cluster ran", request)
+            is_pending = may_run_on_retry(has_reached_handler=request.is_refused_by_handler)
+            require(is_pending, "a command ran after its handler had refused it", request)
             is_allowed = world.may_run_from_web(caller, *call)
         require(is_allowed, "a forbidden command ran", request)
 
@@ -267,6 +280,17 @@ class Judge:
         elif request.kind not in WILLS:
             self._check_answer(request)
 
+    def forbidden(self, request):
+        """A request got 403. If nothing else could have refused it, its handler has."""
+        self.answered(request, REFUSED)
+        call = request.login, request.room, request.method
+        is_passed_on = all(
+            world.may_send(*call) and _has_room(world, request) for world in request.worlds
+        )
+        if request.method in RELAYS and is_passed_on:
+            self.seen["refused by a handler"] += 1
+            request.is_refused_by_handler = True
+
     def _may_lack_time(self, request):
         call = request.room, request.method
         needs_time = any(world.may_refuse_without_time(*call) for world in request.worlds)
@@ -286,18 +310,20 @@ class Judge:
             is_own = request.method != "mine" or caller == request.login.caller
             is_right = is_own and self.commands[text].room == request.room
             require(is_right, "a query got another's answer", request)
-        is_allowed = any(_allows(world, request) for world in self.worlds_since(since_s))
+        allows = _finds_missing if text == MISSING else _allows
+        is_allowed = any(allows(world, request) for world in self.worlds_since(since_s))
         require(is_allowed, "a forbidden query was answered", request)
 
     def current_answer(self, request):
         """What a live query must show once nothing changes."""
+        if request.kind == "access":
+            return "" if _allows(self.world, request) else REFUSED
+        last = self.log.last.get(request.room, MISSING)
+        if last == MISSING:
+            return MISSING if _finds_missing(self.world, request) else REFUSED
         if not _allows(self.world, request):
             return REFUSED
-        if request.kind == "access":
-            return ""
-        last = self.log.last.get(request.room, MISSING)
-        is_personal = request.method == "mine" and last != MISSING
-        return f"{last} for {request.login.caller}" if is_personal else last
+        return f"{last} for {request.login.caller}" if request.method == "mine" else last
 
     # Events
 
@@ -364,6 +390,10 @@ def _allows(world, request):
     if request.method == "Said":
         return world.may_subscribe(login.caller, room) and world.is_in_audience(login.caller, room)
     return world.may_call(login, room, request.method) and _has_room(world, request)
+
+
+def _finds_missing(world, request):
+    return world.may_find_missing(request.login, request.room, request.method)
 
 
 def _has_room(world, request):

@@ -15,6 +15,9 @@ FUNCTIONS = ("members", "staff", "shift", "caller", "others")
 """These rules list their callers, and so does "owner". "shift" names the members by day, and the staff
 by night. "caller" and "others" admit the members too, but an event goes only to its sender, or to all
 the other members."""
+QUERIES = ("read", "mine", "peek")
+RELAYS = {"relay": "say", "peek": "read"}
+"""These methods are open to anyone, and each makes a nested call of another."""
 
 # How soon a change takes effect. A change of members does so at once.
 RECHECK_S = 0.4
@@ -64,13 +67,22 @@ class Rules:
     """Chooses among equivalent ways to write the class, so no verdict depends on it."""
     event: str | None = None
     """The event's own `allow=`."""
+    relays: str = "guarded"
+    """Whom the handlers of RELAYS admit. "guarded" is `guarded=True`, and "open" is `guarded=False`.
+    With "members", they also raise `Forbidden` for all others, after the nested call."""
 
     @property
     def reads_time(self):
         return "shift" in (self.allow, self.audience, self.event, *self.methods.values())
 
     def for_method(self, method):
-        return self.methods.get(method) or self.allow
+        return "anyone" if method in RELAYS else self.methods.get(method) or self.allow
+
+    def for_handler(self, method):
+        """The rule that a method's handler applies itself, if any."""
+        if method not in RELAYS or self.relays == "open":
+            return None
+        return self.for_method(RELAYS[method]) if self.relays == "guarded" else "members"
 
     @property
     def for_events(self):
@@ -165,7 +177,7 @@ class World:
     def may_send(self, login, room, method):
         """Whether the web server passes a request on. If not, the log never holds it."""
         rules = self.rules[room.cls]
-        if method not in rules.exposed or not (login.may_write or method in ("read", "mine")):
+        if method not in rules.exposed or not (login.may_write or method in QUERIES):
             return False
         if login.caller == GUEST and method in rules.closed_to_guests:
             return False
@@ -184,7 +196,9 @@ class World:
 
     def may_run(self, caller, room, method):
         """Whether a replica runs it. `--default-allow` is an option of the web server alone."""
-        return self._admits(self.rules[room.cls].for_method(method) or "anyone", room, caller)
+        rules = self.rules[room.cls]
+        checks = rules.for_method(method), rules.for_handler(method)
+        return all(self._admits(rule or "anyone", room, caller) for rule in checks)
 
     def may_run_from_web(self, caller, room, method):
         """The build that runs a command must expose it, whatever the web server knew."""
@@ -197,7 +211,15 @@ class World:
     def may_refuse_without_time(self, room, method):
         """Exception: while no entry can be written, a guard that reads the time refuses everyone.
         Events only wait."""
-        return self.rules[room.cls].for_message(method) == "shift"
+        rules = self.rules[room.cls]
+        return "shift" in (rules.for_message(method), rules.for_handler(method))
+
+    def may_find_missing(self, login, room, method):
+        """Exception: only a method's own guard hides that an actor is missing."""
+        is_relay = method in RELAYS
+        return (
+            self.may_send(login, room, method) if is_relay else self.may_call(login, room, method)
+        )
 
     def may_run_will(self, caller, room, method, *, was_present):
         """Exception: a will outlives its login and its web server, so only the replica judges it.
@@ -340,6 +362,11 @@ def may_affect_session(caller, owner):
     """Whether a caller can use, occupy or close a page's session, or get what is sent to it. Knowing
     its id makes no difference, even before it is open."""
     return caller == owner
+
+
+def may_run_on_retry(*, has_reached_handler):
+    """Whether a refused command may run when it is sent again with its idempotency key."""
+    return not has_reached_handler
 
 
 def may_run_after_restore(sent_s, restored_s):

@@ -6,7 +6,8 @@ from unittest import mock
 from attrs import evolve
 
 from leftfold.actors.access import Admits
-from leftfold.actors.machine import machine
+from leftfold.actors.machine import machine, transaction_context
+from leftfold.actors.machine.execution import Executor
 from leftfold.actors.machine.recording.old_time import OldTime
 from leftfold.actors.machine.requests import access_verdicts, system
 from leftfold.actors.machine.requests.access_verdicts import AccessRequests
@@ -210,6 +211,17 @@ def guard_gets_an_old_time_on_a_full_disk():
 
 
 @planted
+def nested_call_skips_its_guard():
+    return mock.patch.object(transaction_context, "admits", return_value=True)
+
+
+@planted
+def retry_runs_what_a_handler_has_refused():
+    forgotten = property(lambda self: None, lambda self, position: None)
+    return mock.patch.object(Executor, "forbidden_at", forgotten, create=True)
+
+
+@planted
 def removed_member_hears_the_others():
     return mock.patch.object(access_verdicts, "_hears_others", return_value=True)
 
@@ -386,6 +398,14 @@ def logged_out_user_stays_present():
         original(connection, reason)
 
     return wrapped(BrowserConnection, "revoke", revoke)
+
+
+@planted
+def every_nested_call_is_guarded():
+    def call_as_declared(original, context, call, key, message, guarded):
+        return original(context, call, key, message, True)
+
+    return wrapped(transaction_context.TransactionContext, "_call_as_declared", call_as_declared)
 
 
 @planted

@@ -74,9 +74,10 @@ def _read_everything(stage, room):
     calls = []
 
     def by_http(visitor):
-        request = stage.judge.request("query", visitor.login, room, "read")
-        calls.append(Call(stage, visitor, request))
-        calls[-1].send()
+        for method in stage.rng.sample(("read", "peek"), 2):
+            request = stage.judge.request("query", visitor.login, room, method)
+            calls.append(Call(stage, visitor, request))
+            calls[-1].send()
 
     def by_page(visitor):
         pages = [page for page in stage.pages if page.visitor is visitor and page.is_welcome]

@@ -13,6 +13,7 @@ from .model import (
     FUNCTIONS,
     GUEST,
     GUEST_TIMERS_MAX,
+    QUERIES,
     RECHECK_S,
     RELEASE_S,
     STALL_S,
@@ -97,7 +98,8 @@ def _receivers(stage):
 
 
 def _command(stage):
-    return "manage" if stage.rng.random() < 0.05 else "say"
+    (method,) = stage.rng.choices(("say", "relay", "manage"), (15, 4, 1))
+    return method
 
 
 def _from_page(stage, kind, method, **fields):
@@ -128,7 +130,7 @@ def page_command(stage):
 
 @step(TRAFFIC, 4)
 def page_query(stage):
-    _from_page(stage, stage.rng.choice(("query", "live")), stage.rng.choice(("read", "mine")))
+    _from_page(stage, stage.rng.choice(("query", "live")), stage.rng.choice(QUERIES))
 
 
 @step(TRAFFIC, 1)
@@ -166,7 +168,7 @@ def http_command(stage):
 
 @step(TRAFFIC, 1)
 def http_query(stage):
-    _call(stage, "query", stage.rng.choice(("read", "mine"))).send()
+    _call(stage, "query", stage.rng.choice(QUERIES)).send()
 
 
 @step(TRAFFIC, 1.5)
@@ -180,11 +182,15 @@ def call_function(stage):
         stage.note(f"{page!s:.9} sends {page.request(kind, NO_ACTOR, method)}")
 
 
+def _can_be_repeated(call):
+    """A guest's key is tied to its token."""
+    is_same_sender = call.login.caller or call.login is call.visitor.login
+    return call.key and call.is_closed and is_same_sender
+
+
 @step(TRAFFIC, 2)
 def repeat_http_commands(stage, count=1):
-    """A guest's key is tied to its token."""
-    calls = [call for call in stage.calls if call.key and call.is_closed]
-    calls = [call for call in calls if call.login.caller or call.login is call.visitor.login]
+    calls = [*filter(_can_be_repeated, stage.calls)]
     for call in stage.rng.sample(calls, min(count, len(calls))):
         stage.note(f"again: {call}")
         call.send()
@@ -281,6 +287,22 @@ def talk_and_catch_up(stage):
     stage.settle()
     stage.manage(room, "manage", names=some_users(stage))
     _subscribe_users(stage, room)
+
+
+@step(CHANGES, 3)
+def admit_after_a_refusal(stage):
+    """The commands that a handler has refused are sent again, once it would admit them."""
+    room = _room(stage)
+    stage.manage(room, "manage", names=[])
+    stage.manage(None, "appoint", names=[])
+    calls = [_call(stage, "command", "relay", room) for _ in range(3)]
+    for call in calls:
+        call.send()
+    stage.settle()
+    stage.manage(room, "manage", names=list(USERS))
+    stage.manage(None, "appoint", names=list(USERS))
+    for call in filter(_can_be_repeated, calls):
+        call.send()
 
 
 @step(CHANGES, 2)
