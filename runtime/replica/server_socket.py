@@ -5,10 +5,13 @@ suits any network. Such a socket shows an IPv4 peer as ::ffff:a.b.c.d, which `un
 """
 
 import socket
+from contextlib import suppress
 from typing import Any
 
 ANY_HOST = "::"
 BACKLOG = 1024
+SO_BINDTOIFINDEX = 62
+NO_INTERFACE = 2**31 - 1
 
 
 def bindable_host(host: str) -> str:
@@ -37,6 +40,16 @@ def bind(listener: socket.socket, address: tuple[Any, ...]) -> None:
     if address[0] == ANY_HOST:
         listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
     listener.bind(address)
+
+
+def refuse_connections(listener: socket.socket) -> None:
+    """Refuse new connections for good, in all processes that share the socket, but keep its backlog.
+
+    Closing it would reset the backlog, whose clients may have sent requests that they cannot repeat.
+    Before Linux 5.7, this takes a privilege, and without that it does nothing.
+    """
+    with suppress(OSError):
+        listener.setsockopt(socket.SOL_SOCKET, SO_BINDTOIFINDEX, NO_INTERFACE)
 
 
 def unmapped(host: str) -> str:

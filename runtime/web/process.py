@@ -375,17 +375,17 @@ class WebServer:
             tls = certificate.context
             work.append(certificate.follow)
         tasks: list[asyncio.Task[None]] = []
+        end_streams = partial(self._disconnect_all, "The web server is stopping.")
         try:
-            async with listening(self.routes, config, tls, self.overload.swamped) as port:
-                try:
-                    tasks += (asyncio.create_task(function()) for function in work)
-                    ready(config.host, port, self.routes.api_port or 0)
-                    # A cancelled `gather` would end the link, which the last requests still need.
-                    done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
-                    for task in done:
-                        task.result()
-                finally:
-                    self._disconnect_all("The web server is stopping.")
+            async with listening(
+                self.routes, config, tls, self.overload.swamped, end_streams
+            ) as port:
+                tasks += (asyncio.create_task(function()) for function in work)
+                ready(config.host, port, self.routes.api_port or 0)
+                # A cancelled `gather` would end the link, which the last requests still need.
+                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+                for task in done:
+                    task.result()
         finally:
             self.calls.sessions.close_idle()
             for task in tasks:

@@ -3,6 +3,7 @@
 ports.py                the listening sockets
 open_sockets.py         closes idle connections when file descriptors are scarce
 http_connection.py      one connection
+traffic.py              whether its output has arrived
 request_reader.py       parses its requests with httptools
 http_messages.py        requests, responses and problems
 proxies.py              a client's address behind trusted proxies

@@ -26,7 +26,16 @@ from ..pages.page_arguments import rejected
 from ..time_limit import TimeLimit
 from .http_access import log_in, unauthorized
 from .http_call import CallParts, HttpCall
-from .http_messages import JSON, Problem, Request, Response, busy, no_cluster, too_large
+from .http_messages import (
+    JSON,
+    Problem,
+    Request,
+    Response,
+    busy,
+    no_cluster,
+    too_large,
+    unknown_outcome,
+)
 from .openapi import openapi
 
 WAITING_MAX = 10_000
@@ -121,12 +130,7 @@ class HttpApi:
             detail, headers = NO_ROOM, {"Retry-After": "10"}
             raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, error.title, detail, headers) from None
         except TimeoutError:
-            raise Problem(
-                HTTPStatus.GATEWAY_TIMEOUT,
-                "Unknown",
-                "The cluster has not answered in time. A command may have been executed: "
-                "retry with the same Idempotency-Key.",
-            ) from None
+            raise unknown_outcome("The cluster has not answered in time.") from None
 
     async def _wait_for_cluster(self) -> None:
         """This takes no turn and none of the request's own time, and so cannot end in a 504."""

@@ -2,11 +2,13 @@
 
 Guarantees: requests are answered one at a time and in order, each in a task and a context of its own.
 That task is cancelled if the client hangs up. A client that does not read is not read either, and one
-that stalls is dropped.
+that stalls is dropped. A server that stops answers every POST that has arrived, since a proxy cannot
+repeat one, and a browser would.
 """
 
 import asyncio
 import contextvars
+from collections.abc import Callable
 from http import HTTPStatus
 from typing import Protocol, cast
 
@@ -15,18 +17,31 @@ from multidict import CIMultiDict
 
 from ...replica.server_socket import unmapped
 from ..config import KIB, MIB, WebLimits
-from .http_messages import WITHOUT_BODY, Problem, Request, Response, no_room_for_body
+from .http_messages import (
+    WITHOUT_BODY,
+    Problem,
+    Request,
+    Response,
+    busy,
+    no_room_for_body,
+    unknown_outcome,
+)
 from .open_sockets import OpenSockets
 from .proxies import TrustedProxies
 from .request_reader import SLICE_BYTES, RequestReader
+from .traffic import Traffic, traffic_of
 
 IDLE_S_MAX = 3_630.0
 """Longer than proxies keep a connection, or they could send a request while it is being closed."""
 LINGER_S = 10.0
 """How long the rest of a refused request is discarded. Closing at once would reset the connection,
 and a client that is still sending would not see the response."""
-STOP_S = 2.0
-"""How long a server that stops waits for its last responses."""
+STOP_ANSWER_S, STOP_S = 5.0, 8.0
+"""How long a server that stops waits for its handlers, and until its responses have arrived."""
+STOP_IDLE_S, STOP_PROXY_IDLE_S = 0.5, 3.0
+"""It keeps a connection until that has been idle for so long. A busy client is thus told to close by
+a response. The generated nginx closes its idle connections sooner, so no request can cross our FIN."""
+STOP_CHECK_S = 0.02
 BODIES_BYTES_MAX = 128 * MIB
 """For all large bodies together, while they arrive and until their requests are answered."""
 SMALL_BODY_BYTES = 64 * KIB
@@ -76,19 +91,27 @@ class HttpServer:
             oldest.refuse_upload()
         return True
 
-    async def stop(self) -> None:
-        """Let the requests that have begun finish, and close all connections."""
+    async def stop(self, end_streams: Callable[[], None] = lambda: None) -> None:
+        """Answer one more request on each connection, and close them all. `end_streams` ends the
+        WebSockets and streams, and is called repeatedly, since more may begin."""
         self.is_stopping = True
-        for connection in [*self.connections]:
-            connection.close_if_idle()
+        began_s = self.loop.time()
         try:
-            await self._wait_for_connections()
+            while (
+                self.connections or self.sockets.handshakes
+            ) and self.loop.time() < began_s + STOP_S:
+                end_streams()
+                is_overdue = self.loop.time() >= began_s + STOP_ANSWER_S
+                for connection in [*self.connections]:
+                    if is_overdue:
+                        connection.abandon_request()
+                    connection.close_if_idle()
+                await asyncio.sleep(STOP_CHECK_S)
         finally:
+            for handshake in self.sockets.handshakes:
+                handshake.cancel()
             for connection in [*self.connections]:
                 connection.transport.abort()
-        await self._wait_for_connections()
-
-    async def _wait_for_connections(self) -> None:
         if self.connections:
             await asyncio.wait([each.closed for each in self.connections], timeout=STOP_S)
 
@@ -114,10 +137,11 @@ class HttpConnection(asyncio.Protocol):
         self._is_lingering = False
         self._is_chunked = False
         self._reserved_bytes = 0
-        # What `_check_progress` has seen since the last response.
-        self._idle_s = 0.0
+        self._is_abandoned = False
+        self._idle_since_s = server.loop.time()
+        # What the last check has seen, unless there has been a response since.
         self._was_within_request = False
-        self._unsent_bytes = 0
+        self._traffic: Traffic | None = None
 
     # From the event loop
 
@@ -248,8 +272,10 @@ class HttpConnection(asyncio.Protocol):
                 await asyncio.sleep(0)
                 self._respond(request, response)
         except BaseException:
-            self.transport.abort()
-            raise
+            if not (self._is_abandoned and request.method == "POST"):
+                self.transport.abort()  # Proxies and browsers repeat any other request.
+                raise
+            self._respond(request, unknown_outcome("The web server has stopped.").response())
         self._task = None
         if not self.closed.done():
             self._server.sockets.idle[self] = self.transport.abort
@@ -275,8 +301,9 @@ class HttpConnection(asyncio.Protocol):
             self.transport.write(head + b"\r\n" + body)
         else:  # Joining them would copy a file for each client.
             self.transport.writelines((head + b"\r\n", body))
-        self._idle_s = self._unsent_bytes = 0
+        self._idle_since_s = self._server.loop.time()
         self._was_within_request = False
+        self._traffic = None
         if request.problem is not None:
             self._linger()
         elif is_last:
@@ -330,12 +357,37 @@ class HttpConnection(asyncio.Protocol):
         protocol.data_received(first_data + self._reader.unread)
         self._reader.unread = b""
 
-    # Clients that stall
+    # Stopping
+
+    def abandon_request(self) -> None:
+        """Stop waiting for the handler, or for the rest of the request."""
+        if self._task is not None:
+            self._is_abandoned = True
+            self._server.loop.call_soon(self._task.cancel)  # By then, the task has begun.
+        elif self._is_within_request:
+            self._reader.refuse(busy("The web server is stopping."))
+            self._advance()
 
     def close_if_idle(self) -> None:
-        """Close the connection, unless a request is arriving or being answered."""
-        if self._is_lingering or (self._task is None and not self._reader.is_within_request):
+        """Close the connection if it has been idle for long enough, and since the last call."""
+        now_s = self._server.loop.time()
+        former, self._traffic = self._traffic, traffic_of(self.transport)
+        if self._task is not None or self._is_within_request or self._traffic.is_sending:
+            self._idle_since_s = now_s
+            return
+        if self._traffic != former:  # The event loop may not have caught up with the kernel.
+            return
+        idle_s_max = STOP_PROXY_IDLE_S if self._is_from_proxy else STOP_IDLE_S
+        if self.transport.is_closing():  # TLS waits for the peer to close too.
+            self.transport.abort()
+        elif now_s - self._idle_since_s >= idle_s_max:
             self.transport.close()
+
+    @property
+    def _is_within_request(self) -> bool:
+        return self._reader.is_within_request and not self._reader.has_ended
+
+    # Clients that stall
 
     def _check_later(self) -> None:
         server = self._server
@@ -344,18 +396,17 @@ class HttpConnection(asyncio.Protocol):
     def _check_progress(self) -> None:
         """Drop a client that has stalled since the last check. So requests need no timers."""
         self._check_later()
-        if self._task is not None:  # Handlers have their own time limits.
+        if self._task is not None or self._server.is_stopping:  # These have their own time limits.
             return
-        self._idle_s += self._server.limits.slow_s_max
-        if unsent_bytes := self.transport.get_write_buffer_size():
-            if unsent_bytes == self._unsent_bytes:
+        former, self._traffic = self._traffic, traffic_of(self.transport)
+        if self._traffic.is_sending or self.transport.is_closing():
+            if former is not None and former.delivered_bytes == self._traffic.delivered_bytes:
                 self.transport.abort()
-            self._unsent_bytes = unsent_bytes
         elif self._was_within_request:
             detail = "The request has taken too long to arrive."
             self._reader.refuse(Problem(HTTPStatus.REQUEST_TIMEOUT, "RequestTimeout", detail))
             self._advance()
         elif self._reader.is_within_request:
             self._was_within_request = True
-        elif self._idle_s > IDLE_S_MAX:
+        elif self._server.loop.time() - self._idle_since_s > IDLE_S_MAX:
             self.transport.close()

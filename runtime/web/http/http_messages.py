@@ -102,7 +102,7 @@ def header_lines(headers: Mapping[str, str]) -> bytes:
 
 
 class Problem(Exception):
-    """A request that is not executed, as problem+json (RFC 9457)."""
+    """Why a request gets no ordinary response, as problem+json (RFC 9457)."""
 
     def __init__(
         self, status: HTTPStatus, title: str, detail: str, headers: dict[str, str] | None = None
@@ -144,6 +144,12 @@ def too_many(detail: str, retry_s: int) -> Problem:
 def busy(detail: str) -> Problem:
     """A Problem with status 503."""
     return Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", detail, {"Retry-After": "1"})
+
+
+def unknown_outcome(cause: str) -> Problem:
+    """A Problem with status 504."""
+    detail = f"{cause} A command may have been executed: retry with the same Idempotency-Key."
+    return Problem(HTTPStatus.GATEWAY_TIMEOUT, "Unknown", detail)
 
 
 def no_cluster(reason: str) -> Problem:

@@ -4,6 +4,7 @@ A connection is idle unless a handler is serving it. That includes one that is w
 a request or a download, since a client can draw those out. WebSockets and streams are never idle.
 """
 
+import asyncio
 import resource
 from collections import OrderedDict
 from collections.abc import Callable
@@ -24,6 +25,8 @@ class OpenSockets:
 
     idle: OrderedDict[object, Close] = field(factory=OrderedDict[object, Close], init=False)
     """By its holder, the function that closes each idle socket. The longest idle comes first."""
+    handshakes: "set[asyncio.Task[None]]" = field(factory=set, init=False)
+    """For each socket that has no protocol yet, the task that establishes its connection."""
     _count: int = field(default=0, init=False)
 
     def add(self, holder: object, close: Close) -> None:

@@ -1,6 +1,7 @@
 """The web server's listening sockets. http_connection.py serves what they accept."""
 
 import asyncio
+import math
 import os
 import socket
 import ssl
@@ -13,7 +14,7 @@ from attrs import define, field
 
 from ...errors import OperatorError
 from ...replica.host_address import address_text
-from ...replica.server_socket import ANY_HOST, server_socket
+from ...replica.server_socket import ANY_HOST, refuse_connections, server_socket
 from ..config import WebConfig
 from ..load.overload import BacklogWatch
 from .http_connection import HttpConnection, HttpServer
@@ -29,17 +30,24 @@ SLOW_ITERATION_S = 0.15
 """A request takes about ten iterations. If more connections slowed them further, none would be in time."""
 PAUSE_S = 0.1
 """After a failure to accept, such as for lack of file descriptors."""
+LAST_ARRIVALS_S = 0.02
+"""How long a server that stops waits for the TCP handshakes that are under way."""
 BACKLOG_LENGTH = Struct("24xI")
 """tcpi_unacked, in the kernel's struct tcp_info of a listening socket."""
 
 
 @asynccontextmanager
 async def listening(
-    routes: Routes, config: WebConfig, tls: ssl.SSLContext | None, on_swamped: Callable[[], None]
+    routes: Routes,
+    config: WebConfig,
+    tls: ssl.SSLContext | None,
+    on_swamped: Callable[[], None],
+    end_streams: Callable[[], None] = lambda: None,
 ) -> AsyncGenerator[int]:
     """Serve during the block. Yields the main port, and sets `api_port`. Raises OperatorError."""
     server = HttpServer(routes, config.limits, TrustedProxies(config.trusted_proxies))
     protocol = partial(HttpConnection, server)
+    own_listeners: list[Listener] = []
 
     async def listen(option: str, port: int, inherited_fd: int | None = None) -> int:
         try:
@@ -51,17 +59,24 @@ async def listening(
                 listener = Listener(bound, protocol, tls, BacklogWatch(on_swamped), server.sockets)
                 cleanup.callback(listener.close)
                 listener.start()
+                if inherited_fd is None:  # Otherwise, other web servers may go on with the socket.
+                    own_listeners.append(listener)
         except OSError as error:
             problem = f"Cannot listen on {address_text((config.host, port))}: {error.strerror}"
             raise OperatorError(f"{problem}. Choose another port with {option}.") from None
         return sockets[0].getsockname()[1]
 
     async with AsyncExitStack() as cleanup:
-        cleanup.push_async_callback(server.stop)
+        cleanup.push_async_callback(server.stop, end_streams)
         port = await listen("--port", config.port, config.listening_fd)
         if config.http_port is not None:
             routes.api_port = await listen("--http", config.http_port)
-        yield port
+        try:
+            yield port
+        finally:
+            for listener in own_listeners:
+                listener.refuse_connections()
+            await asyncio.sleep(LAST_ARRIVALS_S)
 
 
 async def _bind(host: str, port: int) -> list[socket.socket]:
@@ -85,7 +100,6 @@ class Listener:
     backlog: BacklogWatch
     sockets: OpenSockets
     _loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
-    _handshakes: "set[asyncio.Task[None]]" = field(factory=set, init=False)
     _accepted_s: float = field(default=0.0, init=False)
     _batch_size: int = field(default=ACCEPTS_MIN, init=False)
     _pause: asyncio.TimerHandle | None = field(default=None, init=False)
@@ -98,35 +112,45 @@ class Listener:
         self.bound.listen(BACKLOG)
         self._loop.add_reader(self.bound.fileno(), self._accept)
 
+    def refuse_connections(self) -> None:
+        """Let no more connections into the backlog."""
+        refuse_connections(self.bound)
+
     def close(self) -> None:
-        """The connections that are established stay open."""
+        """Accept the backlog first, which would be reset. All connections stay open."""
+        with suppress(OSError):
+            self._accept_up_to(BACKLOG + 1)
         self._loop.remove_reader(self.bound.fileno())
         self.bound.close()
         if self._pause is not None:
             self._pause.cancel()
-        for handshake in self._handshakes:
-            handshake.cancel()
 
     def _accept(self) -> None:
         now_s = self._loop.time()
         is_slow = now_s - self._accepted_s > SLOW_ITERATION_S
         self._accepted_s = now_s
         self._batch_size = ACCEPTS_MIN if is_slow else min(2 * self._batch_size, ACCEPTS_MAX)
-        for _ in range(self._batch_size):
-            try:
-                connection, _ = self.bound.accept()
-            except (BlockingIOError, ConnectionAbortedError):
-                break
-            except OSError:
-                self._loop.remove_reader(self.bound.fileno())
-                self._pause = self._loop.call_later(PAUSE_S, self.start)
-                return
-            handshake = self._loop.create_task(self._establish(connection))
-            self._handshakes.add(handshake)
-            handshake.add_done_callback(self._handshakes.discard)
+        try:
+            self._accept_up_to(self._batch_size)
+        except OSError:
+            self._loop.remove_reader(self.bound.fileno())
+            self._pause = self._loop.call_later(PAUSE_S, self.start)
+            return
         info = self.bound.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, BACKLOG_LENGTH.size)
         (length,) = BACKLOG_LENGTH.unpack(info)
         self.backlog.observe(length, now_s)
+
+    def _accept_up_to(self, count: int) -> None:
+        for _ in range(count):
+            try:
+                connection, _ = self.bound.accept()
+            except BlockingIOError:
+                return
+            except ConnectionAbortedError:
+                continue
+            handshake = self._loop.create_task(self._establish(connection))
+            self.sockets.handshakes.add(handshake)
+            handshake.add_done_callback(self.sockets.handshakes.discard)
 
     async def _establish(self, connection: socket.socket) -> None:
         self.sockets.make_room()
@@ -135,6 +159,10 @@ class Listener:
             assert handshake is not None
             self.sockets.add(handshake, handshake.cancel)
             handshake.add_done_callback(self.sockets.remove)
+        # The loop's limit on closing TLS would cut off a slow download. The protocol drops one that stalls.
+        closing_s_max = None if self.tls is None else math.inf
         # If the client has left, or speaks no TLS, the loop closes the socket.
         with suppress(OSError):
-            await self._loop.connect_accepted_socket(self.protocol, connection, ssl=self.tls)
+            await self._loop.connect_accepted_socket(
+                self.protocol, connection, ssl=self.tls, ssl_shutdown_timeout=closing_s_max
+            )

@@ -66,7 +66,9 @@ class Site:
 
     def _listener(self, bound, make_protocol, *_):
         self._make_protocol = make_protocol
-        return SimpleNamespace(start=lambda: None, close=self._stop_listening)
+        return SimpleNamespace(
+            start=lambda: None, refuse_connections=self._stop_listening, close=self._stop_listening
+        )
 
     def _stop_listening(self):
         self._make_protocol = None

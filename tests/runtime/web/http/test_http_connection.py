@@ -337,21 +337,6 @@ def test_a_stream_is_chunked_if_the_client_knows_chunks(serve, version, body):
     serve(talk)
 
 
-def test_a_server_that_stops_tells_clients_not_to_reuse_their_connections(serve):
-    async def talk(echo, client):
-        idle = await echo.connect()
-        await client.send(request("GET /wait"))
-        await until(lambda: echo.requests and len(echo.server.connections) == 2)
-        stopping = asyncio.create_task(echo.server.stop())
-        assert await idle.reader.read() == b""
-        echo.go_on.set()
-        status, headers, _ = await client.response()
-        assert (status, headers["Connection"]) == (200, "close")
-        await stopping
-
-    serve(talk)
-
-
 @pytest.mark.parametrize(
     ("proxies", "address"),
     [([], "127.0.0.1"), (["127.0.0.2"], "127.0.0.1"), (["127.0.0.1"], "192.0.2.1")],
