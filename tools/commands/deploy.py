@@ -12,6 +12,7 @@ import os
 import secrets
 import shutil
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -23,20 +24,23 @@ from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.token_file import ROLES
-from ..deployment.compose import compose_files
+from ...runtime.web.http.proxies import TrustedProxies
+from ..deployment.compose import DOCKER_NETWORKS, WEB_CERTIFICATE, compose_files
 from ..deployment.files import IMAGE_USER, RELEASE_SCRIPT, Deployment, wheels_folder
 from ..deployment.install_project import obstacle_to_installing
 from ..deployment.kubernetes import STORAGE_GIB, KubernetesOptions, Spread, kubernetes_files
-from ..deployment.services import FIX_MEMBERS, services_of
+from ..deployment.nginx import NGINX_FILE
+from ..deployment.services import FIX_MEMBERS, LOOPBACK, WEB, Service, services_of
 from ..deployment.systemd import systemd_files
 from ..deployment.worker import GRACE_S, worker_for
+from ..replicas.own_routes import own_routes
 from ..replicas.run_settings import SHARED, configured
 from ..replicas.temporary_directory import sibling_directory
 from ..terminal.option_ranges import between
 from .certificates import REPLICAS, certificates
 from .run import run
 
-SECRETS = f"*.key\n*.token\ntoken\ntokens\nenvironment\nworker.env\nbackup*.tar\n{FIX_MEMBERS}\n"
+SECRETS = f"*.key\n*.token\ntoken\ntokens\nenvironment\nworker.env\nroutes.env\nbackup*.tar\n{FIX_MEMBERS}\n"
 INITIAL_REPLICAS, SPARE_REPLICAS = 3, 2
 LOCAL_BACKUPS = {
     "systemd": "on the disks that they protect",
@@ -74,6 +78,8 @@ def deploy(
     worker_module: tuple[str, ...] = (),
     worker_grace_s: Annotated[int, between(1, 1_000_000)] = GRACE_S,
     web: Annotated[bool | None, Parameter(negative="--no-web")] = None,
+    site: str = "",
+    proxy: tuple[str, ...] = (),
     fix: Annotated[bool | None, Parameter(negative="--no-fix")] = None,
     json: bool = False,
 ) -> None:
@@ -118,8 +124,14 @@ def deploy(
     worker_grace_s
         How long a worker that is stopped lets its attempts run, before it hands them back.
     web
-        Run a web server beside each replica, on port 8000. On by default if leftfold.toml has a
-        [web] section, whose settings are copied.
+        Run a web server beside each replica, on port 8000. With systemd and Compose, also write
+        nginx.conf. On by default if leftfold.toml has [web], whose settings are copied, or [routes].
+    site
+        The host name that visitors use, such as bank.example. nginx serves it, and its pages may
+        connect.
+    proxy
+        The IP address or network from which the proxy reaches the web servers, which then trust its
+        X-Forwarded-For. May be repeated. Default with Compose: Docker's networks.
     fix
         Run a FIX acceptor beside each replica, on port 9878. On by default if leftfold.toml has a
         [fix] section.
@@ -147,14 +159,26 @@ def deploy(
     file = SettingsFile.find()
     file.app_values()  # It refuses a value that no setting can have.
     settings = configured(run, file)
+    routes = own_routes(file)
+    if web is None and routes is not None:
+        web = True
     services = tuple(services_of(file.tables, {"web": web, "fix": fix}))
+    services = _behind_proxy(services, platform, site, proxy)
     backup = backup or _carried_backup(file, platform)
     shared = {name: settings[name] for name in SHARED if name in settings and name != "backup"}
     deployment = Deployment(
-        app, name, hosts, backup, services, shared, app_settings=file.table("app")
+        app,
+        name,
+        hosts,
+        backup,
+        services,
+        shared,
+        app_settings=file.table("app"),
+        routes=routes,
+        site=site,
     )
     left_out = _left_out(settings, deployment)
-    warnings = _warnings_about(app)
+    warnings = [*_warnings_about(app), *_warnings_about_proxy(deployment, platform, proxy)]
     if not backup:
         warnings.append(
             f"Backups will stay {LOCAL_BACKUPS[platform]}, and be lost with the data. Pass "
@@ -169,31 +193,64 @@ def deploy(
             app, worker_module, worker_grace_s, is_required=wants_worker, warn=warnings.append
         )
         deployment = evolve(deployment, worker=found)
-    match platform:
-        case "systemd":
-            files = systemd_files(deployment)
-        case "compose":
-            files = compose_files(deployment, to or Path("."))
-        case "kubernetes":
-            files = kubernetes_files(deployment, options)
+    files = _files(deployment, platform, to or Path("."), options)
     if to is not None:
         _write(to, files, deployment, platform)
     if json:
         fields = {"cluster": deployment.cluster, "hosts": hosts, "files": files}
         print(json_module.dumps(fields | {"left_out": left_out, "warnings": warnings}))
         return
-    for warning in warnings:
-        print(f"leftfold: {warning}", file=sys.stderr)
-    if left_out:
-        print(
-            f"leftfold: These settings are not carried over, since they are secret or belong to "
-            f"this machine: {', '.join(left_out)}.",
-            file=sys.stderr,
-        )
+    _print_warnings(warnings, left_out)
     if to is None:
         print("\n".join(f"# ==> {path} <==\n{text}" for path, text in files.items()), end="")
     else:
         _print_next_steps(to, files, deployment, platform)
+
+
+def _files(
+    deployment: Deployment, platform: str, folder: Path, options: KubernetesOptions
+) -> dict[str, str]:
+    if platform == "systemd":
+        return systemd_files(deployment)
+    if platform == "compose":
+        return compose_files(deployment, folder)
+    return kubernetes_files(deployment, options)
+
+
+def _behind_proxy(
+    services: tuple[Service, ...], platform: str, site: str, proxies: tuple[str, ...]
+) -> tuple[Service, ...]:
+    """The services, with a web server that knows its site and its proxies."""
+    web = next((service for service in services if service.name == WEB.name), None)
+    if web is None:
+        if site or proxies:
+            raise OperatorError("--site and --proxy apply to the web server: add --web.")
+        return services
+    if platform == "compose":
+        proxies = proxies or DOCKER_NETWORKS
+    public = web.adding("trusted-proxy", proxies)
+    if site:
+        public = public.adding("origin", [f"https://{site.lower()}"])
+    TrustedProxies(public.trusted_proxies)  # It refuses what is no address or network.
+    return tuple(public if service is web else service for service in services)
+
+
+def _warnings_about_proxy(
+    deployment: Deployment, platform: str, proxies: tuple[str, ...]
+) -> Iterator[str]:
+    if deployment.web is None:
+        return
+    needs_site = platform != "kubernetes" or not deployment.web.origins
+    if needs_site and not deployment.site:
+        yield (
+            "The site's name is unknown: pass --site, as in --site bank.example. Or set the "
+            "proxy's server name yourself, and list the site under `origin` in the new leftfold.toml."
+        )
+    if not proxies and set(deployment.web.trusted_proxies) <= set(LOOPBACK):
+        yield (
+            "The proxy's address is unknown, so all visitors will seem to have that address, and a "
+            "release may cost requests. Pass it with --proxy."
+        )
 
 
 def _warnings_about(app: str) -> list[str]:
@@ -205,11 +262,23 @@ def _warnings_about(app: str) -> list[str]:
         return [f"{app} cannot be imported here, so it was not checked for warnings."]
 
 
+def _print_warnings(warnings: list[str], left_out: list[str]) -> None:
+    for warning in warnings:
+        print(f"leftfold: {warning}", file=sys.stderr)
+    if left_out:
+        print(
+            f"leftfold: These settings are not carried over, since they are secret or belong to "
+            f"this machine: {', '.join(left_out)}.",
+            file=sys.stderr,
+        )
+
+
 def _print_next_steps(
     to: Path, files: dict[str, str], deployment: Deployment, platform: str
 ) -> None:
     print(f"Wrote to {to}: {', '.join(files)}.")
     print(f"Clients need ca.pem and token from {to}/certificates. Keep ca.key there secret.")
+    print("A service that passes caller= needs gateway.token instead of token.")
     print("Operators, web servers, workers and readers each have a ROLE.token there.")
     print(
         NEXT_STEPS[platform].format(
@@ -220,6 +289,15 @@ def _print_next_steps(
             units=", ".join(path for path in files if path.endswith(".service")),
         )
     )
+    if deployment.runs_routes:
+        print("The app's libraries must include uvicorn, which runs its routes.")
+    if NGINX_FILE in files:
+        name = deployment.name
+        print(
+            f"On the proxy: {NGINX_FILE} becomes /etc/nginx/conf.d/{name}.conf, and ca.pem becomes "
+            f"/etc/ssl/{name}-ca.pem; the site's own certificate goes to /etc/ssl/{name}.pem and "
+            f"{name}.key."
+        )
 
 
 def _require_defaults(options: KubernetesOptions) -> None:
@@ -283,6 +361,8 @@ def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
         token_files.append(secrets_dir / "worker.env")
         _write_secret(token_files[-1], f"LEFTFOLD_TOKEN={tokens['worker']}")
         (secrets_dir / "ca.pem").chmod(0o644)  # The worker may run as another user.
+    if deployment.runs_routes:
+        _write_routes_variables(folder, deployment, platform, tokens["gateway"])
     # A container only sees a replaced file if the folder is mounted, not the file.
     token_file = secrets_dir / ("access/tokens" if platform == "compose" else "tokens")
     token_file.parent.mkdir(exist_ok=True)
@@ -303,6 +383,8 @@ def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
             mounted = secrets_dir / REPLICAS / host
             mounted.mkdir(parents=True)
             copies = [shutil.copy(path, mounted) for path in host_files]
+            if deployment.web is not None:
+                _link_certificate(mounted, host)
             # Compose preserves the owners of mounted files, and no replica runs as root.
             if os.geteuid() == 0:
                 for path in (
@@ -313,6 +395,25 @@ def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
                     folder / "leftfold.toml",
                 ):
                     os.chown(path, IMAGE_USER, IMAGE_USER)
+
+
+def _write_routes_variables(
+    folder: Path, deployment: Deployment, platform: str, token: str
+) -> None:
+    token_line = f"LEFTFOLD_TOKEN={token}"
+    if platform == "compose":
+        _write_secret(folder / "certificates/routes.env", token_line)
+    elif platform == "systemd":
+        for host in deployment.hosts:
+            files = f"/etc/{deployment.name}/{host}"
+            tls_lines = f"UVICORN_SSL_CERTFILE={files}.pem\nUVICORN_SSL_KEYFILE={files}.key"
+            _write_secret(folder / host / "routes.env", f"{token_line}\n{tls_lines}")
+
+
+def _link_certificate(folder: Path, host: str) -> None:
+    """Links, unlike copies, follow a renewal."""
+    for kind in ("pem", "key"):
+        (folder / f"{WEB_CERTIFICATE}.{kind}").symlink_to(f"{host}.{kind}")
 
 
 def _write_secret(path: Path, text: str) -> None:

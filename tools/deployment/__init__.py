@@ -4,6 +4,8 @@ files.py        what all platforms share: the settings, the image, and how a tem
 systemd.py      the units, and each machine's settings
 compose.py      the services, and the release script
 kubernetes.py   the manifests, their options, and the release script
+nginx.py        the proxy's configuration, for systemd and Compose
+routes.py       the service of the app's own routes
 worker.py       whether the app needs a worker
 services.py     the servers that run beside each replica, such as the web server
 templates/      the templates, in which @name is a placeholder

@@ -1,10 +1,18 @@
-"""The files for Compose: the services, and the script that restarts the replicas in turn."""
+"""The files for Compose: the services, the release script, and the proxy's configuration."""
 
 import json
 import os
 from pathlib import Path
 
 from .files import IMAGE_USER, RELEASE_SCRIPT, Deployment
+from .nginx import nginx_files
+from .routes import ROUTES_PORT, routes_values, uvicorn_arguments
+from .services import WEB
+
+WEB_CERTIFICATE = "web"
+"""With .pem and .key: links to a replica's own files, since all replicas share one config file."""
+DOCKER_NETWORKS = ("172.16.0.0/12", "192.168.0.0/16")
+"""Docker's default pools. A proxy on the host connects from the gateway of one of their networks."""
 
 
 def compose_files(deployment: Deployment, folder: Path) -> dict[str, str]:
@@ -14,14 +22,37 @@ def compose_files(deployment: Deployment, folder: Path) -> dict[str, str]:
         arguments = json.dumps(deployment.worker_arguments)
         stop_s = str(deployment.worker.stop_s)
         services.append(deployment.fill("compose-worker.yaml", arguments=arguments, stop_s=stop_s))
+    volumes = list(deployment.all_hosts)
+    if deployment.runs_routes:
+        services += [_routes(deployment, host) for host in deployment.hosts]
+        volumes.append("routes")
     compose = deployment.fill(
         "compose.yaml",
         user=f"{os.geteuid() or IMAGE_USER}:{os.getegid() or IMAGE_USER}",
         services="".join(services),
-        volumes="\n".join(f"  {host}:" for host in deployment.all_hosts),
+        volumes="\n".join(f"  {volume}:" for volume in volumes),
     )
-    files = deployment.container_files("/backups", authority="tls/ca.pem", tokens="access/tokens")
+    files = deployment.container_files(
+        "/backups", f"tls/{WEB_CERTIFICATE}", authority="tls/ca.pem", tokens="access/tokens"
+    )
+    web_servers = [("127.0.0.1", WEB.port + number) for number in range(len(deployment.hosts))]
+    routes_servers = [
+        ("127.0.0.1", ROUTES_PORT + number) for number in range(len(deployment.hosts))
+    ]
+    files |= nginx_files(deployment, web_servers, routes_servers)
     return files | {"compose.yaml": compose, RELEASE_SCRIPT: deployment.fill("compose-release.sh")}
+
+
+def _routes(deployment: Deployment, host: str) -> str:
+    number = deployment.hosts.index(host)
+    return deployment.fill(
+        "compose-routes.yaml",
+        number=str(number + 1),
+        host=host,
+        arguments=json.dumps(uvicorn_arguments(deployment)),
+        published_port=str(ROUTES_PORT + number),
+        **routes_values(deployment),
+    )
 
 
 def _replica(deployment: Deployment, host: str, folder: Path) -> str:

@@ -17,8 +17,9 @@ from typing import Any, cast
 from attrs import field, frozen
 
 from ...runtime.errors import OperatorError
-from ...runtime.replica.host_address import address_text, host_and_port
-from .services import FIX, Service
+from ...runtime.replica.host_address import NAME, address_text, host_and_port
+from ..replicas.own_routes import OwnRoutes
+from .services import FIX, WEB, Service
 from .worker import WorkerService
 
 HERE = Path(__file__).parent
@@ -61,6 +62,9 @@ class Deployment:
     spare_hosts: tuple[str, ...] = field(default=(), kw_only=True)
     """Replicas that are not started, but have what they need to join later."""
     worker: WorkerService | None = field(default=None, kw_only=True)
+    routes: OwnRoutes | None = field(default=None, kw_only=True)
+    site: str = field(default="", kw_only=True)
+    """The host name that visitors use, if it is known."""
     wheels: str = field(default=WHEELS, kw_only=True)
     """The folder of the project from which an image installs leftfold."""
 
@@ -76,6 +80,10 @@ class Deployment:
             host_and_port(address_text((host, 7800)))
             if self.hosts.count(host) > 1:
                 raise OperatorError(f"{host} was given twice: name each machine once.")
+        if self.site and not NAME.fullmatch(self.site):
+            raise OperatorError(
+                f"{self.site!r} is not a host name: write it as in --site bank.example."
+            )
         if self.backup and not BACKUP_TARGET.fullmatch(self.backup):
             raise OperatorError(
                 f"{self.backup!r} is not a valid backup location: write s3://BUCKET/PREFIX, or an "
@@ -96,6 +104,16 @@ class Deployment:
         return any(service.name == FIX.name for service in self.services)
 
     @property
+    def web(self) -> Service | None:
+        """The replicas' web server, if they have one."""
+        return next((service for service in self.services if service.name == WEB.name), None)
+
+    @property
+    def runs_routes(self) -> bool:
+        """Whether these files start the service of the app's own routes."""
+        return self.routes is not None and bool(self.routes.app)
+
+    @property
     def all_hosts(self) -> tuple[str, ...]:
         """The initial members, and then the spare ones."""
         return self.hosts + self.spare_hosts
@@ -112,7 +130,7 @@ class Deployment:
         options = ["--grace-s", str(self.worker.grace_s), "--connect", ",".join(self.addresses)]
         return ["work", self.app, *self.worker.modules, *options]
 
-    def container_files(self, backups: str, **paths: str) -> dict[str, str]:
+    def container_files(self, backups: str, certificate: str = "", **paths: str) -> dict[str, str]:
         """The image's files, and the settings that all containers share."""
         if self.backup.startswith("/"):
             raise OperatorError(
@@ -133,7 +151,9 @@ class Deployment:
         settings = self.settings("/data/replica", backups, FROM_ENVIRONMENT, JOINING, **paths)
         secrets = os.path.dirname(paths.get("tokens", ""))
         for service in self.services:
-            settings += service.section("/app", "/data", secrets=secrets)
+            settings += service.section(
+                "/app", "/data", secrets=secrets, certificate=certificate, in_container=True
+            )
         return files | {"leftfold.toml": settings}
 
     def settings(

@@ -10,6 +10,7 @@ from attrs import evolve, frozen
 
 from ...runtime.errors import OperatorError
 from .files import HERE, RELEASE_SCRIPT, Deployment
+from .routes import routes_values, uvicorn_arguments
 from .services import FIX_MEMBERS
 
 Spread = Literal["hosts", "zones", "none"]
@@ -56,6 +57,14 @@ def kubernetes_files(deployment: Deployment, options: KubernetesOptions) -> dict
         arguments = json.dumps(deployment.worker_arguments)
         stop_s = str(deployment.worker.stop_s)
         objects += fill("kubernetes-worker.yaml", image=image, arguments=arguments, stop_s=stop_s)
+    if deployment.routes and deployment.runs_routes:
+        objects += fill(
+            "kubernetes-routes.yaml",
+            image=image,
+            arguments=json.dumps(uvicorn_arguments(deployment)),
+            paths=" ".join(deployment.routes.paths),
+            **routes_values(deployment),
+        )
     resources = {"kubernetes.yaml": objects}
     if options.prometheus:
         rules = textwrap.indent(ALERTS.read_text().rstrip(), "  ")
@@ -103,6 +112,8 @@ def _secrets(deployment: Deployment) -> str:
         secrets[name].append(FIX_MEMBERS)
     if deployment.worker:
         secrets[f"{name}-worker"] = ["ca.pem", "worker.token"]
+    if deployment.runs_routes:
+        secrets[f"{name}-routes"] = ["ca.pem", "gateway.token"]
     lines: list[str] = []
     for secret, files in secrets.items():
         lines += [f'  - name: "{secret}"', "    files:"]

@@ -5,7 +5,7 @@ except those that say where to listen and connect on the developer's machine, an
 """
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -18,6 +18,7 @@ SECRET = frozenset({"token", "token-file", "members"})
 FILES = frozenset({"static", "dictionary"})
 """Settings that name a path in the application's directory."""
 FIX_MEMBERS = "fix-members.toml"
+LOOPBACK = ("127.0.0.1", "::1")
 
 
 @frozen
@@ -38,27 +39,50 @@ class Service:
         writable: str,
         *,
         secrets: str = "",
-        machine: str | None = None,
+        certificate: str = "",
+        in_container: bool = False,
     ) -> str:
         """Its part of the deployment's leftfold.toml. `secrets`: the folder of the token file.
-        Without the name of a `machine`, it runs in a container."""
+        `certificate`: the path of the machine's certificate and key, without .pem and .key."""
         own = self._own(app_directory, writable, secrets)
-        return "\n".join([f"\n[{self.name}]", *self._listening(machine), *own, ""])
+        listening = self._listening(certificate, in_container)
+        return "\n".join([f"\n[{self.name}]", *listening, *own, ""])
+
+    def adding(self, name: str, values: Sequence[str]) -> "Service":
+        """The same service, with more values in the list of this setting."""
+        if not values:
+            return self
+        merged = list(dict.fromkeys([*self._listed(name), *values]))
+        return evolve(self, settings={**self.settings, name: merged})
+
+    @property
+    def trusted_proxies(self) -> list[str]:
+        """The addresses and networks whose X-Forwarded-For counts."""
+        return self._listed("trusted-proxy")
+
+    @property
+    def origins(self) -> list[str]:
+        """The sites whose pages may connect."""
+        return self._listed("origin")
 
     @property
     def left_out(self) -> list[str]:
         """The names of the settings that are not carried over."""
         return [name for name in self.settings if name in LOCAL | SECRET]
 
-    def _listening(self, machine: str | None) -> Iterator[str]:
+    def _listed(self, name: str) -> list[str]:
+        value = self.settings.get(name, [])
+        return [value] if isinstance(value, str) else value
+
+    def _listening(self, certificate: str, in_container: bool) -> Iterator[str]:
         yield f"port = {self.port}"
-        if machine is None:
+        if certificate and self.name == WEB.name:
+            yield "# With the replica's certificate, which a proxy checks against ca.pem."
+            yield 'host = "::"'
+            yield f'tls-certificate = "{certificate}.pem"\ntls-key = "{certificate}.key"'
+        elif in_container:
             yield "# Without TLS, so only a proxy that has a certificate may reach this port."
             yield 'host = "::"\ninsecure-i-know = true'
-        elif self.name == WEB.name:
-            yield "# With this machine's certificate, which a proxy checks against ca.pem."
-            yield 'host = "::"'
-            yield f'tls-certificate = "{machine}.pem"\ntls-key = "{machine}.key"'
         else:
             yield "# For a proxy on this machine. Without one, set host, tls-certificate and tls-key."
             yield 'host = "127.0.0.1"'
@@ -86,8 +110,9 @@ WEB = Service(
     8000,
     "web",
     '# Pages can connect only from the origins listed, as in: origin = ["https://example.com"]\n'
-    "# Add your proxy's address or network to trusted-proxy, or all visitors have that address.",
-    {"trusted-proxy": ["127.0.0.1", "::1"], "security-headers": True},
+    "# trusted-proxy must include your proxy's address, or all visitors have that address.\n"
+    "# It must include no address from which visitors can reach this port.",
+    {"trusted-proxy": list(LOOPBACK), "security-headers": True},
 )
 FIX = Service("fix", 9878, "fix", "# Give each member the addresses of all acceptors.")
 SERVICES = (WEB, FIX)

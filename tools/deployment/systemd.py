@@ -1,9 +1,12 @@
-"""The files for systemd: the units of a replica, its metrics and a worker, and each machine's settings."""
+"""The files for systemd: the units, each machine's settings, and the proxy's configuration."""
 
 import shlex
 
 from ...runtime.replica.host_address import address_text
 from .files import Deployment
+from .nginx import nginx_files
+from .routes import ROUTES_PORT, routes_values, uvicorn_arguments
+from .services import WEB
 
 JOINING = """\
 # To replace a lost replica with an empty one (`leftfold members` shows the lost one's id):
@@ -27,6 +30,10 @@ def systemd_files(deployment: Deployment) -> dict[str, str]:
             "worker.service", arguments=arguments, stop_s=str(deployment.worker.stop_s)
         )
         files[f"{name}-worker.service"] = unit
+    if deployment.runs_routes:
+        arguments = shlex.join(uvicorn_arguments(deployment))
+        unit = deployment.fill("routes.service", arguments=arguments, **routes_values(deployment))
+        files[f"{name}-routes.service"] = unit
     state = f"/var/lib/{name}"
     for host in deployment.hosts:
         per_host = (
@@ -35,6 +42,8 @@ def systemd_files(deployment: Deployment) -> dict[str, str]:
         )
         settings = deployment.settings(f"{state}/data", f"{state}/backups", per_host, JOINING)
         for service in deployment.services:
-            settings += service.section(f"/opt/{name}", state, machine=host)
+            settings += service.section(f"/opt/{name}", state, certificate=host)
         files[f"{host}/leftfold.toml"] = settings
-    return files
+    web_servers = [(host, WEB.port) for host in deployment.hosts]
+    routes_servers = [(host, ROUTES_PORT) for host in deployment.hosts]
+    return files | nginx_files(deployment, web_servers, routes_servers)

@@ -1,10 +1,10 @@
 """The help desk of docs/guides/react-app.md, on this machine's ports and with a stand-in for
 its login service."""
 
+import json
 import re
 import secrets
 import shlex
-import subprocess
 import threading
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -14,6 +14,7 @@ from paths import ROOT
 from processes.command import leftfold
 from processes.replica import replica
 from processes.web_server import web_server
+from services.nginx import localized
 
 from leftfold.tools.replicas.local_cluster import free_ports
 
@@ -51,25 +52,18 @@ class HelpDesk(ExitStack):
         self.logins.users = {}
         threading.Thread(target=self.logins.serve_forever).start()
         self.callback(self.logins.shutdown)
-        port, self.web_port = free_ports("127.0.0.1", 2)
-        self.url = f"https://127.0.0.1:{port}"
-        actual = {
-            "9000": str(self.logins.server_port),
-            "8000": str(self.web_port),
-            "443": f"127.0.0.1:{port}",
-            "https://desk.example": self.url,
-            "/etc/ssl": str(directory),
-            "/srv/desk": str(directory / "dist"),
-        }
-        text = re.sub("|".join(actual), lambda found: actual[found[0]], GUIDE.read_text())
+        self.port, self.web_port = free_ports("127.0.0.1", 2)
+        self.url = f"https://127.0.0.1:{self.port}"
+        text = GUIDE.read_text().replace("9000", str(self.logins.server_port))
         self.blocks = re.findall(r"^```(\w+)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
 
     def block(self, language: str) -> str:
         return dict(self.blocks)[language]
 
-    def leftfold(self, *arguments: object) -> None:
+    def leftfold(self, *arguments: object) -> str:
         done = leftfold(*arguments, cwd=self.directory)
         assert done.returncode == 0, done.stderr
+        return done.stdout
 
     def write_project(self) -> None:
         self.directory.mkdir()
@@ -79,16 +73,25 @@ class HelpDesk(ExitStack):
                 (self.directory / name[1]).write_text(source)
         (self.directory / "leftfold.toml").write_text(self.block("toml"))
         self.leftfold("types", "desk:app", "--output", "web/app.d.ts")
-        key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout desk.key"
-        command = f"openssl req -x509 {key} -subj /CN=desk -out desk.pem"
-        subprocess.run(command.split(), cwd=self.directory, check=True)
+        self.leftfold("certificates", "tls", "--name", "desk")
+
+    def nginx_configuration(self) -> str:
+        written = self.leftfold("deploy", "systemd", "desk:app", "--host", "desk-1", "--json")
+        actual = {
+            "listen 443": f"listen 127.0.0.1:{self.port}",
+            "desk-1:8000": f"127.0.0.1:{self.web_port}",
+            "/etc/ssl/desk-ca": self.directory / "tls/ca",
+            "/etc/ssl/desk": self.directory / "tls/desk",
+        }
+        return localized(json.loads(written)["files"]["nginx.conf"], actual)
 
     def start(self, data: Path) -> None:
         here = self.directory
         running = self.enter_context(replica(data, "desk:app", app_directory=str(here)))
         self.address = f"127.0.0.1:{running.port}"
+        tls = "--tls-certificate=tls/desk.pem", "--tls-key=tls/desk.key"
         self.enter_context(
-            web_server(here, self.address, app="desk:app", cwd=here, port=self.web_port)
+            web_server(here, self.address, *tls, app="desk:app", cwd=here, port=self.web_port)
         )
 
     def appoint_agent(self) -> None:

@@ -11,6 +11,7 @@ import os
 import sys
 
 BROKEN = "broken"
+CLIENTS = {"worker", "routes"}
 
 
 def running(state):
@@ -28,8 +29,9 @@ def is_held(state, pod):
 
 def reconcile(state):
     pods = state["pods"]
-    if "worker" in state and not state.get("paused"):
-        state["worker"] = state["image"]
+    for client in CLIENTS & state.keys():
+        if not state.get(f"{client} is paused"):
+            state[client] = state["image"]
     if state["strategy"]["type"] == "RollingUpdate":
         stale = [pod for pod in pods if not (is_held(state, pod) or is_ready(state, pod))]
         pods |= {pod: state["image"] for pod in stale if pods[pod] != BROKEN}
@@ -58,12 +60,13 @@ def run(state, arguments):
     match arguments[2:] if arguments[0] == "--namespace" else arguments:
         case ["apply", "-k", "."]:
             state["strategy"] = state["declared_strategy"]
-        case ["get", "deployment/bank-worker", *_]:
-            print("bank-worker" if "worker" in state else "")
+        case ["get", name, *_] if name.startswith("deployment/"):
+            print(name if name.removeprefix("deployment/bank-") in state else "")
             return
-        case ["patch", "deployment/bank-worker", *_, patch]:
-            state |= json.loads(patch)["spec"]
-            if state["paused"]:  # Nothing has been applied yet.
+        case ["patch", name, *_, patch] if name.startswith("deployment/"):
+            client = name.removeprefix("deployment/bank-")
+            is_paused = state[f"{client} is paused"] = json.loads(patch)["spec"]["paused"]
+            if is_paused:  # Nothing has been applied yet.
                 return
         case ["exec", *words] if "--wait" in words and state.get("is_refused"):
             sys.exit(1)

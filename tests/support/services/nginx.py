@@ -1,6 +1,7 @@
 """A real nginx in one process, with all of its files in a test's directory."""
 
 import contextlib
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -10,6 +11,13 @@ import pytest
 from processes.replica import DEADLINE_S, wait_until
 
 BUFFERS = "client_body", "proxy", "fastcgi", "uwsgi", "scgi"
+
+
+def localized(text: str, replacements: dict[str, object]) -> str:
+    """A generated file with a test's addresses and paths, each of which it must have."""
+    assert [old for old in replacements if old not in text] == []
+    pattern = "|".join(map(re.escape, sorted(replacements, key=len, reverse=True)))
+    return re.sub(pattern, lambda found: str(replacements[found[0]]), text)
 
 
 @contextlib.contextmanager

@@ -19,6 +19,8 @@ from leftfold.runtime.replica.token_file import read_token_file
 from leftfold.tools.cli import call, cli
 from leftfold.tools.deployment.kubernetes import ALERTS
 
+ROUTES = '[routes]\npaths = ["/auth/"]\napp = "routes:service"'
+
 
 @pytest.fixture(autouse=True)
 def empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -33,11 +35,14 @@ def checked(*command: str) -> str:
 
 @pytest.mark.sampled(but_first=True)
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
-@pytest.mark.parametrize("name", ["bank.service", "bank-metrics.service", "bank-worker.service"])
+@pytest.mark.parametrize(
+    "name", ["bank.service", "bank-metrics.service", "bank-worker.service", "bank-routes.service"]
+)
 def test_systemd_finds_nothing_wrong_with_the_unit(name, capsys) -> None:
+    Path("leftfold.toml").write_text(ROUTES)
     assert call(["deploy", "systemd", "bank:app", "--backup", "/mnt/b", "--worker", "--json"]) == 0
     unit = json.loads(capsys.readouterr().out)["files"][name]
-    assert os.listdir() == []
+    assert os.listdir() == ["leftfold.toml"]
     Path(name).write_text(unit.replace("/opt/bank/venv", sys.prefix))
 
     assert name not in checked("systemd-analyze", "verify", f"./{name}")
@@ -55,6 +60,7 @@ def test_the_metrics_are_served_from_the_replicas_directory(platform, capsys) ->
 
 @pytest.mark.sampled
 def test_the_manifests_fit_their_schemas() -> None:
+    Path("leftfold.toml").write_text(ROUTES)
     for platform in ("compose", "kubernetes"):
         assert call(["deploy", platform, "bank:app", "--web", "--worker", "--to", platform]) == 0
 
@@ -70,7 +76,7 @@ def test_the_manifests_fit_their_schemas() -> None:
         "kubernetes/kubernetes.yaml",
         "kubernetes/restore.yaml",
     )
-    assert output.count("passed") == 6, output
+    assert output.count("passed") == 9, output
 
 
 @pytest.mark.campaign
@@ -204,6 +210,9 @@ def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> Non
         ("systemd bank:app --host a:7800", "is not a valid replica address"),
         ("systemd bank:app --host ca", "choose another for the replica"),
         ("systemd bank:app --backup here", "absolute path"),
+        ("systemd bank:app --web --site https://bank.example", "is not a host name"),
+        ("systemd bank:app --web --proxy nginx", "an IP address or a network"),
+        ("systemd bank:app --site bank.example", "add --web"),
         ("compose bank:app --host a", "--name"),
         ("kubernetes bank:app --backup /mnt", "No volume"),
         ("kubernetes bank:app --storage-class Fast!", "not a valid storage class"),

@@ -84,22 +84,22 @@ def test_pods_that_all_need_the_release_get_it_by_force(pods):
 
 
 @pytest.mark.sampled
-def test_a_container_of_a_worker_gets_only_an_active_build():
+def test_a_container_of_a_worker_or_of_routes_gets_only_an_active_build():
     assert call(["deploy", "compose", "bank:app", "--no-worker", "--to", "d"]) == 0
-    containers = dict.fromkeys([*docker_stand_in.REPLICAS, "worker"], "1/0")
+    containers = dict.fromkeys([*docker_stand_in.REPLICAS, "worker", "routes-1"], "1/0")
     state = {"tags": {}, "builds": 0, "containers": containers}
 
     assert release(state, code="2", is_refused=True).returncode == 1
-    assert state["containers"]["worker"] == "1/0"
+    assert state["containers"]["worker"] == state["containers"]["routes-1"] == "1/0"
 
     assert release(state, code="3", is_refused=False).returncode == 0
-    assert state["containers"]["worker"] == "3/2"
+    assert state["containers"]["worker"] == state["containers"]["routes-1"] == "3/2"
 
 
 @pytest.mark.sampled
-def test_a_pod_of_a_worker_gets_only_an_active_build(pods):
-    assert release(pods, image="2", worker="1", is_refused=True).returncode == 1
-    assert (images(pods), pods["worker"]) == (["2"] * 3, "1")
+def test_a_pod_of_a_worker_or_of_routes_gets_only_an_active_build(pods):
+    assert release(pods, image="2", worker="1", routes="1", is_refused=True).returncode == 1
+    assert (images(pods), pods["worker"], pods["routes"]) == (["2"] * 3, "1", "1")
 
     assert release(pods, is_refused=False).returncode == 0
-    assert pods["worker"] == "2"
+    assert pods["worker"] == pods["routes"] == "2"

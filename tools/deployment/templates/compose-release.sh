@@ -5,7 +5,8 @@
 #   ./release.sh IMAGE    takes one that exists, such as @name:previous
 #
 # A replica that serves is stopped only while all others serve. Each has WAIT_S seconds to get ready.
-# The script fails unless the new build becomes active, and only then restarts the workers.
+# The script fails unless the new build becomes active, and only then restarts the workers
+# and the app's own routes.
 # If a release is interrupted, run it again.
 set -eu
 cd "$(dirname "$0")"
@@ -94,3 +95,7 @@ docker compose exec -T "$replica" leftfold upgrade --wait --timeout "${WAIT_S:-6
     fail "The new build is not active, so no worker was restarted. $remedy"
 workers=$(echo "$services" | sed -n '/^worker/p')
 [ -z "$workers" ] || restart $workers
+for routes in $(echo "$services" | sed -n '/^routes/p'); do
+    restart "$routes"
+    wait_for "$routes"
+done

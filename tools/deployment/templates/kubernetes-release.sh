@@ -5,7 +5,8 @@
 #   ./release.sh --force    also replaces several pods at once, if none of them is ready
 #
 # Each pod has WAIT_S seconds to get ready. If a release is interrupted, run it again.
-# The script fails unless the new build becomes active, and only then updates the workers.
+# The script fails unless the new build becomes active, and only then updates the workers
+# and the app's own routes.
 set -eu
 cd "$(dirname "$0")"
 name=@name
@@ -72,9 +73,11 @@ hold_updates() {
 }
 
 # A paused deployment keeps its pods when its template changes.
-pause_workers() {
-    [ -z "$(field "deployment/$name-worker" '{.metadata.name}')" ] ||
-        kube patch "deployment/$name-worker" --type merge --patch "{\"spec\": {\"paused\": $1}}" >/dev/null
+pause_clients() {
+    for deployment in "deployment/$name-worker" "deployment/$name-routes"; do
+        [ -z "$(field "$deployment" '{.metadata.name}')" ] ||
+            kube patch "$deployment" --type merge --patch "{\"spec\": {\"paused\": $1}}" >/dev/null
+    done
 }
 
 # The controller creates pods from the new template only during this step.
@@ -103,7 +106,7 @@ case $#:${1:-} in
 esac
 trap 'exit 1' HUP INT TERM
 
-pause_workers true
+pause_clients true
 kubectl apply -k .
 await is_observed || fail "Kubernetes has not taken up the change to $name."
 revision=$(field "statefulset/$name" '{.status.updateRevision}')
@@ -132,4 +135,4 @@ for pod in $ready; do
 done
 kube exec "$name-0" -- leftfold upgrade --wait --timeout "${WAIT_S:-600}" </dev/null ||
     fail "The new build is not active, so no worker was updated. Correct the cause or go back, and run this again."
-pause_workers false
+pause_clients false

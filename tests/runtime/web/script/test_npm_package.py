@@ -326,7 +326,7 @@ def test_the_help_desk_of_the_guide_runs_behind_nginx(project: Path, tmp_path: P
         succeed(project, "node_modules/.bin/tsc", "--project", "desk")
         succeed(project, "node_modules/.bin/vite", "build", "desk/web", "--outDir=../dist")
         desk.start(tmp_path / "data")
-        config = desk.block("nginx")
+        config = desk.nginx_configuration()
         page, other_tab = tabs = chromium.open(), chromium.open()
         for tab in tabs:
             tab.call("Security.setIgnoreCertificateErrors", ignore=True)
