@@ -11,9 +11,10 @@ and is not restarted. If the same command crashes logic three times, the replica
 such as tracebacks, reaches the supervisor through a pipe and is passed on as events, so no outside
 reader can block them. The replica's status goes to `replica.json` (status_record.py).
 
-A graceful shutdown drains the replica: it answers the commands that it has accepted, takes a
-snapshot so that the next start replays nothing, and has the journal mark its end. A second signal
-or a timeout skips the remaining steps. Nothing is lost then, since the log has all commands.
+A graceful shutdown first stops the servers beside the replica, whose last requests need it. Then it
+drains the replica: it answers the commands that it has accepted, takes a snapshot so that the next
+start replays nothing, and has the journal mark its end. A second signal or a timeout skips the
+remaining steps. Nothing is lost then, since the log has all commands.
 """
 
 import contextlib
@@ -26,6 +27,7 @@ import socket
 import subprocess
 import termios
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -92,6 +94,8 @@ class Supervisor:
     config: ReplicaConfig
     observer: Observer = field(default=lambda event, fields: None)
     notifier: Notifier = field(factory=Notifier)
+    stop_servers: Callable[[], bool] = field(default=lambda: True)
+    """Asks the servers beside the replica to stop, and returns at once whether they have."""
     children: dict[str, Child] = field(factory=dict[str, Child], init=False)
     selector: selectors.BaseSelector = field(factory=selectors.DefaultSelector, init=False)
     stopping: bool = field(default=False, init=False)
@@ -357,12 +361,9 @@ class Supervisor:
             now = time.monotonic()
             if self.stopping and not self.served:
                 return None  # No client has had an answer yet, so there is nothing to drain.
-            if self.stopping and not draining:
+            if self.stopping and not draining and self._begin_drain():
                 draining = True
                 deadline = now + self.config.drain_s + 1.0
-                self._publish("draining")
-                self.observer("draining", {})
-                self.children[GATEWAY].process.send_signal(signal.SIGTERM)
             if draining and (self.skip_drain or now > deadline):
                 return None
             if drained and self.reports.snapshotting:
@@ -378,6 +379,16 @@ class Supervisor:
                 self.gateway_spins = watchdog.gateway_spins
                 self.status.write()
             self._poll_stalls(now)
+
+    def _begin_drain(self) -> bool:
+        """Drain the replica, unless its servers still need it. Returns whether the drain has begun."""
+        if self.status.state != "draining":
+            self._publish("draining")
+            self.observer("draining", {})
+        if not (self.stop_servers() or self.skip_drain):
+            return False
+        self.children[GATEWAY].process.send_signal(signal.SIGTERM)
+        return True
 
     def _poll_stalls(self, now_s: float) -> None:
         before = self.stalls.stuck, self.stalls.migration

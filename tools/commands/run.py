@@ -503,8 +503,9 @@ def run(
                         servers.watch(sidecar)
                         running.append(stack.enter_context(sidecar))
 
-            notifier = Notifier.from_environment() if end_with is None else Notifier()
-            supervisor = Supervisor(start, observer, notifier)
+            is_service = end_with is None
+            notifier = Notifier.from_environment(servers.is_starting) if is_service else Notifier()
+            supervisor = Supervisor(start, observer, notifier, servers.stop)
             return supervisor.run()
     except OperatorError as error:
         if not is_checked and not started:  # If the app is at fault, this says it better.

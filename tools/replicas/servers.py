@@ -1,29 +1,36 @@
 """Whether a replica's web server and FIX acceptor listen. It is not ready for traffic until they do.
 
+They start after the replica, and stop before it.
+
 For `status` and the metrics, each has an empty file in the replica's directory, such as `web.up` or
 `web.down`. It is renamed, because that needs no free space.
 """
 
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
-from attrs import frozen
+from attrs import define, field
 
 if TYPE_CHECKING:
     from .sidecar import Sidecar
 
 NAMES = {"web": "the web server", "fix": "the FIX acceptor"}
+START_S_MAX = 60.0
+"""After this long, a server that neither listens nor exits counts as one that cannot start."""
 
 
-@frozen
+@define(eq=False)
 class Servers:
     """The sidecars' threads write it, and the probes' threads read it."""
 
     _directory: Path
     _is_listening: dict[str, bool]
     """By command. The keys never change, so no lock is needed."""
+    _sidecars: "list[Sidecar]" = field(factory=list, init=False)
+    _started_s: float = field(default=0.0, init=False)
 
     @classmethod
     def expecting(cls, directory: Path, **is_expected: bool) -> Self:
@@ -56,6 +63,21 @@ class Servers:
             on_event(event, fields)
 
         sidecar.on_event = note
+        self._sidecars.append(sidecar)
+        self._started_s = time.monotonic()
+
+    def is_starting(self) -> bool:
+        """Whether one of them has yet to listen or to fail for the first time."""
+        if len(self._sidecars) < len(self._is_listening):
+            return True
+        is_in_time = time.monotonic() < self._started_s + START_S_MAX
+        return is_in_time and any(sidecar.is_starting for sidecar in self._sidecars)
+
+    def stop(self) -> bool:
+        """Ask them to stop, without waiting. Returns whether each has exited or run out of time."""
+        for sidecar in self._sidecars:
+            sidecar.ask_to_stop()
+        return not any(sidecar.is_stopping for sidecar in self._sidecars)
 
     def missing(self) -> list[str]:
         """The names of those that do not listen."""

@@ -67,6 +67,7 @@ class Sidecar:
     _thread: threading.Thread | None = field(default=None, init=False)
     _spawning: threading.Lock = field(factory=threading.Lock, init=False)
     _stopping: threading.Event = field(factory=threading.Event, init=False)
+    _kill_at_s: float = field(default=0.0, init=False)
     _ready_or_exited: threading.Event = field(factory=threading.Event, init=False)
     _missed_heartbeats: int | None = field(default=None, init=False)
     """None until the child has sent one."""
@@ -91,6 +92,12 @@ class Sidecar:
     def is_starting(self) -> bool:
         """Whether the child has neither become ready nor exited."""
         return not self._ready_or_exited.is_set()
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the child was asked to stop, and is still running within its `stop_s`."""
+        is_running = self._process is not None and self._process.poll() is None
+        return is_running and time.monotonic() < self._kill_at_s
 
     def start(self) -> None:
         """Start the child without waiting for it. Further calls do nothing."""
@@ -119,15 +126,23 @@ class Sidecar:
                 self._restart_reason = reason
                 self._process.terminate()
 
+    def ask_to_stop(self) -> None:
+        """Send SIGTERM without waiting. `stop` must follow. Further calls do nothing."""
+        with self._spawning:
+            if self._stopping.is_set():
+                return
+            self._kill_at_s = time.monotonic() + (self.stop_s or STOP_S)
+            self._stopping.set()
+        if self._process is not None:
+            self._process.terminate()
+
     def stop(self) -> None:
         """Send SIGTERM, then SIGKILL after `stop_s`, and wait until the child is gone."""
-        with self._spawning:
-            self._stopping.set()
+        self.ask_to_stop()
         if self._process is None or self._thread is None:
             return
-        self._process.terminate()
         try:
-            self._process.wait(self.stop_s or STOP_S)
+            self._process.wait(max(0, self._kill_at_s - time.monotonic()))
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()

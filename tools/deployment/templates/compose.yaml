@@ -20,7 +20,7 @@ x-replica: &replica
     - path: certificates/environment
       required: false
   shm_size: 128m
-  # 10 s for the commands that were accepted, and 600 s for a snapshot.
+  # 10 s for the web server, 10 s for the commands that were accepted, and 600 s for a snapshot.
   stop_grace_period: 630s
   healthcheck:
     test:

@@ -48,7 +48,8 @@ spec:
       labels:
         app.kubernetes.io/name: "@name"
     spec:
-      # 5 s for preStop, 10 s for the commands that were accepted, and 600 s for a snapshot.
+      # 5 s for preStop, 10 s for the web server, 10 s for the commands that were accepted, and
+      # 600 s for a snapshot.
       terminationGracePeriodSeconds: 630
       # The metrics container looks at the replica's processes to see whether they run.
       shareProcessNamespace: true
