@@ -17,7 +17,7 @@ VERDICTS = (
     *("command ran", "command refused", "command kept out of the log", "refused by a handler"),
     *("will ran", "presence ran", "live answered", "live refused"),
     *("subscription accepted", "subscription refused", "page logged out", "HTTP 401"),
-    *("removed user left", "logged-out user left"),
+    *("removed user left", "logged-out user left", "revoked login remembered"),
     *("actor quota reached", "admitted on the way"),
     *("read after a silence", "read on a full disk"),
     *("addressed event", "listed event", "current event", "public event"),

@@ -41,7 +41,9 @@ class HttpClient:
         if status == HTTPStatus.UNAUTHORIZED:
             require(not self.login.is_valid(self.judge.now_s), "a valid login was refused", self)
             return False
-        require(self.login.is_valid(self._sent_s), "a login was accepted after its end", self)
+        may_be_accepted = self.login.may_be_accepted(self._sent_s)
+        require(may_be_accepted, "a login was accepted after its end", self)
+        self.judge.seen["revoked login remembered"] += not self.login.is_valid(self._sent_s)
         return True
 
 

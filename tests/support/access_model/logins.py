@@ -8,7 +8,7 @@ from math import inf
 
 from attrs import define
 
-from leftfold import Guest
+from leftfold import Guest, remember_login
 from leftfold.runtime.replica.token_file import Token
 
 from .model import Login, client_address
@@ -41,6 +41,7 @@ class LoginService:
         self._renewals = 0
         self.uses_cookies = rng.random() < 0.3
         self.check_s = rng.choice((0, 0.01, 0.03))
+        self.remembered_s = 0 if self.uses_cookies else rng.choice((0, 0, 0, 0.2, 0.7))
         self.trusted_proxies = rng.choice(((), (PROXY,)))
         self.is_down = False
         self.wrong_addresses = []
@@ -48,8 +49,10 @@ class LoginService:
     def log_in(self, caller, *, may_write=True):
         lasts_s = self._rng.choice((inf, inf, inf, 60, self._rng.uniform(0.2, 3)))
         secret = f"{MARKER}-{len(self._logins)}"
-        self._logins[secret] = Login(secret, caller, may_write, self._cluster.now_s + lasts_s)
-        return self._logins[secret]
+        expires_s = self._cluster.now_s + lasts_s
+        login = Login(secret, caller, may_write, expires_s, remembered_s=self.remembered_s)
+        self._logins[secret] = login
+        return login
 
     def visitor(self, caller):
         """Some come through the proxy, and some forge the header that it adds to."""
@@ -74,14 +77,23 @@ class LoginService:
             headers["X-Forwarded-For"] = ", ".join(visitor.forwarded_for)
         return headers
 
-    async def who(self, token, request):
-        """The caller function. Its verdict is already old when it returns."""
+    def caller_function(self):
+        if self.remembered_s:
+            return remember_login(for_s=self.remembered_s)(self._who_has)
+        return self._who_sends
+
+    async def _who_sends(self, token, request):
         if request.address != request.headers["Expected-Address"]:
             self.wrong_addresses.append((request.address, dict(request.headers)))
         if self.is_down:
             raise ConnectionError(token, dict(request.headers)) from KeyError(token)
-        secret = request.cookies["session"] if self.uses_cookies else token.partition(".")[0]
-        login = self._logins[secret]
+        return await self._who_has(request.cookies["session"] if self.uses_cookies else token)
+
+    async def _who_has(self, token):
+        """Its verdict is already old when it returns."""
+        if self.is_down:
+            raise ConnectionError(token)
+        login = self._logins[token.partition(".")[0]]
         is_revoked = login.revoked_s <= self._cluster.now_s
         if self.check_s:
             await asyncio.sleep(self.check_s)

@@ -120,13 +120,19 @@ class Login:
     may_write: bool
     expires_s: float = inf
     revoked_s: float = inf
+    remembered_s: float = 0
 
     def is_valid(self, now_s):
         return now_s < min(self.expires_s, self.revoked_s)
 
+    def may_be_accepted(self, now_s):
+        """Exception: `remember_login` delays a revocation by its time, but never an expiry."""
+        return now_s < min(self.expires_s, self.revoked_s + self.remembered_s)
+
     def connections_end_s(self, check_s):
         """A check may have just begun when the login is revoked."""
-        return min(self.expires_s, self.revoked_s + check_s + RECHECK_S + check_s)
+        accepted_s = self.revoked_s + self.remembered_s + check_s
+        return min(self.expires_s, accepted_s + RECHECK_S + check_s)
 
 
 @frozen

@@ -118,7 +118,7 @@ class Page:
 
     def _check_login(self):
         end_s = self.login.connections_end_s(self.stage.logins.check_s) + TRANSIT_S
-        is_valid = self.login.is_valid(self._connected_s) and self.judge.now_s <= end_s
+        is_valid = self.login.may_be_accepted(self._connected_s) and self.judge.now_s <= end_s
         require(is_valid, "a connection has outlived its login", self)
 
     def awaited(self):

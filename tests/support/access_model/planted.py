@@ -1,6 +1,7 @@
 """Bugs to plant in the product, which the histories must find without a case written for them."""
 
 from contextlib import contextmanager
+from math import inf
 from unittest import mock
 
 from attrs import evolve
@@ -21,7 +22,7 @@ from leftfold.actors.system_messages.web_requests import Existence, FindActor
 from leftfold.runtime.consensus.read_times import ReadTimes
 from leftfold.runtime.logic import reads
 from leftfold.runtime.protocol.read_time_slots import NeededTime
-from leftfold.runtime.web.access import logins, own_list
+from leftfold.runtime.web.access import login_memory, logins, own_list
 from leftfold.runtime.web.access.actor_quota import ActorQuota
 from leftfold.runtime.web.access.gate import UNMARKED_WILL, Gate
 from leftfold.runtime.web.access.policy import Policy, Verdict
@@ -83,7 +84,7 @@ def new_token_hides_a_refusal():
         while checked != watch.token:
             checked = watch.token
             try:
-                principal = await watch.logins.check(checked, watch.request)
+                principal = await watch.logins.check(checked, watch.request, may_recall=False)
             except logins.LoginFailed:
                 principal = None
         last = mock.Mock(config=watch.logins.config, check=mock.AsyncMock(return_value=principal))
@@ -240,6 +241,26 @@ def admitted_will_survives_its_withdrawal():
 @planted
 def stream_outlives_its_login():
     return mock.patch.object(server_sent_events, "LoginWatch", mock.Mock())
+
+
+@planted
+def use_extends_a_remembered_login():
+    def recall(original, memory, token):
+        if principal := original(memory, token):
+            verified = login_memory.Verified(principal, memory._clock() + memory.for_s)
+            memory._keep(login_memory._key_of(token), verified)
+        return principal
+
+    return wrapped(login_memory.LoginMemory, "recall", recall)
+
+
+@planted
+def remembered_login_loses_its_expiry():
+    def keep(original, memory, key, verified):
+        principal = evolve(verified.principal, expires_s=inf)
+        original(memory, key, verified._replace(principal=principal))
+
+    return wrapped(login_memory.LoginMemory, "_keep", keep)
 
 
 @planted

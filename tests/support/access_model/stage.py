@@ -134,7 +134,7 @@ class Stage:
                 build, self.cluster[1].config.limits.entry_bytes_max, {}
             ).offered.names,
             app_directory=build.directory,
-            caller_of=logins.who,
+            caller_of=logins.caller_function(),
             file_tokens=tuple(SHARED_TOKENS.values()) if logins.uses_cookies else (),
             default_allow=self.judge.world.default_allow,
             trusted_proxies=logins.trusted_proxies,

@@ -340,7 +340,7 @@ def change_shift_on_full_disk(stage):
 # Logins
 
 
-@step(CHANGES, 1.5)
+@step(CHANGES, 3)
 def log_out_present_user(stage):
     departures.log_out_present_user(stage)
 
@@ -359,6 +359,23 @@ def revoke(stage):
             page.renew(login)
         stage.cluster.run(0.008)
     stage.settle()
+
+
+@step(CHANGES, 10, when=lambda stage: stage.logins.remembered_s)
+def end_remembered_login(stage):
+    """Its holder keeps using it, for longer than it may be remembered."""
+    visitor, remembered_s = stage.rng.choice(stage.visitors), stage.logins.remembered_s
+    login = visitor.login = stage.logins.log_in(visitor.login.caller)
+    end_s = stage.cluster.now_s + remembered_s / 2
+    if stage.rng.random() < 0.5:
+        login.revoked_s = end_s
+    else:
+        login.expires_s = end_s
+    for _ in range(8):
+        request = stage.judge.request("query", login, _room(stage), "read")
+        stage.calls.append(Call(stage, visitor, request))
+        stage.calls[-1].send()
+        stage.cluster.run(remembered_s / 4)
 
 
 @step(CHANGES, 1)
@@ -403,7 +420,8 @@ def fail_login_service(stage):
     with stage.disruption():
         stage.logins.is_down = True
         traffic(stage, 3)
-        stage.cluster.run(RECHECK_S + stage.logins.check_s + TRANSIT_S)
+        logins = stage.logins
+        stage.cluster.run(logins.remembered_s + RECHECK_S + logins.check_s + TRANSIT_S)
         survivors = [page for page in stage.pages if page.is_welcome]
         require(not survivors, "a connection has outlived a failed check", survivors)
         stage.logins.is_down = False
