@@ -220,10 +220,10 @@ class Probe(http.server.BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(body)))
         self.send_header("Cache-Control", "no-store")
         self.end_headers()
-        if self.command == "GET":
+        if self.command != "HEAD":
             self.wfile.write(body.encode())
 
-    do_HEAD = do_GET
+    do_HEAD = do_OPTIONS = do_GET  # HAProxy's health checks use OPTIONS by default.
 
     def log_message(self, format: str, *args: Any) -> None:
         """Log nothing, since probes come every second."""

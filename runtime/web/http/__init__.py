@@ -18,4 +18,5 @@ openapi.py              its description
 openapi_constraints.py  adds the constraints
 openapi_requests.py     where it is stricter for requests than for responses
 static_files.py         the application's own pages
+file_responses.py       sends one of them: whole, compressed, or a range
 """

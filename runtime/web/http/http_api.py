@@ -57,8 +57,13 @@ STATUSES: dict[int, HTTPStatus] = {
     Status.ANSWER_FORGOTTEN: HTTPStatus.GONE,
     Status.TOO_MANY_SESSIONS: HTTPStatus.SERVICE_UNAVAILABLE,
     Status.TOO_MANY_ACTORS: HTTPStatus.SERVICE_UNAVAILABLE,
+    Status.FAILED: HTTPStatus.INTERNAL_SERVER_ERROR,
+    Status.QUARANTINED: HTTPStatus.INTERNAL_SERVER_ERROR,
+    Status.SKIPPED: HTTPStatus.INTERNAL_SERVER_ERROR,
+    Status.WINDOW_EXCEEDED: HTTPStatus.INTERNAL_SERVER_ERROR,
+    Status.REPLY_TOO_LARGE: HTTPStatus.BAD_GATEWAY,
 }
-"""All others are the application's or the cluster's failure."""
+"""After any other failure, such as the loss of its session, a command may have run."""
 
 
 class HttpApi:
@@ -96,7 +101,7 @@ class HttpApi:
         """Stands for a user whose login is not checked yet. Many may have one address."""
         if self._parts.config.caller_of is None:
             return request.remote
-        return request.remote, request.headers.get("Authorization") or request.headers.get("Cookie")
+        return request.remote, request.headers.get("Authorization") or request.header_list("Cookie")
 
     async def call(self, request: Request, verb: str, names: list[str]) -> Response:
         """A command if the verb is "ask", else a query."""
@@ -146,9 +151,13 @@ class HttpApi:
             detail = "This Idempotency-Key was used for another request: choose a new one."
             raise Problem(HTTPStatus.UNPROCESSABLE_ENTITY, "IdempotencyKeyReused", detail)
         if status != Status.OK:
-            title = Status(status).name.title().replace("_", "")
             detail = replies.reason(status, outcome.body).decode(errors="replace")
-            problem = Problem(STATUSES.get(status, HTTPStatus.INTERNAL_SERVER_ERROR), title, detail)
+            if status not in STATUSES:
+                raise unknown_outcome(f"The cluster has no reply: {detail}.")
+            if status == Status.REPLY_TOO_LARGE:
+                detail = f"The request was executed, but its reply cannot be sent: {detail}."
+            title = Status(status).name.title().replace("_", "")
+            problem = Problem(STATUSES[status], title, detail)
             if rejection := gate.exposure.rejection(status, outcome.body):
                 fields = gate.exposure.json_of_rejection(*rejection)
                 problem.members["rejection"] = {"name": rejection[0], "fields": fields}

@@ -48,6 +48,7 @@ SMALL_BODY_BYTES = 64 * KIB
 """Up to this size, a body needs none of that room."""
 SLOW_UPLOAD_S = 2.0
 """A large body that is still arriving after this time gives way to a later one that finds no room."""
+CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 
 class Handler(Protocol):
@@ -91,7 +92,7 @@ class HttpServer:
             oldest.refuse_upload()
         return True
 
-    async def stop(self, end_streams: Callable[[], None] = lambda: None) -> None:
+    async def stop(self, end_streams: Callable[[], None]) -> None:
         """Answer one more request on each connection, and close them all. `end_streams` ends the
         WebSockets and streams, and is called repeatedly, since more may begin."""
         self.is_stopping = True
@@ -127,7 +128,7 @@ class HttpConnection(asyncio.Protocol):
         self._server = server
         self._reader = RequestReader(self, server.limits.body_bytes_max)
         self._peer = ""
-        self._is_from_proxy = False
+        self.is_from_proxy = False
         self._task: asyncio.Task[None] | None = None
         self._successor: asyncio.Protocol | None = None
         """The protocol that the connection has switched to."""
@@ -150,7 +151,7 @@ class HttpConnection(asyncio.Protocol):
         self.transport = cast(asyncio.Transport, transport)
         host, *_ = transport.get_extra_info("peername") or ("",)
         self._peer = unmapped(host)
-        self._is_from_proxy = self._server.proxies.includes(self._peer)
+        self.is_from_proxy = self._server.proxies.includes(self._peer)
         self._server.connections.add(self)
         self._server.sockets.add(self, self.transport.abort)
         self._check_later()
@@ -198,7 +199,7 @@ class HttpConnection(asyncio.Protocol):
 
     def client_address(self, headers: CIMultiDict[str]) -> str:
         """The IP address from which a request with these headers comes."""
-        if not self._is_from_proxy:
+        if not self.is_from_proxy:
             return self._peer
         return self._server.proxies.client_of(self._peer, headers.getall("X-Forwarded-For", ()))
 
@@ -212,8 +213,10 @@ class HttpConnection(asyncio.Protocol):
             if request is None:
                 if reader.awaits_continue and not reader.has_ended:
                     reader.awaits_continue = False
-                    self.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+                    self.transport.write(CONTINUE)
                 break
+            if request.awaits_continue:  # Java's client hangs without it, even if it has no body.
+                self.transport.write(CONTINUE)
             if request.problem is not None:
                 self._respond(request, request.problem.response())
             elif refusal := server.handler.early_refusal(request):
@@ -377,7 +380,7 @@ class HttpConnection(asyncio.Protocol):
             return
         if self._traffic != former:  # The event loop may not have caught up with the kernel.
             return
-        idle_s_max = STOP_PROXY_IDLE_S if self._is_from_proxy else STOP_IDLE_S
+        idle_s_max = STOP_PROXY_IDLE_S if self.is_from_proxy else STOP_IDLE_S
         if self.transport.is_closing():  # TLS waits for the peer to close too.
             self.transport.abort()
         elif now_s - self._idle_since_s >= idle_s_max:

@@ -41,6 +41,12 @@ class Request:
     """Only a POST keeps its body: no other route reads one, and a stream would hold it for hours."""
     problem: "Problem | None" = None
     """Why it could not be read. Such a request reaches no route."""
+    awaits_continue: bool = False
+    """Whether it has arrived without the "100 Continue" that it asked for."""
+
+    def header_list(self, name: str) -> str:
+        """A header whose value is a list, which a client may spread over several lines."""
+        return ", ".join(self.headers.getall(name, ()))
 
     @property
     def cookies(self) -> dict[str, str]:
@@ -48,7 +54,7 @@ class Request:
         cookies: dict[str, str] = {}
         if "Cookie" not in self.headers:
             return cookies
-        for pair in self.headers["Cookie"].split(";"):
+        for pair in ";".join(self.headers.getall("Cookie")).split(";"):
             name, _, value = pair.partition("=")
             if name := name.strip():
                 cookies[name] = _unquoted(value.strip())
@@ -71,7 +77,7 @@ class Response:
     """A response. It may be sent more than once."""
 
     status: HTTPStatus
-    body: bytes = b""
+    body: bytes | memoryview = b""
     content_type: str = ""
     headers: Mapping[str, str] | None = None
     cache_control: str = "no-store"

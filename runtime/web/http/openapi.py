@@ -51,14 +51,22 @@ FAILURES = {
     "403": "This caller, or this origin, is not allowed",
     "429": "The caller has exceeded a limit; see Retry-After",
     "503": "This attempt was not accepted, as during an overload; see Retry-After",
-    "default": "Not executed",
+    "default": "Another failure; a proxy's own status may hide that a command was executed",
 }
 COMMAND_FAILURES = {
     "409": "The handler rejected the command",
     "410": "The command was executed, but its reply is no longer kept",
     "413": "The request is too large",
     "422": "The Idempotency-Key was used for another request",
+    "500": "The handler failed, so the command has changed nothing",
+    "502": "The command was executed, but its reply cannot be sent; from a proxy, as 504",
     "504": "The outcome is unknown; retry with the same Idempotency-Key",
+}
+AFTER = {
+    "name": "after",
+    "in": "query",
+    "description": "The last id that was received, if there is no Last-Event-ID",
+    "schema": {"type": "string"},
 }
 
 
@@ -176,7 +184,7 @@ def _events(actor: ActorType, name: str, schema: Any, *, by_key: bool) -> dict[s
     return {
         "operationId": f"{'on' if by_key else 'onAny'}{actor.cls.__name__}{name}",
         "summary": f"{name} of {'one' if by_key else 'every'} {actor.cls.__name__}",
-        "parameters": [_key(actor)] * by_key + [_header("Last-Event-ID")],
+        "parameters": [_key(actor)] * by_key + [_header("Last-Event-ID"), AFTER],
         "responses": {"200": stream},
     }
 

@@ -42,7 +42,7 @@ async def listening(
     config: WebConfig,
     tls: ssl.SSLContext | None,
     on_swamped: Callable[[], None],
-    end_streams: Callable[[], None] = lambda: None,
+    end_streams: Callable[[], None],
 ) -> AsyncGenerator[int]:
     """Serve during the block. Yields the main port, and sets `api_port`. Raises OperatorError."""
     server = HttpServer(routes, config.limits, TrustedProxies(config.trusted_proxies))

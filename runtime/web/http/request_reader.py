@@ -138,7 +138,7 @@ class RequestReader:
         # Unlike `int`, `float` accepts any number of leading zeros.
         if float(headers.get("Content-Length", 0)) > self._body_bytes_max:
             raise body_too_large(self._body_bytes_max)
-        self.awaits_continue = "Expect" in headers and version == "1.1"
+        self.awaits_continue = "Expect" in headers and headers["Expect"] != "" and version == "1.1"
         if self.awaits_continue and headers["Expect"].lower() != "100-continue":
             self.awaits_continue = False
             detail = "Only Expect: 100-continue is supported."
@@ -158,6 +158,7 @@ class RequestReader:
         if self.body:
             request.body = bytes(self.body) if request.method == "POST" else b""
             self.body.clear()
+        request.awaits_continue = self.awaits_continue
         self._complete.append(request)
         self.has_ended = request.is_last
         self.is_within_request = self.awaits_continue = False

@@ -34,20 +34,22 @@ from ..load.overload import Overload
 from ..pages.browser_connection import BrowserConnection
 from ..pages.browser_protocol import PATH
 from ..pages.websocket import WebSocket
+from .file_responses import file_response
 from .http_access import login_request
 from .http_api import OVERLOADED, HttpApi
-from .http_messages import TEXT, Problem, Request, Response, header_lines
-from .server_sent_events import Permitted, ServerSentEvents
+from .http_messages import TEXT, Problem, Request, Response, header_lines, unknown_outcome
+from .server_sent_events import Permitted, ServerSentEvents, refusal_of_stream
 from .static_files import Page, StaticFiles, not_found
 
 SCRIPTS = frozenset(f"/{file.name}" for file in script.FOLDER.glob("leftfold*.js"))
 READING = ("GET", "HEAD")
+FILE_METHODS = (*READING, "OPTIONS")
 API_METHODS = {"ask": ("POST",), "query": READING, "events": READING}
 CALLS = ("POST", "ask"), ("GET", "query")
 PREFLIGHT_S = 600
 OTHER_ORIGIN = "Requests from other origins are not allowed: start the web server with --origin."
 UNTRUSTED_PROXY = (
-    "A request's X-Forwarded-For was ignored. If this web server is behind a proxy, name that with "
+    "The X-Forwarded-For of a request from {} was ignored. If that is your proxy, name it with "
     "--trusted-proxy, or all of its visitors have one address and share that address's limits."
 )
 SECURITY_HEADERS = {
@@ -86,7 +88,7 @@ class Routes:
         self._cors_headers = {origin: _cors_headers(origin) for origin in self._origins}
         self._security_headers = header_lines(SECURITY_HEADERS) if config.security_headers else b""
         self._refusals = RefusalLog("a request", warn)
-        self._may_need_proxy_advice = not config.trusted_proxies
+        self._may_need_proxy_advice = True
         self.api_port: int | None = None
         """A second port, which serves neither pages nor WebSockets."""
 
@@ -108,9 +110,13 @@ class Routes:
 
     async def answer(self, request: Request) -> Response | None:
         """The response; None once a stream or a WebSocket has ended."""
-        if self._may_need_proxy_advice and "X-Forwarded-For" in request.headers:
+        if (
+            self._may_need_proxy_advice
+            and not request.connection.is_from_proxy
+            and "X-Forwarded-For" in request.headers
+        ):
             self._may_need_proxy_advice = False
-            self._warn(UNTRUSTED_PROXY)
+            self._warn(UNTRUSTED_PROXY.format(request.remote))
         try:
             return await self._route(request)
         except Problem as problem:
@@ -120,6 +126,8 @@ class Routes:
         except Exception:  # noqa: BLE001 (one request must not stop the others)
             self._warn(traceback.format_exc())
             detail = "The web server failed; its log has the details."
+            if request.method == "POST":
+                return unknown_outcome(detail).response()
             return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, "InternalError", detail).response()
 
     def _path_of(self, request: Request) -> str:
@@ -144,11 +152,13 @@ class Routes:
             return await self._call_api(request, first, names)
         if self._is_on_api_port(request) and path not in ("/healthz", "/openapi.json"):
             raise Problem(HTTPStatus.NOT_FOUND, "Not Found", "This port serves only the HTTP API.")
-        _check_method(request, READING)
-        if path == PATH:
-            return await self._connect(request)
+        _check_method(request, FILE_METHODS)
         if path == "/healthz":
             return self._health()
+        if request.method == "OPTIONS":  # HAProxy's health checks use it by default.
+            return Response(HTTPStatus.NO_CONTENT, headers={"Allow": ", ".join(FILE_METHODS)})
+        if path == PATH:
+            return await self._connect(request)
         if path == "/openapi.json" and self._config.private_openapi:
             self._check_embedding(request)
             await self._api.check_user(request)
@@ -160,7 +170,9 @@ class Routes:
         if page.status == HTTPStatus.NOT_FOUND and path == "/favicon.ico":
             # Browsers request it unprompted, and would log a 404 as an error.
             return Response(HTTPStatus.NO_CONTENT)
-        return _response(request, page)
+        if page.status == HTTPStatus.PERMANENT_REDIRECT:
+            return _redirect_to_directory(request)
+        return file_response(request, page)
 
     def _is_on_api_port(self, request: Request) -> bool:
         if self.api_port is None:
@@ -203,9 +215,7 @@ class Routes:
         self._check_origin(request)
         headers = {
             "Access-Control-Allow-Methods": "GET, HEAD, POST",
-            "Access-Control-Allow-Headers": request.headers.get(
-                "Access-Control-Request-Headers", ""
-            ),
+            "Access-Control-Allow-Headers": request.header_list("Access-Control-Request-Headers"),
             "Access-Control-Max-Age": str(PREFLIGHT_S),
         }
         return Response(HTTPStatus.NO_CONTENT, headers=headers)
@@ -220,10 +230,13 @@ class Routes:
         return self._api.call(request, verb, names)
 
     async def _stream_events(self, request: Request, names: list[str]) -> Response | None:
-        permitted = await self._admit_stream(request, names)
-        if permitted is None:
-            raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", FULL, {"Retry-After": "5"})
-        return await self._streams.serve(request, permitted)
+        try:
+            permitted = await self._admit_stream(request, names)
+            if permitted is None:
+                raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", FULL, {"Retry-After": "5"})
+            return await self._streams.serve(request, permitted)
+        except Problem as problem:
+            return refusal_of_stream(request, problem)
 
     async def _admit_stream(self, request: Request, names: list[str]) -> Permitted | None:
         """The subscription; None if it finds no place, or has to give way. Raises Problem."""
@@ -289,7 +302,7 @@ class Routes:
         if files is None:
             return not_found("There are no pages here: start the web server with --static DIR.")
         page = await asyncio.to_thread(files.read, path)
-        is_navigation = "text/html" in request.headers.get("Accept", "")
+        is_navigation = "text/html" in request.header_list("Accept")
         if page.status == HTTPStatus.NOT_FOUND and is_navigation and self._config.single_page:
             return await asyncio.to_thread(files.read, "/")
         return page
@@ -321,27 +334,3 @@ def _redirect_to_directory(request: Request) -> Response:
     query = f"?{request.query_string}" if request.query_string else ""
     headers = {"Location": f"./{name}/{query}"}
     return Response(HTTPStatus.PERMANENT_REDIRECT, headers=headers)
-
-
-def _response(request: Request, page: Page) -> Response:
-    if page.status == HTTPStatus.PERMANENT_REDIRECT:
-        return _redirect_to_directory(request)
-    body, headers = page.body, dict[str, str]()
-    if page.gzipped:
-        headers["Vary"] = "Accept-Encoding"
-    if page.etag:
-        headers["ETag"] = f'W/"{page.etag}"'
-        cached = request.headers.get("If-None-Match", "")
-        if cached == "*" or f'"{page.etag}"' in cached:
-            return Response(HTTPStatus.NOT_MODIFIED, b"", page.kind, headers, "no-cache")
-    if page.gzipped and _accepts_gzip(request.headers.get("Accept-Encoding", "")):
-        body, headers["Content-Encoding"] = page.gzipped, "gzip"
-    return Response(page.status, body, page.kind, headers, "no-cache")
-
-
-def _accepts_gzip(header: str) -> bool:
-    for coding in header.lower().replace(" ", "").split(","):
-        name, has_weight, weight = coding.partition(";q=")
-        if name == "gzip":
-            return not has_weight or bool(weight.strip("0."))
-    return False

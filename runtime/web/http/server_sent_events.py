@@ -1,7 +1,8 @@
 """Streams events to HTTP clients.
 
 Guarantees: a client gets each event once and in order, or is told of the gap. A stream ends with its
-login, and with the policy that admitted it.
+login, and with the policy that admitted it. An EventSource keeps reconnecting unless it is refused for
+good.
 """
 
 import asyncio
@@ -11,7 +12,7 @@ from collections.abc import Callable
 from functools import cached_property
 from http import HTTPStatus
 from typing import NamedTuple
-from urllib.parse import unquote
+from urllib.parse import parse_qs, unquote
 
 from attrs import define, field
 
@@ -40,6 +41,10 @@ from .json_requests import key_of
 QUIET_S = 15.0
 """After this long without an event, a comment is sent so that proxies keep the connection open."""
 GAP = b"event: gap\ndata: null\n\n"
+EVENT_STREAM = "text/event-stream"
+TEMPORARY = HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE
+UNKNOWN_ID = b"id: unknown\n\n"
+"""It is not a position, so a client that resumes from it is told of a gap."""
 
 
 @define(eq=False)
@@ -123,7 +128,7 @@ class ServerSentEvents:
     async def serve(self, request: Request, permitted: Permitted) -> Response | None:
         """Send the events from now on, or after the last one that the client has. Raises Problem."""
         gate, client = self.gate, permitted.client
-        response = Response(HTTPStatus.OK, b"", "text/event-stream", {"X-Accel-Buffering": "no"})
+        response = Response(HTTPStatus.OK, b"", EVENT_STREAM, {"X-Accel-Buffering": "no"})
         if request.method == "HEAD":
             return response
         cursor, after, has_gap = self._cursor(request, permitted)
@@ -149,7 +154,7 @@ class ServerSentEvents:
     def _cursor(self, request: Request, permitted: Permitted) -> tuple[Cursor, Position, bool]:
         client, actor_type, id, key = permitted
         stream = self.feed.streams[actor_type]
-        after, has_gap = _resumption(request.headers.get("Last-Event-ID", ""), self.link.cluster)
+        after, has_gap = _resumption(_last_id(request), self.link.cluster)
         after = after or stream.position
         caller = client.principal.caller.encode()
         return Cursor.after(stream, (id, key), after, caller, self.reader_checks), after, has_gap
@@ -211,6 +216,25 @@ class ServerSentEvents:
             data = b'{"key":%s,"event":%s}' % (encode_json(key), message)
             chunks.append(self._id(event.position) + b"data: %s\n\n" % data)
         return b"".join(chunks)
+
+
+def refusal_of_stream(request: Request, problem: Problem) -> Response:
+    """An EventSource gives up after any status but 200. So if the problem may pass, it gets a stream
+    that ends at once, and reconnects."""
+    is_event_source = request.method == "GET" and request.header_list("Accept") == EVENT_STREAM
+    if not is_event_source or problem.status not in TEMPORARY:
+        return problem.response()
+    # No blank line follows this comment, since that would make some clients forget their last id.
+    text = b": %s\n" % problem.response().body
+    if not _last_id(request):  # It takes itself for subscribed, but would resume from later on.
+        text += UNKNOWN_ID
+    return Response(HTTPStatus.OK, text, EVENT_STREAM, problem.headers)
+
+
+def _last_id(request: Request) -> str:
+    """The header is the newer of the two: an EventSource reconnects with its first URL."""
+    *_, parameter = parse_qs(request.query_string).get("after", [""])
+    return request.headers.get("Last-Event-ID") or parameter
 
 
 def _resumption(last_id: str, cluster: str) -> tuple[Position | None, bool]:

@@ -135,7 +135,11 @@ class Exposure:
 
     def json_of(self, id: int, version: int, body: bytes) -> bytes:
         """A reply or an event for HTTP clients. Raises Unreadable."""
-        return encode_for_clients(self.decode(id, version, body), self.app.messages.get(id))
+        value = self.decode(id, version, body)
+        try:
+            return encode_for_clients(value, self.app.messages.get(id))
+        except Exception as error:  # A hook or a default may have left any value in a field.
+            raise Unreadable(self.name_of(id)) from error
 
     def json_of_rejection(self, name: str, fields: dict[str, Any]) -> dict[str, msgspec.Raw]:
         """The fields that `rejection` has returned, for HTTP clients."""

@@ -51,7 +51,7 @@ async def _hand_to_aiohttp(request: Request) -> web.BaseRequest:
         return await asyncio.Future[web.StreamResponse]()  # Cancelled when the connection ends.
 
     server = web.Server(hold_open, handler_cancellation=True, access_log=None, logger=SILENT)
-    headers = {name: request.headers.get(name, "") for name in HANDSHAKE_HEADERS}
+    headers = {name: request.header_list(name) for name in HANDSHAKE_HEADERS}
     head = b"GET / HTTP/1.1\r\nHost: leftfold\r\n%s\r\n" % header_lines(headers)
     request.is_last = True
     request.connection.switch_to(server(), head)

@@ -48,10 +48,12 @@ def test_the_same_idempotency_key_gets_the_same_answer(server: RunningWebServer)
 
 
 def test_events_resume_after_the_last_event_id(server: RunningWebServer) -> None:
-    def events(last: str) -> tuple[http.client.HTTPConnection, http.client.HTTPResponse]:
+    def events(
+        last: str, after: str = ""
+    ) -> tuple[http.client.HTTPConnection, http.client.HTTPResponse]:
         connection = http.client.HTTPConnection("127.0.0.1", server.http_port, timeout=DEADLINE_S)
         headers = {"Last-Event-ID": last} if last else {}
-        connection.request("GET", "/events/OrderBook/ETH/Traded", headers=headers)
+        connection.request("GET", f"/events/OrderBook/ETH/Traded?after={after}", headers=headers)
         response = connection.getresponse()
         assert response.readline() == b": connected\n"
         assert response.readline().startswith(b"id: ")
@@ -80,6 +82,15 @@ def test_events_resume_after_the_last_event_id(server: RunningWebServer) -> None
     connection, response = events(last)
     trade(3)
     assert [next_event(response)[1]["event"]["price"] for _ in range(2)] == [2, 3]
+    connection.close()
+
+    connection, response = events("", after=last)
+    second, event = next_event(response)
+    connection.close()
+    assert event["event"]["price"] == 2
+
+    connection, response = events(second, after=last)
+    assert next_event(response)[1]["event"]["price"] == 3
     connection.close()
 
 

@@ -79,6 +79,9 @@ def test_probes_are_answered_from_the_start_to_the_end(
         assert ask(port, "/leader?verbose") == (503, "follows replica 2")
         publish("ready", leader=1, role=LEADER)
         wait_until(lambda: ask(port, "/leader") == (200, "leads"), "it leads")
+        with socket.create_connection(("127.0.0.1", port)) as haproxy:
+            haproxy.sendall(b"OPTIONS /leader HTTP/1.0\r\n\r\n")
+            assert haproxy.recv(12, socket.MSG_WAITALL) == b"HTTP/1.0 200"
         assert ask(port, "/") == (404, "Ask for /livez, /readyz, /leader.")
         with pytest.raises(OperatorError, match=r"Choose another port with --health"):
             serve_health(tmp_path, "127.0.0.1", port).__enter__()

@@ -72,7 +72,7 @@ def serve(request):
         _, echo.port = listener.sockets[0].getsockname()
         with closing(listener), echo.cleanup:
             await asyncio.wait_for(talk(echo, await echo.connect()), 60)
-        await echo.server.stop()
+        await echo.server.stop(end_streams=lambda: None)
         assert (errors, echo.server.connections, echo.server.bodies_bytes) == ([], set(), 0)
         assert not echo.server.sockets.idle
 
@@ -371,5 +371,23 @@ def test_a_cookie_full_of_escapes_does_not_stall_the_server(serve):
         began_s = time.thread_time()
         assert echo.requests[0].cookies == {"a": '"' * 25_000}
         assert time.thread_time() - began_s < 1
+
+    serve(talk)
+
+
+def test_a_session_may_be_in_any_cookie_header(serve):
+    async def talk(echo, client):
+        await client.status(request("GET /", "Cookie: theme=dark", "Cookie: a=1; session=ann"))
+        assert echo.requests[0].cookies == {"theme": "dark", "a": "1", "session": "ann"}
+
+    serve(talk)
+
+
+@pytest.mark.parametrize("body", ["", "{}"])
+def test_an_expectation_is_met_once_even_if_nothing_is_missing(serve, body):
+    async def talk(echo, client):
+        assert await client.status(request("POST /", "Expect: 100-continue", body=body)) == 100
+        assert await client.status() == 200
+        assert await client.status(request("POST /", "Expect:", body=body)) == 200
 
     serve(talk)

@@ -41,6 +41,9 @@ class Site:
         self.requests.append(request)
         if request.path == "/wait":
             await self.go_on.wait()
+        if request.path == "/socket":
+            request.connection.switch_to(asyncio.Protocol(), b"")
+            return None
         if request.path == "/stream":
             request.connection.start_stream(request, Response(HTTPStatus.OK))
             self.streams.append(asyncio.Event())
@@ -244,7 +247,9 @@ def test_closing_tls_has_no_time_limit_of_its_own(contexts, monkeypatch):
     async def download():
         async with AsyncExitStack() as cleanup:
             site = Site(contexts[1], cleanup)
-            ports = listening(site, WebConfig(app="none:app", port=0), contexts[0], lambda: None)
+            ports = listening(
+                site, WebConfig(app="none:app", port=0), contexts[0], lambda: None, site.end_streams
+            )
             site.port = await cleanup.enter_async_context(ports)
             client = await site.connect()
             await client.head(request("GET /large", "Connection: close"))
@@ -262,5 +267,19 @@ def test_a_download_that_stalls_is_dropped(serve, headers):
         await until(lambda: site.requests)
         await site.requests[0].connection.closed
         assert len(await client.reader.read()) < len(LARGE)
+
+    serve(talk, limits=WebLimits(slow_s_max=0.05))
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("path", ["/stream", "/socket"])
+def test_a_peer_that_never_finishes_closing_is_dropped(serve, path):
+    async def talk(site):
+        client = await site.connect()
+        client.writer.transport.pause_reading()
+        await client.send(request(f"GET {path}"))
+        await until(lambda: site.requests)
+        site.end_streams()
+        await site.requests[0].connection.closed
 
     serve(talk, limits=WebLimits(slow_s_max=0.05))

@@ -9,6 +9,7 @@ from whispers import app
 
 from leftfold.runtime.web.access.refusal_log import LINES_MAX
 from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.http.http_api import HttpApi
 from leftfold.runtime.web.http.ports import listening
 from leftfold.runtime.web.process import WebServer
 
@@ -19,7 +20,8 @@ UPGRADE = "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 1
 def responses(*requests, **options):
     async def run():
         config = WebConfig(app="whispers:app", port=0, **options)
-        async with listening(WebServer(config, app).routes, config, None, lambda: None) as port:
+        routes = WebServer(config, app).routes
+        async with listening(routes, config, None, lambda: None, lambda: None) as port:
             client = Connection(*await asyncio.open_connection("127.0.0.1", port))
             with closing(client.writer):
                 return [await client.response(sent) for sent in requests]
@@ -88,11 +90,11 @@ def test_a_proxy_that_replaces_the_host_header_is_named_as_the_cause():
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize(("proxies", "lines"), [((), 1), (("127.0.0.1",), 0)])
-def test_an_operator_who_has_named_no_proxy_is_told_once(capsys, proxies, lines):
+@pytest.mark.parametrize(("proxies", "lines"), [((), 1), (("10.0.0.1",), 1), (("127.0.0.1",), 0)])
+def test_an_operator_who_has_not_named_the_proxy_is_told_once(capsys, proxies, lines):
     responses(*[request("GET /", "X-Forwarded-For: 192.0.2.1")] * 3, trusted_proxies=proxies)
 
-    assert capsys.readouterr().err.count("--trusted-proxy") == lines
+    assert capsys.readouterr().err.count("from 127.0.0.1 was ignored") == lines
 
 
 @pytest.mark.sampled
@@ -133,3 +135,45 @@ def test_an_unknown_expectation_gets_417():
     [(status, _, _)] = responses(request(QUERY, "Expect: a-miracle"))
 
     assert status == 417
+
+
+def test_health_checks_may_use_options():
+    lines = "OPTIONS /healthz", "GET /healthz", "OPTIONS /", "OPTIONS *"
+
+    assert [status for status, _, _ in responses(*map(request, lines))] == [503, 503, 204, 204]
+
+
+def test_a_range_of_a_file_goes_on_the_wire(tmp_path):
+    (tmp_path / "talk.mp3").write_bytes(talk := bytes(range(256)) * 100)
+    asked = (request("GET /talk.mp3", f"Range: bytes={span}") for span in ("7-9", "7-"))
+
+    assert [body for _, _, body in responses(*asked, static=tmp_path)] == [talk[7:10], talk[7:]]
+
+
+def test_an_event_source_is_given_a_status_only_if_it_is_refused_for_good():
+    async def who(token):
+        if not token:
+            raise ConnectionError("the login service is down")
+
+    line, source = "GET /events/Room/hall/Said", "Accept: text/event-stream"
+    program, stranger, first, *resuming = responses(
+        request(line),
+        request(line, source, "Authorization: Bearer wrong"),
+        request(line, source),
+        request(line, source, "Last-Event-ID: 0123abcd:1.0.0"),
+        request(f"{line}?after=0123abcd:1.0.0", source),
+        caller_of=who,
+    )
+
+    assert (program[0], stranger[0]) == (503, 401)
+    comment = b": %s\n" % program[2]
+    assert (first[0], first[2]) == (200, comment + b"id: unknown\n\n")
+    for status, headers, body in resuming:
+        assert (status, headers["Content-Type"], body) == (200, "text/event-stream", comment)
+
+
+def test_a_failure_of_the_web_server_does_not_deny_that_a_command_has_run(monkeypatch):
+    monkeypatch.setattr(HttpApi, "call", lambda *_: 1 / 0)
+    answered = responses(request("POST /ask/Room/hall/Say"), request(QUERY))
+
+    assert [status for status, _, _ in answered] == [504, 500]

@@ -48,7 +48,9 @@ async def overloaded(talk, *, waiting=100, tls=(None, None), **options):
     server.overload.http.limit(0)
     for _ in range(waiting):
         server.overload.http.enter(Ticket("127.0.0.1", 0, lambda: None))
-    async with listening(server.routes, config, tls[0], server.overload.swamped) as port:
+    async with listening(
+        server.routes, config, tls[0], server.overload.swamped, lambda: None
+    ) as port:
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls[1])
         with closing(writer):
             await talk(Connection(reader, writer))
