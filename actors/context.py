@@ -32,6 +32,7 @@ from .access.private_events import (
     UsualAudience,
     encode_audience,
     named_receivers,
+    with_sender,
 )
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.schedules import new_schedule
@@ -518,6 +519,8 @@ class Context:
         elif len(audience) > AUDIENCE_BYTES_MAX // 2:
             remedy += CLASS_AUDIENCE_RISK if remedy == CLASS_AUDIENCE_REMEDY else ""
             near_limit("bytes in an audience", len(audience), AUDIENCE_BYTES_MAX, remedy)
+        if is_marked and rule.has_sender and self._rules.senders_stored:
+            audience = with_sender(audience, self.caller)
         self._put(EmitTo(output, audience))
 
     def _to_current_audience(self, actor_type: int, output: Emit) -> EmitTo | EmitToCurrent:

@@ -30,7 +30,7 @@ from ..runtime.client.codec import Event as ClientEvent
 from ..runtime.client.errors import FAILURES
 from ..runtime.client.positions import position_in
 from .access import check_caller
-from .access.private_events import decode_audience, is_from_class
+from .access.private_events import decode_audience, is_from_class, sender_in
 from .app import App
 from .app_warnings import AppWarning, Listener, ReleaseWarning, warn
 from .clock.instants import datetime_of, instant_ns
@@ -194,6 +194,7 @@ class Event(ClientEvent[Any]):
     to: tuple[str, ...] | None = None
     """The callers who may receive it; None if it is public. With `audience="current"` it is empty."""
     is_from_class: bool = field(default=False, kw_only=True, eq=False, repr=False)
+    stored_sender: str | None = field(default=None, kw_only=True, eq=False, repr=False)
     actor_type: int = field(default=0, kw_only=True, eq=False, repr=False)
     message_id: int = field(default=0, kw_only=True, eq=False, repr=False)
     body: bytes = field(default=b"", kw_only=True, eq=False, repr=False)
@@ -721,6 +722,7 @@ class Folded:
             message=self.app.decode(tag, body, version),
             to=decode_audience(audience),
             is_from_class=is_from_class(audience),
+            stored_sender=sender_in(audience),
             actor_type=actor_type,
             message_id=tag,
             body=bytes(body),

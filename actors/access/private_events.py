@@ -18,6 +18,9 @@ from the class does not grant lasting access: whoever fetches the event later mu
 actor's audience at that time. A class with `audience="current"` stores no callers, and relies on that
 second check alone. Its events reach nobody once their actor is deleted, even if the key is used again.
 
+An @audience method may depend on who has sent the command, so its events store that sender for the
+second check. No page and no export gets the sender.
+
 An encoded audience is the callers in UTF-8, sorted, with SEPARATOR before, between and after them.
 That byte never occurs in UTF-8, so membership is a substring search. A mark may precede the first
 separator, where older releases ignore it.
@@ -47,6 +50,8 @@ AUDIENCE_BYTES_MAX = 0xFFFF
 NOBODY = SEPARATOR
 FROM_CLASS = b"c"
 """Marks an audience that the actor's class has named, rather than `to=`."""
+WITH_SENDER = FROM_CLASS + b"s"
+"""The same, followed by the name of the sender, which is empty if there was no caller."""
 CURRENT_AUDIENCE = b"n" + NOBODY
 """Whoever is in the actor's audience now. A reader that cannot check that sees an audience of nobody."""
 
@@ -127,6 +132,26 @@ def is_from_class(encoded: bytes) -> bool:
     return encoded.startswith((FROM_CLASS, CURRENT_AUDIENCE))
 
 
+def sender_in(encoded: bytes) -> str | None:
+    """The sender that an audience stores, if it does."""
+    if not encoded.startswith(WITH_SENDER):
+        return None
+    return encoded[len(WITH_SENDER) : encoded.index(SEPARATOR)].decode()
+
+
+def without_sender(encoded: bytes) -> bytes:
+    """The same audience, as if it did not store its sender."""
+    if not encoded.startswith(WITH_SENDER):
+        return encoded
+    return FROM_CLASS + encoded[encoded.index(SEPARATOR) :]
+
+
+def with_sender(encoded: bytes, sender: str | None) -> bytes:
+    """Add the sender to an audience with the mark FROM_CLASS, unless there is no room."""
+    extended = WITH_SENDER + (sender or "").encode() + encoded.removeprefix(FROM_CLASS)
+    return extended if len(extended) <= AUDIENCE_BYTES_MAX else encoded
+
+
 def set_audience_option(cls: Any, option: object) -> None:
     """Record a class's `audience=`, which its subclasses inherit. Raises DefinitionError."""
     if option is None:
@@ -176,6 +201,8 @@ class AudienceRule:
     """None if it lists no callers, so that the event is stored as a public one."""
     is_current: bool
     """Whether the event stores no callers, although the rule lists them."""
+    has_sender: bool = False
+    """Whether `context.caller` is the event's sender when a reader is checked, and not that reader."""
 
     @classmethod
     def of(cls, actor: type, event: type | None = None) -> Self:
@@ -183,7 +210,7 @@ class AudienceRule:
         admits, guard = readers_of(actor, event), event_guard(event)
         is_current = admits is Admits.CURRENT
         if guard is None and has_audience_method(actor):
-            return cls(admits, None, _callers_by_method(actor), is_current)
+            return cls(admits, None, _callers_by_method(actor), is_current, not is_current)
         guard = guard or class_guard(actor)
         return cls(admits, guard, _allowed_callers(guard), is_current)
 

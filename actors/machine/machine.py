@@ -514,10 +514,13 @@ class Machine:
         check = check or ReaderCheck(self.may_read)
         return self.state.events.answer(bytes(slot), self.state.index, self.app.actor_types, check)
 
-    def may_read(self, caller: str, actor_type: int, key: bytes, event: int = 0) -> bool:
-        """Whether the caller is in an actor's audience now, or in that for the event with this id."""
+    def may_read(
+        self, caller: str, actor_type: int, key: bytes, event: int = 0, sender: str | None = None
+    ) -> bool | None:
+        """Whether the caller is in an actor's audience now, for an event with this id and sender.
+        None if nobody can tell."""
         access = AccessRequests(self.app, self.state, self._executor)
-        return bool(access.readers(actor_type, key, [caller], event))
+        return access.judge_readers(actor_type, key, [caller], event, sender)[caller]
 
     def actor_behind(self, index: int, ordinal: int) -> tuple[Route, bytes] | None:
         """The actor whose effect, imported command or job ran at a recent position, if any."""

@@ -17,7 +17,7 @@ from itertools import takewhile
 from attrs import define, field
 
 from .. import _native
-from ..access.private_events import SEPARATOR, is_from_class
+from ..access.private_events import SEPARATOR, is_from_class, sender_in
 from ..protocol.slot_layout import (
     EVENT,
     EVENTS_LOST,
@@ -31,10 +31,10 @@ from ..protocol.slot_layout import (
 from .unguarded_events import ActorTypes, UnguardedEvents
 
 Position = tuple[int, int, int]
-MayRead = Callable[[str, int, bytes, int], bool | None]
-"""Whether a caller is now in the audience of the actor with this type and key; None if unknown. Last
-comes the id of an event with its own guard, or else 0."""
-Verdicts = dict[tuple[int, bytes, int], bool | None]
+MayRead = Callable[[str, int, bytes, int, str | None], bool | None]
+"""Whether a caller is now in the audience of the actor with this type and key; None if unknown. Then
+come the id of an event with its own guard, or else 0, and the sender if the event stores one."""
+Verdicts = dict[tuple[int, bytes, int, str | None], bool | None]
 Part = tuple[bytes, int, bool]
 """A run of events, their count, and whether more may follow."""
 SUBSCRIBED_TYPE = int(SlotType.SUBSCRIBED)
@@ -72,7 +72,7 @@ class ReaderCheck:
     """Leaves out the past events whose actors no longer admit a subscriber. That runs the app's
     guards, so it can take several steps."""
 
-    may_read: MayRead = lambda _caller, _actor_type, _key, _event: False
+    may_read: MayRead = lambda _caller, _actor_type, _key, _event, _sender: False
     is_late: Callable[[], bool] = lambda: False
     """Whether this step must end."""
     skipped: Position = field(default=(0, 0, 0), init=False)
@@ -106,7 +106,8 @@ class ReaderCheck:
             if is_from_class(event.audience):
                 actor = actors.get(event.actor_type)
                 has_own_guard = actor is not None and event.message_id in actor.event_audiences
-                audience = event.actor_type, event.key, event.message_id if has_own_guard else 0
+                guard = event.message_id if has_own_guard else 0
+                audience = event.actor_type, event.key, guard, sender_in(event.audience)
                 if audience not in verdicts:
                     if self.is_late():
                         return readable, False

@@ -442,6 +442,9 @@ class Rules:
     """`ask` and `query` of the context take `guarded=`, and with True they apply the method's guard
     (machine/nested_guards.py). Before, that argument failed the handler."""
 
+    senders_stored = Rule(14)
+    """An event whose audience an @audience method has named also stores its sender
+    (access/private_events.py). Before, the check of a later reader had to try possible senders."""
     open_wills_cancelled = Rule(14)
     """A release also cancels the wills of a withdrawn method that was open to all, unless it has
     `leaves=True`. Before, it cancelled only those of methods that admitted particular users."""

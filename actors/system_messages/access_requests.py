@@ -69,6 +69,8 @@ class AdmittedReaders:
     are any, `is_outdated` is set only for older web servers."""
     obstacle: str = ""
     """Why it cannot."""
+    doubtful: tuple[tuple[int, str], ...] = ()
+    """The number of an actor and a caller, where nobody can tell whether the audience still has them."""
 
 
 @system_message(171, since=6, role="gateway")
@@ -82,6 +84,8 @@ class CheckReaders(Command[AdmittedReaders]):
     events: tuple[Uint16, ...] = ()
     """For each actor, the id of the event if that has its own guard, or else 0. A web server of
     0.8.0 sends none."""
+    senders: tuple[str | None, ...] = ()
+    """For each actor, the sender that its events store, if they do. An actor comes once per sender."""
 
 
 @system_message()

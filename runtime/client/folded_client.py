@@ -18,7 +18,7 @@ from ...actors.testing import Event as FoldedEvent
 from ..protocol.client_frames import END_OF_INDEX, OLDEST_RETAINED, EventFrame, Position
 from .batch import Item
 from .codec import Event, EventFilter, call
-from .errors import ClientClosed, ClientError, Unknown, UnknownMessage
+from .errors import ClientClosed, ClientError, EventsLost, Unknown, UnknownMessage
 from .positions import ClusterPosition, position_in
 from .transport.asyncio_batch import Replies
 
@@ -159,8 +159,11 @@ class FoldedClient:
                 return False
             if event.position > now or not event.is_from_class:
                 return True
-            machine = self._fold.machine
-            return machine.may_read(self.caller, frame.actor_type, frame.key, frame.message_id)
+            audience = frame.actor_type, frame.key, frame.message_id, event.stored_sender
+            verdict = self._fold.machine.may_read(self.caller, *audience)
+            if verdict is None:
+                raise EventsLost(event.position)
+            return verdict
 
         def is_wanted(event: FoldedEvent, frame: EventFrame) -> bool:
             actor_type = wanted.take_ids(self._fold.machine.state.ids)  # An upgrade may add ids.

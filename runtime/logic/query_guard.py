@@ -155,12 +155,18 @@ class QueryGuard:
         return answer
 
     def may_read(
-        self, machine: Machine, caller: str, actor_type: int, key: bytes, event: int
+        self,
+        machine: Machine,
+        caller: str,
+        actor_type: int,
+        key: bytes,
+        event: int,
+        sender: str | None,
     ) -> bool | None:
-        """`Machine.may_read`; None if the guard exceeds the budget, or has crashed logic before.
+        """`Machine.may_read`; also None if the guard exceeds the budget, or has crashed logic before.
         Raises TimeHidden."""
         self._checks += 1  # The supervisor tells queries apart by their headers.
-        running, body = self.running, f"{actor_type} {event} {caller}".encode()
+        running, body = self.running, f"{actor_type} {event} {caller} {sender}".encode()
         length = COMMAND.size + len(key) + len(body)
         head = COMMAND.pack(length, slots.QUERY, SYSTEM, NO_SESSION, self._checks, 0, len(key), 0)
         running.query[:length] = head + key + body
@@ -169,7 +175,7 @@ class QueryGuard:
         running.words[RUNNING] = QUERYING
         try:
             refusals = OLD_TIME.refusals
-            verdict = machine.may_read(caller, actor_type, key, event)
+            verdict = machine.may_read(caller, actor_type, key, event, sender)
             OLD_TIME.raise_if_caught(refusals)
         except QueryInterrupted:
             verdict = None

@@ -1,20 +1,34 @@
 """A stored audience narrows who may fetch an event, but only the actor's current one grants it."""
 
 import asyncio
+from unittest import mock
 from uuid import UUID
 
 import pytest
 from crews import Crew, Fleet, app
 
-from leftfold import Actor, ActorFailed, App, DefinitionError, Folded, audience, command, event
-from leftfold.actors.access.private_events import may_receive
+from leftfold import (
+    Actor,
+    ActorFailed,
+    App,
+    DefinitionError,
+    EventsLost,
+    Folded,
+    audience,
+    command,
+    event,
+)
+from leftfold.actors.access.private_events import AUDIENCE_BYTES_MAX, may_receive, sender_in
 from leftfold.actors.machine.committer import Committer
+from leftfold.actors.machine.requests import access_verdicts
 from leftfold.actors.machine_state import retained_events
+from leftfold.actors.protocol.rules import NEWEST, SENDERS_STORED
 from leftfold.actors.protocol.slot_layout import HEADER, events_of
 from leftfold.actors.system_messages.access_requests import CheckReaders
 from leftfold.actors.testing import slots_of
 from leftfold.runtime.client.folded_client import FoldedClient
 from leftfold.runtime.protocol import client_frames as frames
+from leftfold.testing import AppWarning
 
 
 def history(fold, caller, **options):
@@ -153,10 +167,22 @@ def others_or_everyone(game):
     return all_others(game) if game.context.caller else ["ann", "bob", "cy"]
 
 
-@pytest.mark.parametrize("readers", [all_others, next_player, others_or_everyone])
-def test_an_audience_that_depends_on_the_sender_admits_members_but_nobody_who_was_removed(readers):
+def sender_too(game):
+    return [game.context.caller, *game.players]
+
+
+def followers(game):
+    return game.followers.get(game.context.caller, [])
+
+
+def only_from_players(game):
+    return game.players if game.context.caller in game.players else []
+
+
+def after_a_move(readers, rules=NEWEST, sender="ann"):
     class Game(Actor[str]):
         players: list[str] = ["cy", "ann", "bob", *map(str, range(20))]  # noqa: RUF012
+        followers: dict[str, list[str]] = {"ann": ["cy", "bob"]}  # noqa: RUF012
 
         @audience
         def receivers(self) -> list[str]:
@@ -169,19 +195,109 @@ def test_an_audience_that_depends_on_the_sender_admits_members_but_nobody_who_wa
         @command
         def keep(self, players: list[str]) -> None:
             self.players = players
+            self.followers["ann"] = [name for name in self.followers["ann"] if name in players]
 
-    fold = Folded(App(actors=[Game]))
-    game = fold.at(Game, "a", caller="ann")
+    fold = Folded(App(actors=[Game]), rules=rules)
+    game = fold.at(Game, "a", caller=sender)
     game.move()
-    assert (history(fold, "cy"), history(fold, "ann")) == (["e4"], [])
+    return fold, game
 
-    game.keep(["cy"])
-    assert history(fold, "cy") == ["e4"]
+
+def past_of(fold, caller):
+    """The texts of the events, and any gap."""
+    request = frames.subscribe(b"s" * 16, 1, (0, 0, 0), caller=caller.encode())
+    slots = slots_of(fold.machine.subscribe(request))[1:]
+    received = [frames.decode(slot[: HEADER.unpack_from(slot)[0]]) for slot in slots]
+    return [
+        "gap" if isinstance(each, frames.Lost) else fold.app.decode(each.message_id, each.body).text
+        for each in received
+    ]
+
+
+@pytest.mark.parametrize(
+    "readers", [all_others, others_or_everyone, sender_too, followers, only_from_players]
+)
+def test_an_audience_is_asked_again_for_the_stored_sender(readers):
+    fold, game = after_a_move(readers, SENDERS_STORED)
+    machine = fold.machine
+    fold.machine = machine.restore(fold.app, machine.limits, machine.seed, machine.snapshot())
+    assert (past_of(fold, "cy"), past_of(fold, "eve")) == (["e4"], [])
+
     game.keep(["ann", "bob"])
-    assert history(fold, "cy") == []
+    assert (past_of(fold, "cy"), past_of(fold, "bob")) == ([], ["e4"])
 
 
-def test_all_other_members_of_a_large_room_have_a_history():
+@pytest.mark.parametrize(
+    ("readers", "as_member", "once_removed"),
+    [
+        (all_others, ["e4"], ["gap"]),
+        (next_player, ["e4"], ["gap"]),
+        (others_or_everyone, ["e4"], ["gap"]),
+        (followers, ["gap"], ["gap"]),
+        (sender_too, ["e4"], ["e4"]),
+    ],
+)
+def test_before_senders_are_stored_possible_ones_are_tried(readers, as_member, once_removed):
+    fold, game = after_a_move(readers, SENDERS_STORED - 1)
+    assert (past_of(fold, "cy"), past_of(fold, "eve")) == (as_member, [])
+
+    game.keep(["ann", "bob"])
+    assert past_of(fold, "cy") == once_removed
+
+
+@pytest.mark.parametrize(
+    ("readers", "expected"), [(all_others, "e4"), (only_from_players, "e4"), (next_player, "gap")]
+)
+def test_a_member_gets_the_event_of_a_sender_who_has_left_or_a_gap(readers, expected):
+    async def first():
+        try:
+            async for received in FoldedClient(fold, caller="cy").subscribe(message=Moved):
+                return received.message.text
+        except EventsLost:
+            return "gap"
+
+    fold, game = after_a_move(readers)
+    game.keep(["cy", "bob"])
+
+    assert (past_of(fold, "cy"), past_of(fold, "eve")) == ([expected], [])
+    assert asyncio.run(first()) == expected
+
+
+def test_an_event_without_a_caller_is_checked_without_one():
+    fold, game = after_a_move(others_or_everyone, sender="")
+    game.keep(["ann"])
+
+    assert past_of(fold, "cy") == ["e4"]
+
+
+def test_the_sender_is_no_part_of_the_audience():
+    fold, _ = after_a_move(followers)
+    (event,) = events_of(b"".join(fold.machine.state.events.all()))
+
+    assert sender_in(event.audience) == "ann" and not may_receive(event.audience, b"ann")
+    assert (fold.events[0].to, past_of(fold, "ann")) == (("bob", "cy"), [])
+
+
+def test_an_audience_without_room_for_its_sender_is_stored_as_before():
+    name = "x" * (AUDIENCE_BYTES_MAX - 3)
+    with pytest.warns(AppWarning, match="audience"):
+        fold, _ = after_a_move(lambda _: [name])
+
+    assert (fold.events[0].to, fold.events[0].stored_sender) == ((name,), None)
+
+
+def test_a_method_that_ignores_the_sender_runs_once_for_all_of_them(monkeypatch):
+    fold, _ = after_a_move(lambda game: game.players)
+    runs = mock.Mock(wraps=access_verdicts._audience_of)
+    monkeypatch.setattr(access_verdicts, "_audience_of", runs)
+    asked = fold.events[0].actor_type, b"a", ["cy", "eve"]
+    request = CheckReaders([asked] * 3, senders=("ann", "bob", ""))
+
+    assert (fold.ask_system(request).callers, runs.call_count) == ([["cy"]] * 3, 1)
+
+
+@pytest.mark.parametrize("rules", [SENDERS_STORED - 1, SENDERS_STORED])
+def test_all_other_members_of_a_large_room_have_a_history(rules):
     class Hall(Actor[str]):
         players: list[str] = [*map(str, range(2_500))]  # noqa: RUF012
 
@@ -193,7 +309,7 @@ def test_all_other_members_of_a_large_room_have_a_history():
         def move(self) -> None:
             self.context.emit(Moved("e4"))
 
-    fold = Folded(App(actors=[Hall]))
+    fold = Folded(App(actors=[Hall]), rules=rules)
     fold.at(Hall, "a", caller="0").move()
 
     assert history(fold, "7") == ["e4"]

@@ -2,16 +2,21 @@
 
 Guarantees: the verdict is the same for a missing actor as for one that refuses the caller. It is the
 answer to a query, so it is not replicated state.
+
+A guard runs with the reader as its caller, and an @audience method with the sender of the event. The
+verdict on an event is None if that method depends on a sender who is unknown, or who has left.
 """
 # pyright: reportPrivateUsage=false
 
 from collections import deque
 from collections.abc import Container, Generator
 from contextlib import contextmanager, suppress
+from functools import partial
+from itertools import repeat
 from typing import Any
 
 import msgspec
-from attrs import define
+from attrs import define, field
 
 from ...access import Admits, Guard, is_among
 from ...access.private_events import AudienceRule
@@ -35,6 +40,9 @@ NAMES_MAX = 2_000
 STRANGER = "\0"
 """The name of no user."""
 
+Verdicts = dict[str, bool | None]
+"""By caller."""
+
 _decode = msgspec.msgpack.Decoder(FindActor).decode
 
 
@@ -45,6 +53,10 @@ class AccessRequests:
     app: App
     state: State
     executor: Executor
+    _for_any_sender: dict[tuple[int, bytes], set[str]] = field(
+        factory=dict[tuple[int, bytes], set[str]], init=False
+    )
+    """By actor, whom an @audience method has named without asking for the sender."""
 
     def read_rules(self, _: requests.ReadAccessRules) -> requests.AccessRules:
         """The rules of the active build."""
@@ -63,10 +75,14 @@ class AccessRequests:
                 return requests.AdmittedReaders([], is_outdated=True)
         callers: list[list[str]] = []
         undecided: list[int] = []
-        for number, (asked, event) in enumerate(zip(request.actors, events, strict=False)):
+        doubtful: list[tuple[int, str]] = []
+        questions = zip(request.actors, events, request.senders or repeat(None), strict=False)
+        for number, (asked, event, sender) in enumerate(questions):
             refusals = OLD_TIME.refusals
-            readers = self.readers(*asked, event)
+            verdicts = self.judge_readers(*asked, event, sender)
+            readers = _admitted(verdicts)
             callers.append(readers if request.events else self._readers_of_all(*asked[:2], readers))
+            doubtful += ((number, caller) for caller in verdicts if verdicts[caller] is None)
             if OLD_TIME.refusals > refusals:
                 undecided.append(number)
         positions = (
@@ -78,6 +94,7 @@ class AccessRequests:
             is_outdated=bool(undecided),  # This makes an older web server ask again.
             undecided=tuple(undecided),
             obstacle=OLD_TIME.obstacle,
+            doubtful=tuple(doubtful),
         )
 
     def find_session(self, request: requests.FindSession) -> requests.SessionOwner:
@@ -90,25 +107,47 @@ class AccessRequests:
         uses_alias = session is None and (rules.guest_sessions_aliased or has_alias)
         return requests.SessionOwner(has_caller, rules.session_callers_checked, uses_alias)
 
-    def readers(self, actor_type: int, key: bytes, callers: list[str], event: int) -> list[str]:
-        """Return those of the callers who are in an actor's audience now, for the event with this id."""
+    def judge_readers(
+        self, actor_type: int, key: bytes, callers: list[str], event: int, sender: str | None = None
+    ) -> Verdicts:
+        """Whether the callers are in an actor's audience now, for an event with this id and sender."""
         try:
             actor = self.app.actor_types[actor_type]
             actor.decode_key(key)
         except (ValueError, KeyError):  # A release has removed its class, or changed its keys.
-            return []
+            return dict.fromkeys(callers, False)
         rule = actor.audience_of(event)
+        if rule.has_sender and sender is not None:
+            return self._judge_by_sender(actor, key, callers, sender)
         named = self._named_at_once(actor, rule, key, callers) if len(callers) > 1 else None
         if named is not None:
-            return [caller for caller in callers if caller in named]
-        return [caller for caller in callers if _may_read(self.executor, actor, rule, key, caller)]
+            return {caller: caller in named for caller in callers}
+        return {caller: _may_read(self.executor, actor, rule, key, caller) for caller in callers}
+
+    def _judge_by_sender(
+        self, actor: ActorType, key: bytes, callers: list[str], sender: str
+    ) -> Verdicts:
+        if named := self._for_any_sender.get((actor.id, key)):
+            return {caller: caller in named for caller in callers}
+        audience = _audience_guard(self.executor, actor.audience, key)
+        assert audience is not None
+        audience_of = partial(_audience_of, self.executor, audience, actor, key)
+        with _noting_caller(self.executor.context) as has_read:
+            named = audience_of(sender)
+        if not has_read.caller:
+            self._for_any_sender[actor.id, key] = named
+        elif (
+            not named
+        ):  # The method may not accept a sender who has left, so each reader stands in.
+            return {caller: True if caller in audience_of(caller) else None for caller in callers}
+        return {caller: caller in named for caller in callers}
 
     def _readers_of_all(self, actor_type: int, key: bytes, callers: list[str]) -> list[str]:
         """A web server that does not name the event may ask about any that stores no callers."""
         actor = self.app.actor_types.get(actor_type)
         for event, rule in actor.event_audiences.items() if actor else ():
             if rule.is_current:
-                callers = self.readers(actor_type, key, callers, event)
+                callers = _admitted(self.judge_readers(actor_type, key, callers, event))
         return callers
 
     def _named_at_once(
@@ -121,6 +160,10 @@ class AccessRequests:
         with _noting_caller(self.executor.context) as has_read:
             named = _named_by(self.executor, guard, actor, key, callers)
         return None if has_read.caller else named
+
+
+def _admitted(verdicts: Verdicts) -> list[str]:
+    return [caller for caller in verdicts if verdicts[caller]]
 
 
 def verdict(
@@ -171,18 +214,20 @@ def _named_by(
 
 def _may_read(
     executor: Executor, actor: ActorType, rule: AudienceRule, key: bytes, caller: str
-) -> bool:
+) -> bool | None:
+    """The verdict without a known sender."""
     if rule.admits is Admits.OWNER:
         return caller == str(actor.decode_key(key))
     guard = _audience_guard(executor, rule, key)
     if guard is None:
         return True
-    has_sender = rule.guard is None and not rule.is_current
-    if not has_sender:
+    if not rule.has_sender:
         return _lists(executor, guard, actor, key, caller)
     with _noting_caller(executor.context) as has_read:
         is_listed = _lists(executor, guard, actor, key, caller)
-    return is_listed or (has_read.caller and _hears_others(executor, guard, actor, key, caller))
+    if is_listed or not has_read.caller:
+        return is_listed
+    return True if _hears_others(executor, guard, actor, key, caller) else None
 
 
 def _hears_others(
@@ -190,9 +235,9 @@ def _hears_others(
 ) -> bool:
     """Whether an @audience method would name the reader if another user sent a command.
 
-    Its `context.caller` is the sender, whom an event does not store. So this tries the users that the
-    method names itself, or else a stranger. It never runs without a caller, since an app may give the
-    events of timers and back ends a wider audience.
+    This is for an event that does not store its sender, and for a page that asks about its access. It
+    tries the users that the method names itself, or else a stranger. It never runs without a caller,
+    since an app may give the events of timers and back ends a wider audience.
     """
     senders, tried, names_count = deque([reader]), {reader}, 0
     while senders and names_count < NAMES_MAX:
@@ -202,7 +247,7 @@ def _hears_others(
             return True
         if sender != reader:
             names_count += len(named)
-        others = [name for name in named or [STRANGER] if name not in tried]
+        others = [name for name in sorted(named) or [STRANGER] if name not in tried]
         senders += others
         tried.update(others)
     return False
@@ -210,19 +255,19 @@ def _hears_others(
 
 def _audience_of(
     executor: Executor, audience: Guard, actor: ActorType, key: bytes, sender: str
-) -> list[str]:
+) -> set[str]:
     """Whom the method names for a sender's command."""
-    named: list[str] = []
+    named: set[str] = set()
 
     def collect(instance: object) -> None:
         with suppress(Exception):  # It need not expect this sender.
-            named.extend(
-                sorted({name for name in audience.names(instance) if isinstance(name, str)})
+            named.update(
+                [name for name in audience.names(instance) if isinstance(name, str) and name]
             )
 
     refusals = OLD_TIME.refusals
     _lists(executor, Guard(collect, takes_actor=True), actor, key, sender)
-    return named if OLD_TIME.refusals == refusals else []
+    return named if OLD_TIME.refusals == refusals else set()
 
 
 @contextmanager

@@ -6,7 +6,8 @@ position and pace, and nothing is queued for it. A private event goes only to th
 
 If the actor's class has named them, a replica also checks the reader now (reader_checks.py), unless the
 reader was subscribed when the event was emitted. It always checks if the event stores no callers.
-Such an event must also come from the actor that has its key now, and not from a deleted one.
+Such an event must also come from the actor that has its key now, and not from a deleted one. If the
+check gives no verdict, a reader whom the event names is told of a gap. Any other might be a stranger.
 
 An event is identified by its position in the log, and here by its serial number, which has no gaps.
 """
@@ -18,10 +19,17 @@ from typing import Any
 
 from attrs import define, field
 
-from ....actors.access.private_events import CURRENT_AUDIENCE, SEPARATOR, is_from_class, may_receive
+from ....actors.access.private_events import (
+    CURRENT_AUDIENCE,
+    SEPARATOR,
+    is_from_class,
+    may_receive,
+    sender_in,
+    without_sender,
+)
 from ...protocol import client_frames as frames
 from ...protocol.client_frames import BEFORE_ALL, Position
-from .reader_checks import Admitting, GuardName, Question, ReaderChecks
+from .reader_checks import GuardName, Origin, Question, ReaderChecks, Verdicts
 
 Topic = tuple[int, bytes | None]
 """A message id, and the key of one actor, or None for all."""
@@ -45,18 +53,18 @@ def _is_of_current_actor(position: Position, first_event: Position | None) -> bo
     return first_event is not None and position >= first_event
 
 
-def _passes_check(position: Position, key: bytes, audience: bytes, admitting: Admitting) -> bool:
+def _passes_check(position: Position, origin: Origin, audience: bytes, verdicts: Verdicts) -> bool:
     if audience == CURRENT_AUDIENCE:
-        return _is_of_current_actor(position, admitting.get(key))
-    return key in admitting
+        return _is_of_current_actor(position, verdicts.admitting.get(origin))
+    return origin in verdicts.admitting
 
 
 @define(eq=False)
 class Scan:
     """Consecutive events of one topic, for all readers at one position."""
 
-    events: list[tuple[int, Position, bytes, bytes, bytes]]
-    """The serial number, the position, the key, the frame and the audience of each."""
+    events: list[tuple[int, Position, Origin, bytes, bytes]]
+    """The serial number, the position, the origin, the frame and the audience of each."""
     end: int
     """The serial number at which to continue."""
     has_current_audience: bool = field(init=False)
@@ -74,11 +82,11 @@ class Scan:
         self._callers = {audience: _callers_of(audience) for audience in audiences}
         self.has_current_audience = CURRENT_AUDIENCE in audiences
 
-    def to_check(self, caller: bytes, history_end: int) -> dict[int, bytes]:
-        """By serial number, the keys of the events that a caller gets only after a check."""
+    def to_check(self, caller: bytes, history_end: int) -> dict[int, Origin]:
+        """By serial number, the origins of the events that a caller gets only after a check."""
         return {
-            serial: key
-            for serial, _, key, _, audience in self.events
+            serial: origin
+            for serial, _, origin, _, audience in self.events
             if audience == CURRENT_AUDIENCE
             or (serial < history_end and is_from_class(audience) and self._names(audience, caller))
         }
@@ -87,22 +95,30 @@ class Scan:
         """Return the frames whose stored audience has the caller, their count, and `end`."""
         for callers in self._callers.values():
             if caller not in callers:
-                return self.read_checked(caller, {}, {})
+                return self.read_checked(caller, {}, Verdicts())
         return self._all
 
     def read_checked(
-        self, caller: bytes, checked: dict[int, bytes], admitting: Admitting
+        self, caller: bytes, checked: dict[int, Origin], verdicts: Verdicts
     ) -> tuple[bytes, int, int]:
-        """Like `read`, but a checked event passes only if its actor is among the admitting ones."""
+        """Like `read`, but a checked event passes only if its origin admits the caller."""
         visible: list[bytes] = []
-        for serial, position, key, frame, audience in self.events:
+        for serial, position, origin, frame, audience in self.events:
             if serial in checked:
-                is_visible = _passes_check(position, key, audience, admitting)
+                is_visible = _passes_check(position, origin, audience, verdicts)
             else:
                 is_visible = self._names(audience, caller)
             if is_visible:
                 visible.append(frame)
         return b"".join(visible), len(visible), self.end
+
+    def has_doubtful(self, checked: dict[int, Origin], verdicts: Verdicts, first: int) -> bool:
+        """Whether a checked event from this serial number on names the caller, and has no verdict."""
+        return any(
+            checked.get(serial) in verdicts.doubtful
+            for serial, _, _, _, audience in self.events
+            if serial >= first and audience != CURRENT_AUDIENCE
+        )
 
     def _names(self, audience: bytes, caller: bytes) -> bool:
         return not audience or caller in self._callers[audience]
@@ -147,10 +163,10 @@ class EventStream:
     """By topic, the readers and the functions that wake them."""
     announced: int = field(default=0, init=False)
     """The readers have been woken for all events before this serial number."""
-    _events: list[tuple[Position, int, bytes, bytes, bytes]] = field(
-        factory=list[tuple[Position, int, bytes, bytes, bytes]], init=False
+    _events: list[tuple[Position, int, Origin, bytes, bytes]] = field(
+        factory=list[tuple[Position, int, Origin, bytes, bytes]], init=False
     )
-    """Position, message id, key, frame without its audience, audience."""
+    """Position, message id, origin, frame without its audience, audience without its sender."""
     _bytes: int = field(default=0, init=False)
     _touched: set[Topic] = field(factory=set[Topic], init=False)
     _unannounced: int = field(default=0, init=False)
@@ -173,12 +189,13 @@ class EventStream:
         self.has_current_audience |= event.audience == CURRENT_AUDIENCE
         if not self.live:
             self.catch_up.end = self.end
-        self._events.append((event.position, event.message_id, event.key, frame, event.audience))
-        self._bytes += len(frame) + len(event.audience)
+        origin, audience = (event.key, sender_in(event.audience)), without_sender(event.audience)
+        self._events.append((event.position, event.message_id, origin, frame, audience))
+        self._bytes += len(frame) + len(audience)
         self._touched.add((event.message_id, event.key))
         self._touched.add((event.message_id, None))
         self._unannounced += 1
-        self._unannounced_bytes += len(frame) + len(event.audience)
+        self._unannounced_bytes += len(frame) + len(audience)
         if (
             self._unannounced * SPARE_SHARE >= self.kept_max
             or self._unannounced_bytes * SPARE_SHARE >= self.kept_bytes_max
@@ -273,15 +290,15 @@ class EventStream:
         return scan
 
     def _scan(self, topic: Topic, serial: int, bytes_max: int) -> Scan:
-        matching: list[tuple[int, Position, bytes, bytes, bytes]] = []
+        matching: list[tuple[int, Position, Origin, bytes, bytes]] = []
         audiences: set[bytes] = set()
         size = 0
         at = max(0, serial - self.first)
         limit = min(len(self._events), at + SCANNED_MAX)
         while at < limit and size < bytes_max:
-            position, message_id, key, frame, audience = self._events[at]
-            if message_id == topic[0] and topic[1] in (None, key):
-                matching.append((self.first + at, position, key, frame, audience))
+            position, message_id, origin, frame, audience = self._events[at]
+            if message_id == topic[0] and topic[1] in (None, origin[0]):
+                matching.append((self.first + at, position, origin, frame, audience))
                 size += len(frame)
                 if audience not in audiences:  # Each has to be decoded, so it counts too.
                     audiences.add(audience)
@@ -290,7 +307,7 @@ class EventStream:
         return Scan(matching, self.first + at)
 
     def _matches(self, at: int, topic: Topic, caller: bytes, first_event: Position | None) -> bool:
-        position, message_id, key, _, audience = self._events[at]
+        position, message_id, (key, _), _, audience = self._events[at]
         if message_id != topic[0] or topic[1] not in (None, key):
             return False
         if audience == CURRENT_AUDIENCE:
@@ -313,10 +330,14 @@ class Cursor:
     """Without them, the reader gets no event that needs a check."""
     _history_end: int = field(init=False)
     """The end of the stream when the reader subscribed."""
+    _first_owed: int = field(init=False)
+    """The serial number from which the reader expects every event. The last few are asked for loosely."""
     _catch_up: CatchUp = field(init=False)
     _is_checking: bool = field(default=False, init=False)
     _checked: tuple[bytes, int, int] | None = field(default=None, init=False)
     """The result of a check, until it is read."""
+    _has_doubtful: bool = field(default=False, init=False)
+    """Whether that result lacks an event for want of a verdict, until that is reported."""
     _reported: Position = field(default=BEFORE_ALL, init=False)
     _wake: Callable[[], Any] | None = field(default=None, init=False)
     _is_idle: bool = field(default=False, init=False)
@@ -325,6 +346,7 @@ class Cursor:
 
     def __attrs_post_init__(self) -> None:
         self._history_end, self._catch_up = self.stream.end, self.stream.catch_up
+        self._first_owed = self.stream.end if self._after is None else 0
 
     @classmethod
     def after(
@@ -343,11 +365,18 @@ class Cursor:
         """Whether there are events that it can scan now."""
         return self.serial < self.stream.end and not self._is_checking
 
+    @property
+    def position(self) -> Position:
+        """Where the reader resumes after a gap."""
+        return self.stream.position_before(self.serial)
+
     def skip_gap(self) -> bool:
-        """Skip the events that are no longer retained; whether there were any. Call it before `read`."""
+        """Whether the reader misses events here, which are no longer retained, or have no verdict.
+        Call it before `read`."""
         stream, after = self.stream, self._after
-        if self._is_checking or self._checked:
-            return False  # Those events come before any gap.
+        if self._is_checking or self._checked:  # Those events come before any that have expired.
+            has_gap, self._has_doubtful = self._has_doubtful, False
+            return has_gap
         if after is None:
             gap = self.serial < stream.first
             if gap:
@@ -377,7 +406,7 @@ class Cursor:
             return scan.read(self.caller)
         to_check = scan.to_check(self.caller, max(self._history_end, self._catch_up.end))
         if not to_check or self.checks is None:
-            return scan.read_checked(self.caller, to_check, {})
+            return scan.read_checked(self.caller, to_check, Verdicts())
         answer = partial(self._end_check, scan, to_check)
         guard = stream.guard_of(self.topic[0])
         question = Question(self.caller.decode(), guard, {*to_check.values()}, answer)
@@ -385,9 +414,11 @@ class Cursor:
         self.checks.ask(self, question)
         return b"", 0, serial
 
-    def _end_check(self, scan: Scan, checked: dict[int, bytes], admitting: Admitting) -> None:
+    def _end_check(self, scan: Scan, checked: dict[int, Origin], verdicts: Verdicts) -> None:
         self._is_checking = False
-        self._checked = scan.read_checked(self.caller, checked, admitting)
+        self._checked = scan.read_checked(self.caller, checked, verdicts)
+        if verdicts.doubtful:
+            self._has_doubtful = scan.has_doubtful(checked, verdicts, self._first_owed)
         if self._wake is not None:
             self._wake()
 

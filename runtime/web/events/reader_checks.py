@@ -14,7 +14,7 @@ from typing import NamedTuple
 from attrs import define, field
 
 from ....actors.message_sizes import batch_bytes
-from ....actors.system_messages.access_requests import CheckReaders
+from ....actors.system_messages.access_requests import AdmittedReaders, CheckReaders
 from ...protocol.client_frames import Position
 from ..cluster.cluster_calls import RETRY_S, ClusterCalls
 
@@ -22,15 +22,27 @@ ACTORS_MAX = 128
 """In one query, since the replica runs a function of the app for each."""
 WRAPPER_BYTES = 128
 ITEM_BYTES = 16
-"""The most that a query's encoding adds to all of its actors, and to each key or caller."""
+"""The most that a query's encoding adds to all of its actors, and to each key, sender or caller."""
 
 GuardName = tuple[int, int]
 """An actor type, and the id of an event with its own guard, or 0 for the rule of that class."""
-Actor = tuple[GuardName, bytes]
+Origin = tuple[bytes, str | None]
+"""The key of an actor, and the sender if its event stores one."""
+Actor = tuple[GuardName, Origin]
 Readers = dict[Actor, set[str]]
-Admitting = dict[bytes, Position | None]
-"""The keys of the actors that admit a caller, each with that actor's first event that stores no callers."""
-Admitted = dict[tuple[GuardName, str], Admitting]
+
+
+@define
+class Verdicts:
+    """What the cluster says about one caller. The other origins do not admit it."""
+
+    admitting: dict[Origin, Position | None] = field(factory=dict[Origin, Position | None])
+    """Each has its actor's first event that stores no callers."""
+    doubtful: set[Origin] = field(factory=set[Origin])
+    """Those whose audience has given no verdict."""
+
+
+VerdictsByReader = dict[tuple[GuardName, str], Verdicts]
 """By guard and caller."""
 
 
@@ -43,8 +55,9 @@ class Question(NamedTuple):
 
     caller: str
     guard: GuardName
-    keys: set[bytes]
-    answer: Callable[[Admitting], None]
+    origins: set[Origin]
+    answer: Callable[[Verdicts], None]
+    """It may also get the verdicts on other questions of that caller."""
 
 
 @define(eq=False)
@@ -84,61 +97,75 @@ class ReaderChecks:
         readers: Readers = defaultdict(set)
         for reader, question in self._waiting.items():
             questions[reader] = question
-            for key in question.keys:
-                readers[question.guard, key].add(question.caller)
+            for origin in question.origins:
+                readers[question.guard, origin].add(question.caller)
             if len(readers) >= ACTORS_MAX:
                 break
         self._undecided.clear()
         try:
-            admitted = await self._admitted(readers)
+            verdicts = await self._verdicts(readers)
         except PolicyOutdated:
             await asyncio.sleep(RETRY_S)
             return
-        for reader, (caller, guard, keys, answer) in questions.items():
+        for reader, (caller, guard, origins, answer) in questions.items():
             if reader not in self._waiting:
                 continue
-            if any((guard, key) in self._undecided for key in keys):
+            if any((guard, origin) in self._undecided for origin in origins):
                 self._waiting.move_to_end(reader)
                 continue
             del self._waiting[reader]
-            admitting = admitted[guard, caller]
-            answer({key: admitting[key] for key in keys if key in admitting})
+            answer(verdicts[guard, caller])
         if self._undecided and questions.keys() <= self._waiting.keys():  # None was answered.
             await asyncio.sleep(RETRY_S)
 
-    async def _admitted(self, readers: Readers) -> Admitted:
-        admitted: Admitted = defaultdict(dict)
+    async def _verdicts(self, readers: Readers) -> VerdictsByReader:
+        verdicts: VerdictsByReader = defaultdict(Verdicts)
         for part in _parts(readers, batch_bytes(self.calls.frame_bytes_max) - WRAPPER_BYTES):
-            await self._check(part, admitted)
-        return admitted
+            await self._check(part, verdicts)
+        return verdicts
 
-    async def _check(self, part: Readers, admitted: Admitted) -> None:
-        """Add to `admitted`. Raises PolicyOutdated."""
-        actors = [(actor_type, key, [*callers]) for ((actor_type, _), key), callers in part.items()]
-        events = tuple(event for (_, event), _ in part)
-        request = CheckReaders(actors, self.build, events)
-        _, answer = await self.calls.system_query(request)
+    async def _check(self, part: Readers, verdicts: VerdictsByReader) -> None:
+        """Add to `verdicts`. Raises PolicyOutdated."""
+        _, answer = await self.calls.system_query(_request(part, self.build))
         if answer is None and len(part) > 1:
             # One slow guard must not cost the other actors their events.
             for actor, callers in part.items():
-                await self._check({actor: callers}, admitted)
+                await self._check({actor: callers}, verdicts)
         elif answer is None:
-            # Strangers may subscribe too, so a gap would tell them when this actor emits events.
             self.warn(
                 "The leader could not check who may read some events, so they are withheld. "
                 "Its leftfold is older than 0.8.0, or a guard has exceeded --query-budget-ms."
             )
+            (((guard, origin), callers),) = part.items()
+            for caller in callers:
+                verdicts[guard, caller].doubtful.add(origin)
         elif answer.is_outdated and not answer.undecided:
             raise PolicyOutdated
         else:
-            if answer.undecided:
-                self.warn(f"Events wait for an audience that reads the time: {answer.obstacle}.")
-                asked = [*part]
-                self._undecided.update(asked[number] for number in answer.undecided)
-            verdicts = zip(part, answer.callers, answer.first_events, strict=True)
-            for (guard, key), callers, first_event in verdicts:
-                for caller in callers:
-                    admitted[guard, caller][key] = first_event
+            self._take_answer([*part], answer, verdicts)
+
+    def _take_answer(
+        self, asked: list[Actor], answer: AdmittedReaders, verdicts: VerdictsByReader
+    ) -> None:
+        if answer.undecided:
+            self.warn(f"Events wait for an audience that reads the time: {answer.obstacle}.")
+            self._undecided.update(asked[number] for number in answer.undecided)
+        admitted = zip(asked, answer.callers, answer.first_events, strict=True)
+        for (guard, origin), callers, first_event in admitted:
+            for caller in callers:
+                verdicts[guard, caller].admitting[origin] = first_event
+        for number, caller in answer.doubtful:
+            guard, origin = asked[number]
+            verdicts[guard, caller].doubtful.add(origin)
+
+
+def _request(part: Readers, build: int | None) -> CheckReaders:
+    actors = [
+        (actor_type, key, [*callers]) for ((actor_type, _), (key, _)), callers in part.items()
+    ]
+    events = tuple(event for (_, event), _ in part)
+    senders = tuple(sender for _, (_, sender) in part)
+    return CheckReaders(actors, build, events, senders)
 
 
 def _parts(readers: Readers, bytes_max: int) -> Iterator[Readers]:
@@ -146,7 +173,8 @@ def _parts(readers: Readers, bytes_max: int) -> Iterator[Readers]:
     part: Readers = {}
     size = 0
     for actor, callers in readers.items():
-        key_bytes = len(actor[1]) + ITEM_BYTES
+        _, (key, sender) = actor
+        key_bytes = len(key) + len((sender or "").encode()) + 2 * ITEM_BYTES
         for caller in callers:
             caller_bytes = len(caller.encode()) + ITEM_BYTES
             has_all_actors = len(part) == ACTORS_MAX and actor not in part

@@ -175,7 +175,7 @@ class ServerSentEvents:
             while True:
                 arrived.clear()
                 if cursor.skip_gap():
-                    text += self._id(cursor.stream.floor) + GAP
+                    text += self._id(cursor.position) + GAP
                 text += self._texts(cursor.read(RUN_BYTES_MAX)[0])
                 if wakeup.is_progress_due and (position := cursor.new_position()):
                     text += self._id(position) + b"\n"

@@ -15,7 +15,7 @@ from attrs import define, field
 
 from ...protocol.client_frames import Position
 from ..events.event_stream import Cursor, EventStream
-from ..events.reader_checks import Admitting, Question, ReaderChecks
+from ..events.reader_checks import Question, ReaderChecks, Verdicts
 from .browser_protocol import EVENTS, EVENTS_HEAD, Subscribe, Subscribed
 from .websocket import WebSocket, encoded
 
@@ -56,13 +56,13 @@ class PageEvents:
         wants_last = message.after is None and message.last > 0
         if not (wants_last and stream.has_current_audience and caller and key is not None):
             return None
-        answers = asyncio.Queue[Admitting](1)
-        guard = stream.guard_of(message.message)
-        question = Question(caller.decode(), guard, {key}, answers.put_nowait)
+        answers = asyncio.Queue[Verdicts](1)
+        guard, origin = stream.guard_of(message.message), (key, None)
+        question = Question(caller.decode(), guard, {origin}, answers.put_nowait)
         self.checks.ask(self, question)
         try:
-            admitting = await answers.get()
-            return admitting.get(key)
+            verdicts = await answers.get()
+            return verdicts.admitting.get(origin)
         finally:
             self.checks.withdraw(self)
 
@@ -85,7 +85,7 @@ class PageEvents:
         self.cursors[message.number] = cursor
         cursor.watch(self.flush_soon)
         if after is None or gap:
-            after = stream.position_before(cursor.serial)
+            after = cursor.position
         self.send_text(Subscribed(message.number, after, gap))
         self.flush_soon()
         return stream.end - cursor.serial
@@ -110,7 +110,7 @@ class PageEvents:
 
     def _send_events(self, number: int, cursor: Cursor) -> None:
         if cursor.skip_gap():
-            self.send_text(Subscribed(number, cursor.stream.floor, gap=True))
+            self.send_text(Subscribed(number, cursor.position, gap=True))
         events, count = cursor.read(RUN_BYTES_MAX)
         if count:
             self.socket.send_encoded(_events_message(number, count, events))

@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 from attrs import evolve
-from crews import Chart, Crew, Fleet, app
+from crews import Chart, Crew, Fleet, Posted, app
 
-from leftfold import Folded
+from leftfold import Actor, App, Folded, audience, command
+from leftfold.actors.protocol.rules import SENDERS_STORED
 from leftfold.actors.protocol.slot_layout import COMMAND, HEADER
 from leftfold.actors.schema.routes import encode_body
 from leftfold.runtime.protocol import client_frames as frames
@@ -24,8 +25,8 @@ class Web:
 
     frame_bytes_max = 2048
 
-    def __init__(self, cls):
-        self.fold, self.queries, self.warnings = Folded(app), 0, []
+    def __init__(self, cls, app=app, **options):
+        self.fold, self.queries, self.warnings = Folded(app, **options), 0, []
         self.team = self.fold.at(cls, "a", caller="ann")
         self.policy = Policy.of(Exposure(self.fold.app))
         self.feed = EventFeed(self.policy, WebConfig(app=""), len, pytest.fail, lambda: None)
@@ -47,9 +48,11 @@ class Web:
         return Cursor.after(self.stream, (self.id, key), (0, 0, 0), caller.encode(), self.checks)
 
     def read(self, *cursors):
+        assert not any(cursor.skip_gap() for cursor in cursors)
         unchecked = [cursor.read(1 << 20)[0] for cursor in cursors]
         while self.checks._waiting:
             asyncio.run(self.checks._answer_oldest())
+        self.gaps = [cursor.position if cursor.skip_gap() else None for cursor in cursors]
         runs = [run + each.read(1 << 20)[0] for run, each in zip(unchecked, cursors, strict=True)]
         events = [frames.Decoder().receive(run) for run in runs]
         return [[self.fold.app.decode(self.id, e.body).text for e in each] for each in events]
@@ -156,8 +159,59 @@ def test_events_are_withheld_if_the_leader_cannot_check_them(monkeypatch):
     member, stranger = web.cursor("ann"), web.cursor("eve")
 
     assert web.read(member, stranger) == [[], []]
-    assert not stranger.skip_gap(), "a gap would reveal the event"
+    assert web.gaps == [None, None], "a gap would reveal the event"
     assert "withheld" in web.warnings[0]
+
+
+def test_an_event_that_cannot_be_checked_is_a_gap_only_for_those_whom_it_names(monkeypatch):
+    web = Web(Crew)
+    web.team.add(["ann", "rex"])
+    web.team.post("salary")
+    web.team.remove("rex")
+    web.receive()
+    monkeypatch.setattr(Folded, "ask_system", lambda *_: None)
+    wants_last = Cursor(web.stream, (web.id, b"a"), 0, caller=b"ann", checks=web.checks)
+    readers = web.cursor("ann"), web.cursor("rex"), web.cursor("eve"), wants_last
+
+    assert web.read(*readers) == [[], ["removed"], [], []]
+    assert web.gaps == [(0, 0, 0), (0, 0, 0), None, None]
+    assert not any(reader.skip_gap() or reader.has_more for reader in readers)
+
+
+class Feed(Actor[str], emits=[Posted]):
+    followers: dict[str, list[str]] = {"ann": ["cy", "rex"], "bob": ["rex"]}  # noqa: RUF012
+
+    @audience
+    def readers(self) -> list[str]:
+        return self.followers.get(self.context.caller, [])
+
+    @command
+    def post(self, text: str) -> None:
+        self.context.emit(Posted(text))
+
+    @command
+    def block(self, name: str) -> None:
+        self.followers[self.context.caller].remove(name)
+
+
+@pytest.mark.parametrize(
+    ("rules", "texts", "gaps"),
+    [
+        (SENDERS_STORED, [["first"], ["second"], []], [None] * 3),
+        (SENDERS_STORED - 1, [[], [], []], [(0, 0, 0), (0, 0, 0), None]),
+    ],
+)
+def test_each_event_is_checked_with_its_own_sender(rules, texts, gaps):
+    web = Web(Feed, App(actors=[Feed]), rules=rules)
+    web.team.post("first")
+    web.fold.at(Feed, "a", caller="bob").post("second")
+    web.team.block("rex")
+    web.receive()
+
+    assert web.read(web.cursor("cy"), web.cursor("rex"), web.cursor("ann")) == texts
+    assert (web.gaps, web.queries) == (gaps, 1)
+    frames_for_pages, _, _ = web.stream.scan((web.id, b"a"), 0, 1 << 20).read(b"rex")
+    assert b"first" in frames_for_pages and b"ann" not in frames_for_pages
 
 
 def test_a_guard_that_fails_its_query_withholds_only_its_own_events(monkeypatch):
