@@ -617,6 +617,20 @@ def test_a_lost_frame_raises_events_lost() -> None:
     assert lost.value.floor == (50, 0, 1)
 
 
+def test_a_subscription_that_has_failed_asks_for_no_further_page() -> None:
+    session = opened()
+    subscription = session.subscribe(0, b"", (1, 0, 0), lambda: None)
+    session.receive(subscribed(session, subscription.number, 1, partial=True))
+    session.receive(event(3))
+    session.receive(frames.Lost(session.id, subscription.number, (4, 0, 1)))
+    session.outgoing()
+
+    assert list(session.subscriptions.next_events(subscription)) == [event(3)]
+    assert session.outgoing() == b"", "events after the gap would come before the error"
+    with pytest.raises(EventsLost):
+        session.subscriptions.next_events(subscription)
+
+
 class Cluster:
     """Simulates the cluster's part of exactly-once: it applies commands in order, keeps replies,
     and refuses at random."""
