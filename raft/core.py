@@ -540,18 +540,21 @@ class Raft:
                 )
         return self._append_configuration(changed)
 
-    def read_index(self, context: int) -> bool:
+    def read_index(self, context: int, *, needs_last: bool = True) -> bool:
         """Request a linearizable read for batch `context` (thesis §6.4). Returns False if this
         replica is not the leader, or too many reads are pending.
 
         It will see everything that was in the leader's log at this call, so a client sees its own
         commands. The answer comes as `Ready.reads`; if the role changes first, it never comes.
+        Without `needs_last`, it may miss the last entry, unless that is already committed.
         """
         if not self._term_start_index or len(self._reads) >= self.config.reads_max:
             return False
+        last = self.log.last
+        index = last if needs_last else max(last - 1, self.commit, self._term_start_index)
         # The next round confirms it: only a heartbeat that is sent after this call proves that
         # no newer leader had been elected before.
-        self._reads.append(_PendingRead(context, self.log.last, self._round + 1))
+        self._reads.append(_PendingRead(context, index, self._round + 1))
         self._has_work = True
         return True
 

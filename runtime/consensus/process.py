@@ -174,8 +174,11 @@ class Consensus:
         if has_requests and self._takes_clients:
             done += self._take_ingress(now_ns)
         read_times = self.queries.times
-        if now_ns >= time_entries.due_ns or (read_times.awaited_ns and read_times.is_entry_wanted):
+        if now_ns >= time_entries.due_ns:
             done += time_entries.propose(now_ns)
+        elif read_times.awaited_ns and read_times.is_entry_wanted and time_entries.propose(now_ns):
+            read_times.note_own_entry()
+            done += 1
         if job_batch:
             done += time_entries.propose_job_batch(job_batch, now_ns)
         done += self._process_ready()

@@ -71,7 +71,7 @@ class Queries:
             self.feed.has_subscribers = any(kind == slots.SUBSCRIBE for kind in kinds)
         context, self.next_context = self.next_context, self.next_context + 1
         self.waiting[context] = run
-        accepted = self.raft.read_index(context)
+        accepted = self.raft.read_index(context, needs_last=not self.times.is_own_entry_pending)
         # Raft may have stepped down in this very iteration, at whose end `waiting` is refused.
         assert accepted or self.raft.role is not Role.LEADER, "a leader takes all that may wait"
 

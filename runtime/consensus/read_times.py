@@ -3,7 +3,8 @@ them waits for a new entry. Only logic finds out which reads use the time (runti
 
 Guarantees: a read that is not announced as needing a newer time arrived within READ_LAG_NS of the
 log's last entry, which it will see. That is measured by the monotonic clock, so it also holds while
-log time runs at half speed. Any later entry satisfies all reads that wait.
+log time runs at half speed. Any later entry satisfies all reads that wait. The other reads do not
+wait for an entry that is written only for them, so a lone replica whose disk hangs still answers those.
 """
 
 from attrs import define, field
@@ -32,6 +33,8 @@ class ReadTimes:
     compaction: LogCompaction
     announced: NeededTime = field(default=NeededTime(), init=False)
     awaited_ns: int = field(default=0, init=False)
+    _own_entry: tuple[int, int] = field(default=(0, 0), init=False)
+    """The term and the index of the last entry that only reads have asked for."""
 
     @property
     def is_entry_wanted(self) -> bool:
@@ -39,6 +42,17 @@ class ReadTimes:
         if self.awaited_ns <= self.raft.log.last_time_ns:
             self.awaited_ns = 0
         return self.awaited_ns > 0
+
+    def note_own_entry(self) -> None:
+        """An entry has just been proposed only because `is_entry_wanted`."""
+        self._own_entry = self.raft.term, self.raft.log.last
+
+    @property
+    def is_own_entry_pending(self) -> bool:
+        """Whether that entry is uncommitted, and the last. Logic holds back the reads that need it,
+        since the announced time is later than that of all entries before it."""
+        raft = self.raft
+        return raft.commit < raft.log.last and self._own_entry == (raft.term, raft.log.last)
 
     def before_reads(self, now_ns: int) -> None:
         """Call this before logic is given queries or subscriptions that arrive now."""

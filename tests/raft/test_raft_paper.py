@@ -861,6 +861,23 @@ def test_a_query_pending_when_the_leader_was_deposed_is_never_answered() -> None
     assert raft.ready().reads == ()
 
 
+@pytest.mark.parametrize(("acknowledged", "index"), [(1, 1), (2, 2)])
+def test_a_read_may_miss_the_last_entry_only_while_that_is_uncommitted(acknowledged, index) -> None:
+    raft = raft_with([])
+    lead(raft, 2)
+    take(raft)
+    assert raft.propose(0, b"", raft.log.last_time_ns) == 2
+    take(raft)
+    raft.step(AppendEntriesReply(2, 1, raft.term, True, acknowledged))
+    take(raft)
+
+    assert raft.read_index(1, needs_last=False)
+    take(raft)
+    raft.step(HeartbeatReply(2, 1, raft.term, 1))
+
+    assert [read.index for read in raft.ready().reads] == [index]
+
+
 def test_a_read_waits_for_a_commit_in_the_leaders_own_term() -> None:
     """§8: "a leader must have the latest information on which entries are committed", which it has
     once an entry of its own term is committed."""

@@ -160,6 +160,26 @@ def test_one_entry_suffices_while_log_time_runs_at_half_speed(alone):
     assert alone[1].applied == before + 1
 
 
+@pytest.mark.parametrize(("reads_first", "entries"), [(False, [1, 0]), (True, [1, 1])])
+def test_only_a_guard_that_always_reads_the_time_hides_which_actors_exist(reads_first, entries):
+    source = APP.replace("doc):\n", "doc):\n    doc.context.time_ns\n") if reads_first else APP
+    with Cluster(source, size=1) as cluster:
+        lend(cluster, 1, 100)
+        eve, written = cluster.open_client(caller="eve"), []
+
+        async def be_refused(key):
+            with pytest.raises(Forbidden):
+                await eve.query(key, cluster.build.Doc.read())
+
+        for key in (1, 404):
+            cluster.run(3)
+            before = cluster[1].applied
+            cluster.complete(be_refused(key))
+            written.append(cluster[1].applied - before)
+
+    assert written == entries
+
+
 def test_access_ends_on_a_quiet_cluster(alone):
     read = alone.build.Doc.read()
     lend(alone, 1, 5)
@@ -202,10 +222,54 @@ def test_a_subscription_waits_until_the_disk_has_room(alone):
 
 
 def test_a_read_does_not_wait_for_a_disk_that_hangs(alone):
+    doc, bob = alone.build.Doc, alone.open_client(caller="bob")
+    alone.run(3)
     alone[1].pause("journal")
 
-    with pytest.raises(Forbidden, match="cannot commit"):
-        alone.query(1, alone.build.Doc.read(), caller="bob")
+    async def be_refused():
+        with pytest.raises(Forbidden, match="cannot commit"):
+            await bob.query(1, doc.read())
+
+    for _ in range(2):
+        reading = alone.spawn(be_refused())
+        alone.run(0.05)
+        assert alone.complete(first_answer(bob, doc.title())) == "a plan"
+        assert not reading.done()
+        alone.complete(reading)
+
+
+def test_a_read_sees_no_old_time_while_the_entry_for_another_is_written(alone):
+    doc, client = alone.build.Doc, alone.open_client()
+    alone.run(3)
+    alone[1].pause("journal")
+    readings, sent_ns = [], []
+    for pause_s in (0.02, 0.3, 0.3):
+        sent_ns.append(log_time_ns(alone[1]))
+        readings.append(alone.spawn(first_answer(client, doc.clock())))
+        alone.run(pause_s)
+    alone[1].resume()
+
+    lags_ns = [at - alone.complete(each) for at, each in zip(sent_ns, readings, strict=True)]
+    assert max(lags_ns) <= LAG_NS
+
+
+def test_a_query_waits_for_a_command_behind_the_entry_for_a_read(alone):
+    doc, bob = alone.build.Doc, alone.open_client(caller="bob")
+    alone.complete(bob.ask(2, doc.stamp()))
+    alone.run(3)
+    alone[1].pause("journal")
+
+    async def remove_and_read():
+        await asyncio.gather(bob.ask(2, doc.save([], 0)), bob.query(2, doc.read()))
+
+    alone.spawn(first_answer(bob, doc.clock()))
+    alone.run(0.05)
+    reading = alone.spawn(remove_and_read())
+    alone.run(0.05)
+    alone[1].resume()
+
+    with pytest.raises(Forbidden):
+        alone.complete(reading)
 
 
 def test_reads_beyond_the_limit_are_sent_again(alone, monkeypatch):

@@ -245,6 +245,7 @@ class LeaderLoop:
             and not consensus.memory.refusal
             and not consensus.queries.times.awaited_ns
             and not consensus.queries.times.announced.reason
+            and not consensus.queries.times.is_own_entry_pending
             and not consensus.admin_replies.waiting
             and not consensus.peers.unsent_peers
             and not consensus.peers.unsent_bulk
