@@ -274,7 +274,7 @@ class WebServer:
             welcome = self.welcome
             self.pages.newest_index = max(self.pages.newest_index, index)
             self.live.changed(index, changes)
-            self.gate.take_report(index, changes)
+            self.pages.take_report(index, changes)
             if changes is not None:
                 self.presence.cluster_has_wills(changes.has_wills)
                 await self._follow_build(changes.build)

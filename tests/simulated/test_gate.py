@@ -138,6 +138,14 @@ def test_a_refused_command_is_worth_at_most_one_actor_of_another_client(shop):
     assert count_until_refused(shop) == QUOTA - 1
 
 
+def test_an_invalid_command_beyond_the_quota_is_reported_as_invalid(shop):
+    page = Page(shop, "ann")
+    assert count_until_refused(shop) == QUOTA
+
+    assert page.send(1, "pay", key=b"new", amount="1e999999") == Status.BAD_REQUEST
+    assert page.send(2, "pay", key=b"new") == 429
+
+
 def test_reports_that_never_end_do_not_hold_up_the_poll(shop, monkeypatch):
     monkeypatch.setattr(creation_log, "REPORTED_MAX", 0)
     assert shop.http("ann", "/ask/Cart/a/hold") == 200

@@ -376,7 +376,7 @@ def test_commands_that_an_overload_holds_back_do_not_use_up_the_reserve():
             page.send(number, "hold", cost_ns=100 * MS)
         shop.cluster.run(30)
 
-        assert (page.refusal, page.statuses[299]) == (None, 429)
+        assert page.refusal["again"] == "later"
         assert 100 <= len(shop.state.timers.by_id) < 120
 
 

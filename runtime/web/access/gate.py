@@ -270,6 +270,11 @@ class Gate:
         """Charge this many requests to the rate. Returns the seconds until they are paid for."""
         return client.quota.requests.borrow(count, self._clock())
 
+    @property
+    def refuses_guests(self) -> bool:
+        """Whether only the reserve is left of a limit that their commands might use."""
+        return self._reserve.refuses_commands
+
     def has_room_for(self, client: Client, used: int, limit: int) -> bool:
         """Whether the reserve lets a client use more of one of the web server's own limits."""
         return not (client.is_restricted and self._reserve.is_reached(used, limit))

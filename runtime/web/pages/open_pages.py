@@ -11,9 +11,9 @@ import msgspec
 from attrs import define, field
 
 from ....actors.protocol.slot_layout import REPLY, SlotType, Status
-from ....actors.system_messages.web_requests import Outcome
+from ....actors.system_messages.web_requests import Changes, Outcome
 from ...protocol import client_frames as frames
-from ..access.gate import Gate
+from ..access.gate import NO_ROOM_FOR_GUESTS, Gate
 from ..cluster.cluster_calls import ClusterCalls
 from ..cluster.cluster_link import ANSWERS, ClusterLink
 from ..load.overload import Overload
@@ -131,6 +131,16 @@ class OpenPages:
             self._has_leader = False
             for page in self.all():
                 page.send_text(Lost(reason, page.caller.decode()))
+
+    def take_report(self, index: int, changes: Changes | None) -> None:
+        """Give the gate the answer to a poll. If it now refuses guests, those whose requests an
+        overload holds back are told at once, and reconnect."""
+        had_room = not self.gate.refuses_guests
+        self.gate.take_report(index, changes)
+        if had_room and self.gate.refuses_guests:
+            for page in self.all():
+                if page.client.is_restricted and page.requests.are_held:
+                    page.revoke(NO_ROOM_FOR_GUESTS.reason)
 
     def welcome_all(self) -> None:
         """Have all pages resend their unanswered requests, if the cluster can take them."""

@@ -30,7 +30,7 @@ from ....actors.system_messages.web_requests import Outcome, SetWill
 from ...client.refusals import MEMORY_FULL
 from ...protocol import client_frames as frames
 from ..access.actor_quota import Findings
-from ..access.gate import UNCONFIRMED_REPLIES, Gate
+from ..access.gate import TOO_MANY_ACTORS, UNCONFIRMED_REPLIES, Gate
 from ..access.gate_requests import Call, GateRequest, Permit, Purpose
 from ..access.policy import Policy, Refusal
 from ..cluster.cluster_calls import NO_ROOM, ClusterCalls
@@ -117,19 +117,27 @@ class PageCalls:
         if call is None:
             return self._without_call(page, frame)
         permit = self.gate.judge(page.client, call, findings)
+        if permit is TOO_MANY_ACTORS:  # Trying again later would not help an invalid command.
+            route = self.gate.exposure.commands[call.message_id]
+            if isinstance(invalid := self._valid(page, route, frame, checked), Outcome):
+                return self._fail(page, frame, invalid)
         if isinstance(permit, Refusal):
             return self._refuse(page, frame, permit)
         if frame.kind != CANCEL_WILL:
-            if checked is None or checked[0] is not permit.route:  # A release has new routes.
-                valid = checked_frame(permit.route, frame, self.frame_bytes_max(page))
-            else:
-                _, valid = checked
+            valid = self._valid(page, permit.route, frame, checked)
             if isinstance(valid, Outcome):
                 return self._fail(page, frame, valid)
             frame = valid
         if call.purpose is Purpose.QUERY:
             return self._query(page, frame, permit)
         return self._command(page, frame, permit)
+
+    def _valid(
+        self, page: "BrowserConnection", route: Route, frame: Frame, checked: Checked | None
+    ) -> Frame | Outcome:
+        if checked is not None and checked[0] is route:  # A release has new routes.
+            return checked[1]
+        return checked_frame(route, frame, self.frame_bytes_max(page))
 
     def _without_call(self, page: "BrowserConnection", frame: Frame) -> bytes:
         if frame.kind == SlotType.PING:

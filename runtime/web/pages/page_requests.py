@@ -42,6 +42,11 @@ class PageRequests:
     _unanswered_since_s: float = field(default=0.0, init=False)
     _shrunk: asyncio.Event | None = field(default=None, init=False)
 
+    @property
+    def are_held(self) -> bool:
+        """Whether any frame waits for its turn."""
+        return bool(self._held)
+
     def are_late(self, before_s: float) -> bool:
         """Whether a frame has been held back since before this time, or is in for a long wait."""
         if not self._held:

@@ -18,6 +18,8 @@ from simulated_cluster import Cluster, build_of
 from simulated_cluster.builds import Loader
 
 APP = """
+from decimal import Decimal
+
 from simulated_cluster.costs import spend
 
 from leftfold import Actor, App, command, event, query, timer
@@ -41,6 +43,9 @@ class Cart(Actor[str], allow="anyone"):
         spend(cost_ns)
         self.context.set_timer(Cart.expire(), after_ns=600 * 10**9)
         self.context.emit(Held())
+
+    @command(web=True)
+    def pay(self, amount: Decimal = Decimal(0)) -> None: ...
 
     @timer
     def expire(self) -> None: ...
