@@ -1,6 +1,6 @@
 """What each caller has used of one web server's limits. No I/O."""
 
-from collections import Counter, OrderedDict, deque
+from collections import Counter, OrderedDict
 from math import inf
 
 from attrs import define, field
@@ -33,7 +33,8 @@ class Quota:
     """By message id: how many commands have passed for free, although their target may be new."""
     prepaid_targets: Counter[int] = field(factory=Counter[int], init=False)
     """By message id: how many targets have been charged, but not yet reported as created."""
-    _recent: deque[bytes] = field(factory=lambda: deque(maxlen=RECENT_SESSIONS_MAX), init=False)
+    _recent: list[bytes] = field(factory=list[bytes], init=False)
+    """A deque would cost each page 500 bytes more."""
 
     def take_session(self, session: bytes, now_s: float) -> bool:
         """Whether a page may use this session. One that reconnects does not count again."""
@@ -41,6 +42,7 @@ class Quota:
             if not self.sessions.take(now_s):
                 return False
             self._recent.append(session)
+            del self._recent[:-RECENT_SESSIONS_MAX]
         return True
 
 

@@ -77,6 +77,15 @@ SESSION_CHANGES_PER_HOUR_MAX = 10
 class BrowserConnection:
     """Serves one WebSocket."""
 
+    # Python stores an instance with more than 30 attributes in a large dictionary of its own.
+    __slots__ = (
+        *("_gate", "_pages", "_calls", "_sources", "socket", "_request", "_flush_soon"),
+        *("client", "caller", "_login", "is_revoked", "presence_owners", "follows_builds"),
+        *("visitor", "session", "address", "mark", "_has_used_alias", "_session_changes"),
+        *("requests", "failures", "spans", "events", "_answers", "subscriptions"),
+        *("_out", "_sync", "_reads_slowly", "_is_late", "_closing", "_reading"),
+    )
+
     client: Client
     """Set by the greeting, before anything else is read."""
 
