@@ -44,8 +44,8 @@ def test_fresh_histories_agree_with_the_model_of_access():
 
 def is_noticed(bug, seed):
     try:
-        with PLANTED[bug]():
-            run_history(seed)
+        with bug.plant():
+            run_history(seed, favored=bug.steps)
     except Disagreement as disagreement:
         print(f"Seed {seed}: {disagreement!s:.100}")
         return True
@@ -53,10 +53,10 @@ def is_noticed(bug, seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bug", PLANTED)
+@pytest.mark.parametrize("bug", PLANTED.values(), ids=PLANTED)
 def test_a_history_fails_with_a_planted_bug_and_passes_without(bug):
     seeds = range(0, 100 * SEEDS_PER_APP, SEEDS_PER_APP)
     seed = next((seed for seed in seeds if is_noticed(bug, seed)), None)
 
     assert seed is not None
-    run_history(seed)
+    run_history(seed, favored=bug.steps)

@@ -27,7 +27,8 @@ A guard, an audience or a quota can depend on:
 its actor's fields      "members", also while the actor is missing or has been deleted
 its key                 "owner"
 other actors            "staff": by a field, a nested query or an index
-the caller              "caller" for a guard, and "others" for an audience, whose caller is the sender
+the caller              "caller" for a guard
+the sender              "others", "sender_too" and "from_staff" for an audience
 the clock               "shift", with silences, and with a replica that cannot write
 the build               releases, rollbacks and restores change the rules; settings are part of a build
 what it returns         a list, a set, a dict, a generator or None

@@ -12,7 +12,7 @@ from functools import partial
 from simulated_cluster.__main__ import seeds_in
 
 from .histories import run_history
-from .planted import PLANTED
+from .planted import PLANTED, Bug
 
 SEEDS_PER_FORK = 20
 """The apps that a process has imported are never freed."""
@@ -23,8 +23,9 @@ def run(options, seed):
     timeline, began_s = [], time.process_time()
     failure, seen = "", Counter()
     try:
-        with PLANTED[options.plant]() if options.plant else contextlib.nullcontext():
-            seen = run_history(seed, timeline)
+        bug = PLANTED.get(options.plant, Bug(contextlib.nullcontext))
+        with bug.plant():
+            seen = run_history(seed, timeline, bug.steps)
     except Exception as error:  # noqa: BLE001 (the other seeds go on)
         failure = f"{error!r:.500}"
         if options.seeds.isdigit():

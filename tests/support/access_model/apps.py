@@ -27,7 +27,12 @@ RULES = (
     "shift",
     "caller",
 )
-AUDIENCES = (*[None] * 4, *["current"] * 3, "members", "staff", "shift", "others", "others")
+AUDIENCES = (
+    *[None] * 4,
+    *["current"] * 3,
+    *("members", "staff", "shift"),
+    *("others", "others", "sender_too", "from_staff"),
+)
 RELAYING = ("guarded", "guarded", "guarded", "members", "members", "open")
 BUILDS = 3
 LISTS = {
@@ -48,6 +53,8 @@ LISTS = {
     ),
     "caller": ("self.context.caller if self.context.caller in self.members else None",),
     "others": ("[name for name in self.members if name != self.context.caller]",),
+    "sender_too": ("[self.context.caller, *self.members]",),
+    "from_staff": ("self.members if self.context.caller in Desk.at(0).staff else []",),
 }
 """The ways to write each function."""
 STYLES = 24

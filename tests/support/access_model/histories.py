@@ -14,8 +14,10 @@ SEEDS_PER_APP = 4
 CHANGES = 8
 
 
-def run_history(seed, timeline=None):
-    """Return how often each kind of verdict was checked. Raises Disagreement."""
+def run_history(seed, timeline=None, favored=()):
+    """Return how often each kind of verdict was checked. Raises Disagreement.
+
+    Most of its changes are drawn from the `favored` steps, if there are any."""
     rng = random.Random(seed)
     releases = apps.draw_releases(seed // SEEDS_PER_APP)
     build, limits = apps.build(releases, 0), {"timers_max": TIMERS_MAX}
@@ -33,7 +35,7 @@ def run_history(seed, timeline=None):
                 stage.start_web_server(0)
                 steps.traffic(stage, 12)
             for _ in range(CHANGES):
-                steps.take_step(stage, steps.CHANGES)
+                steps.take_step(stage, steps.CHANGES, favored)
                 steps.traffic(stage, 4)
                 if rng.random() < 0.6:
                     stage.settle()

@@ -11,10 +11,12 @@ from attrs import define, evolve, frozen
 
 GUEST = ""
 OPEN_RULES = (None, "anyone", "users")
-FUNCTIONS = ("members", "staff", "shift", "caller", "others")
+FUNCTIONS = ("members", "staff", "shift", "caller", "others", "sender_too", "from_staff")
 """These rules list their callers, and so does "owner". "shift" names the members by day, and the staff
 by night. "caller" and "others" admit the members too, but an event goes only to its sender, or to all
-the other members."""
+the other members. With "sender_too" it goes to its sender and the members, and with "from_staff" to
+the members, if one of the staff has sent it."""
+STRANGER = "a stranger"
 QUERIES = ("read", "mine", "peek")
 RELAYS = {"relay": "say", "peek": "read"}
 """These methods are open to anyone, and each makes a nested call of another."""
@@ -90,6 +92,11 @@ class Rules:
         return self.event or (self.allow if self.audience in (None, "current") else self.audience)
 
     @property
+    def knows_sender(self):
+        """An @audience method always runs for the sender. A guard checks a reader as its caller."""
+        return self.event is None and self.audience not in (None, "current")
+
+    @property
     def is_current(self):
         """Only a function can be asked again, so other rules ignore that option."""
         return self.audience == "current" and self.for_events in FUNCTIONS
@@ -143,6 +150,8 @@ class Event:
     names: frozenset[str] = frozenset()
     life: int = 0
     """How often its room had been dissolved before."""
+    sender: str | None = None
+    """None unless an @audience method has named its audience."""
 
 
 @frozen
@@ -271,9 +280,19 @@ class World:
             return Event(room, "current", life=self.dissolved.count(room))
         if rules.for_events in OPEN_RULES:
             return Event(room, "public")
-        names = self._listed(rules.for_events, room)
-        by_sender = {"caller": names & {sender}, "others": names - {sender}}
-        return Event(room, "listed", by_sender.get(rules.for_events, names))
+        stored_sender = sender if rules.knows_sender else None
+        return Event(room, "listed", self._audience(room, sender), sender=stored_sender)
+
+    def _audience(self, room, sender):
+        rule = self.rules[room.cls].for_events
+        names = self._listed(rule, room)
+        by_sender = {
+            "caller": names & {sender},
+            "others": names - {sender},
+            "sender_too": (names | {sender}) - {GUEST},
+            "from_staff": names if sender in self.staff else frozenset(),
+        }
+        return by_sender.get(rule, names)
 
     def may_subscribe(self, caller, room):
         """Where a rule lists the callers, anyone may subscribe, and wait to be listed."""
@@ -286,8 +305,15 @@ class World:
             return False
         return rules.for_events not in OPEN_RULES or self.is_in_audience(caller, room)
 
-    def is_in_audience(self, caller, room):
-        return self._admits(self.rules[room.cls].for_events, room, caller)
+    def is_in_audience(self, caller, room, sender=None):
+        """Exception: the reader stands in for a sender who is unknown, or has no audience any more.
+        A stranger does too, for an unknown one."""
+        rules = self.rules[room.cls]
+        if not rules.knows_sender:
+            return self._admits(rules.for_events, room, caller)
+        if sender is None:
+            return caller in self._audience(room, caller) | self._audience(room, STRANGER)
+        return caller in (self._audience(room, sender) or self._audience(room, caller))
 
     def is_lost(self, event):
         """Nobody can tell whom a function would have listed when the event was still public."""
@@ -304,7 +330,7 @@ class World:
             return False  # It has no names, and must not become public with its class.
         if event.kind == "current" and event.life != self.dissolved.count(event.room):
             return False  # Its audience has ended with its actor, whoever has the key now.
-        return self.is_in_audience(caller, event.room) and not self.is_lost(event)
+        return self.is_in_audience(caller, event.room, event.sender) and not self.is_lost(event)
 
 
 @frozen

@@ -1,7 +1,13 @@
-"""Bugs to plant in the product, which the histories must find without a case written for them."""
+"""Bugs to plant in the product, which the histories must find without a case written for them.
 
+A bug names the steps that tend to reveal it. Every history may draw those, but its own favor them, so
+that a few seeds suffice.
+"""
+
+from collections.abc import Callable
 from contextlib import contextmanager
 from math import inf
+from typing import NamedTuple
 from unittest import mock
 
 from attrs import evolve
@@ -39,12 +45,23 @@ from leftfold.runtime.web.pages.browser_protocol import ABSENT, PRESENT
 from leftfold.runtime.web.pages.presence import Presence
 from leftfold.runtime.web.process import WebServer
 
+from . import steps
+
 PLANTED = {}
 
 
-def planted(bug):
-    PLANTED[bug.__name__] = bug
-    return bug
+class Bug(NamedTuple):
+    plant: Callable
+    """Returns a context manager."""
+    steps: tuple = ()
+
+
+def planted(*revealing_steps):
+    def add(plant):
+        PLANTED[plant.__name__] = Bug(plant, revealing_steps)
+        return plant
+
+    return add
 
 
 def wrapped(cls, name, wrapper):
@@ -61,12 +78,12 @@ async def _trust_the_guest(connection):
 # Bugs of version 0.7.0
 
 
-@planted
+@planted(steps.reuse_session)
 def guest_continues_a_users_session():
     return mock.patch.object(BrowserConnection, "check_session", _trust_the_guest)
 
 
-@planted
+@planted(steps.anticipate_session)
 def guest_takes_a_session_before_its_user():
     async def without_alias(ask, calls, request):
         index, answer = await ask(calls, request)
@@ -77,7 +94,7 @@ def guest_takes_a_session_before_its_user():
     return wrapped(ClusterCalls, "system_query", without_alias)
 
 
-@planted
+@planted(steps.revoke)
 def new_token_hides_a_refusal():
     async def check_the_last_token(check, watch):
         checked = None
@@ -94,22 +111,22 @@ def new_token_hides_a_refusal():
     return wrapped(logins.LoginWatch, "_check", check_the_last_token)
 
 
-@planted
+@planted(steps.release, steps.roll_back)
 def only_a_new_schema_reconnects():
     return mock.patch.object(Policy, "__ne__", lambda self, other: False)
 
 
-@planted
+@planted(steps.talk_and_catch_up)
 def history_trusts_the_stored_audience():
     return mock.patch.object(event_stream, "is_from_class", lambda audience: False)
 
 
-@planted
+@planted(steps.fail_login_service)
 def login_error_is_printed():
     return mock.patch.object(logins, "_describe", repr)
 
 
-@planted
+@planted(steps.guess_idempotency_key)
 @contextmanager
 def guest_supplies_the_reply_for_a_key():
     any_session_counts = mock.patch.object(WebRequests, "_is_own", lambda *_: True)
@@ -117,12 +134,12 @@ def guest_supplies_the_reply_for_a_key():
         yield
 
 
-@planted
+@planted(steps.fill_timers)
 def guests_take_all_timers():
     return mock.patch.object(UserReserve, "applies_to", lambda self, principal: False)
 
 
-@planted
+@planted(steps.fill_timers)
 def guests_leave_with_any_command():
     def screen(original, *arguments):
         refusal = original(*arguments)
@@ -131,32 +148,32 @@ def guests_leave_with_any_command():
     return wrapped(Gate, "screen", screen)
 
 
-@planted
+@planted(steps.release, steps.roll_back)
 def withdrawn_method_stays_open_for_a_moment():
     return mock.patch.object(access_verdicts, "stamp_of", return_value=0)
 
 
-@planted
+@planted(steps.release)
 def withdrawn_will_runs():
     return mock.patch.object(machine, "cancel_withdrawn_wills")
 
 
-@planted
+@planted(steps.release)
 def own_list_outlives_a_guard():
     return mock.patch.object(own_list, "_has_lost_guard", return_value=False)
 
 
-@planted
+@planted(steps.remove_present_user, steps.withdraw_presence_and_reuse_key)
 def admission_outlives_its_actor():
     return mock.patch.object(Wills, "forget_admissions_to")
 
 
-@planted
+@planted(steps.expose_events_and_roll_back, steps.release, steps.roll_back)
 def events_outrun_their_policy():
     return mock.patch.object(WebServer, "_pause_events")
 
 
-@planted
+@planted(steps.back_up, steps.restore)
 def http_command_outlasts_a_restore():
     return mock.patch.object(HttpApi, "abandon_requests")
 
@@ -164,22 +181,30 @@ def http_command_outlasts_a_restore():
 # Bugs of version 0.8.0
 
 
-@planted
+@planted(steps.change_shift_in_silence)
 def reads_see_the_time_of_the_last_entry():
     return mock.patch.object(ReadTimes, "_needed", return_value=NeededTime())
 
 
-@planted
+@planted(steps.remove_during_outage)
 def open_subscription_loses_what_is_fetched_later():
     return mock.patch.object(event_stream.EventStream, "note_contact")
 
 
-@planted
+@planted(steps.talk_and_catch_up)
 def reader_counts_as_the_sender():
-    return mock.patch.object(access_verdicts, "_hears_others", return_value=False)
+    def judge(original, requests, actor, key, callers, sender):
+        return {each: bool(original(requests, actor, key, [each], each)[each]) for each in callers}
+
+    return wrapped(AccessRequests, "_judge_by_sender", judge)
 
 
-@planted
+@planted(steps.talk_and_catch_up)
+def events_do_not_store_their_sender():
+    return mock.patch.object(Rules, "senders_stored", False)
+
+
+@planted(steps.resume_with_slow_guards)
 def audience_needs_a_command():
     def lists(original, executor, guard, actor, *arguments):
         has_command = any(each.actor is actor for each in executor.dispatch.sends.values())
@@ -188,17 +213,17 @@ def audience_needs_a_command():
     return wrapped(access_verdicts, "_lists", lists)
 
 
-@planted
+@planted(steps.resume_with_slow_guards)
 def subscription_runs_all_guards_at_once():
     return mock.patch.object(reads, "SLICE_NS", 10**12)
 
 
-@planted
+@planted(steps.use_up_actor_quota)
 def actor_admitted_on_the_way_is_free():
     return mock.patch.object(ActorQuota, "_charge_for_targets")
 
 
-@planted
+@planted(steps.release)
 def withdrawn_open_will_runs():
     return mock.patch.object(Rules, "open_wills_cancelled", False)
 
@@ -206,28 +231,28 @@ def withdrawn_open_will_runs():
 # Bugs that let too much through
 
 
-@planted
+@planted(steps.change_shift_on_full_disk)
 def guard_gets_an_old_time_on_a_full_disk():
     return mock.patch.object(OldTime, "judge", lambda self, guard: guard())
 
 
-@planted
+@planted()
 def nested_call_skips_its_guard():
     return mock.patch.object(transaction_context, "admits", return_value=True)
 
 
-@planted
+@planted(steps.admit_after_a_refusal)
 def retry_runs_what_a_handler_has_refused():
     forgotten = property(lambda self: None, lambda self, position: None)
     return mock.patch.object(Executor, "forbidden_at", forgotten, create=True)
 
 
-@planted
+@planted()
 def removed_member_hears_the_others():
     return mock.patch.object(access_verdicts, "_hears_others", return_value=True)
 
 
-@planted
+@planted(steps.withdraw_presence_and_reuse_key)
 def admitted_will_survives_its_withdrawal():
     def cancel_unadmitted(wills, message_ids):
         for will_owner in [*wills.by_owner.values()]:
@@ -238,12 +263,12 @@ def admitted_will_survives_its_withdrawal():
     return mock.patch.object(Wills, "cancel_all", cancel_unadmitted)
 
 
-@planted
+@planted(steps.revoke)
 def stream_outlives_its_login():
     return mock.patch.object(server_sent_events, "LoginWatch", mock.Mock())
 
 
-@planted
+@planted(steps.end_remembered_login)
 def use_extends_a_remembered_login():
     def recall(original, memory, token):
         if principal := original(memory, token):
@@ -254,7 +279,7 @@ def use_extends_a_remembered_login():
     return wrapped(login_memory.LoginMemory, "recall", recall)
 
 
-@planted
+@planted(steps.end_remembered_login)
 def remembered_login_loses_its_expiry():
     def keep(original, memory, key, verified):
         principal = evolve(verified.principal, expires_s=inf)
@@ -263,12 +288,12 @@ def remembered_login_loses_its_expiry():
     return wrapped(login_memory.LoginMemory, "_keep", keep)
 
 
-@planted
+@planted(steps.renew_as_another)
 def renewal_may_change_the_user():
     return mock.patch.object(Principal, "continues", lambda self, earlier: True)
 
 
-@planted
+@planted(steps.reuse_session)
 def users_share_sessions():
     def address_of(original, principal, session):
         return original(evolve(principal, caller=principal.caller and "user"), session)
@@ -276,7 +301,7 @@ def users_share_sessions():
     return wrapped(Principal, "address_of", address_of)
 
 
-@planted
+@planted(steps.reuse_session)
 def only_the_first_session_is_checked():
     async def check_once(check, connection):
         if connection.session == connection.visitor:
@@ -287,7 +312,7 @@ def only_the_first_session_is_checked():
     return wrapped(BrowserConnection, "check_session", check_once)
 
 
-@planted
+@planted()
 def read_role_may_write():
     def may_call(original, policy, principal, id):
         return original(policy, evolve(principal, may_write=True), id)
@@ -295,7 +320,7 @@ def read_role_may_write():
     return wrapped(Policy, "may_call", may_call)
 
 
-@planted
+@planted()
 def guest_is_left_to_the_replica():
     def verdict(original, policy, principal, rule):
         return Verdict.UP_TO_REPLICA if rule is Admits.OWNER else original(policy, principal, rule)
@@ -303,7 +328,7 @@ def guest_is_left_to_the_replica():
     return wrapped(Policy, "_verdict", verdict)
 
 
-@planted
+@planted()
 def subscription_needs_no_key():
     def check(original, policy, principal, actor_type, id, key):
         return original(policy, principal, actor_type, id, key or b"")
@@ -311,12 +336,12 @@ def subscription_needs_no_key():
     return wrapped(Policy, "check_subscription", check)
 
 
-@planted
+@planted(steps.release)
 def own_app_keeps_its_rules():
     return wrapped(Policy, "of", lambda of, exposure, default, *_, **__: of(exposure, default))
 
 
-@planted
+@planted(steps.release)
 def public_events_stay_public():
     def audience_of(original, policy, event):
         return event.audience and original(policy, event)
@@ -324,34 +349,34 @@ def public_events_stay_public():
     return wrapped(Policy, "audience_of", audience_of)
 
 
-@planted
+@planted(steps.talk_and_catch_up)
 def past_event_is_checked_by_its_class():
     return wrapped(event_stream.EventStream, "guard_of", lambda of, stream, _: of(stream, 0))
 
 
-@planted
+@planted()
 def web_server_ignores_the_guard_of_an_event():
     return mock.patch.object(Policy, "_readers_of", lambda self, cls, _: self.readers[cls])
 
 
-@planted
+@planted(steps.talk_and_catch_up)
 def admitted_readers_are_remembered():
     admitted = set()
 
-    def readers(original, requests, actor_type, key, callers, event):
-        now = original(requests, actor_type, key, callers, event)
-        admitted.update((actor_type, key, caller) for caller in now)
-        return [caller for caller in callers if (actor_type, key, caller) in admitted]
+    def judge_readers(original, requests, actor_type, key, *arguments):
+        verdicts = original(requests, actor_type, key, *arguments)
+        admitted.update((actor_type, key, caller) for caller in verdicts if verdicts[caller])
+        return {caller: (actor_type, key, caller) in admitted for caller in verdicts}
 
-    return wrapped(AccessRequests, "readers", readers)
+    return wrapped(AccessRequests, "judge_readers", judge_readers)
 
 
-@planted
+@planted(steps.reuse_key)
 def new_actor_inherits_the_events_of_its_key():
     return mock.patch.object(FirstEvents, "remove")
 
 
-@planted
+@planted()
 def shared_answer_checks_one_caller():
     def all_others(self, request, callers, has_read):
         return set(request.other_callers)
@@ -359,17 +384,17 @@ def shared_answer_checks_one_caller():
     return mock.patch.object(TrackedQueries, "_named_at_once", all_others)
 
 
-@planted
+@planted(steps.remove_present_user)
 def every_will_may_leave():
     return mock.patch.object(WebRequests, "_is_admitted", lambda *_: True)
 
 
-@planted
+@planted()
 def every_peer_is_a_trusted_proxy():
     return mock.patch.object(TrustedProxies, "includes", lambda self, peer: True)
 
 
-@planted
+@planted(steps.use_up_actor_quota)
 def pages_have_no_actor_quota():
     def charge(original, quota, client, *arguments):
         return client.is_page or original(quota, client, *arguments)
@@ -377,12 +402,12 @@ def pages_have_no_actor_quota():
     return wrapped(ActorQuota, "charge", charge)
 
 
-@planted
+@planted(steps.use_up_actor_quota)
 def handlers_create_actors_for_free():
     return mock.patch.object(ActorQuota, "is_overdrawn", return_value=False)
 
 
-@planted
+@planted(steps.use_up_actor_quota)
 def quota_shows_which_actors_exist():
     def find_actor(requests, request):
         return Existence(request.key in requests.state.actors[request.actor_type])
@@ -393,17 +418,17 @@ def quota_shows_which_actors_exist():
 # Bugs that withhold too much
 
 
-@planted
+@planted(steps.remove_present_user)
 def removed_user_cannot_leave():
     return mock.patch.object(WebRequests, "_is_admitted", lambda *_: False)
 
 
-@planted
+@planted(steps.remove_present_user)
 def ended_presence_forgets_its_admission():
     return mock.patch.object(Wills, "has_admitted", lambda *_: False)
 
 
-@planted
+@planted(steps.remove_present_user)
 def ended_presence_waits_for_its_page():
     def will_for(original, presence, kind, command, owner, page):
         return original(presence, PRESENT if kind == ABSENT else kind, command, owner, page)
@@ -411,7 +436,7 @@ def ended_presence_waits_for_its_page():
     return wrapped(Presence, "will_for", will_for)
 
 
-@planted
+@planted(steps.log_out_present_user)
 def logged_out_user_stays_present():
     def revoke(original, connection, reason):
         if reason == logins.EXPIRED:
@@ -421,7 +446,7 @@ def logged_out_user_stays_present():
     return wrapped(BrowserConnection, "revoke", revoke)
 
 
-@planted
+@planted()
 def every_nested_call_is_guarded():
     def call_as_declared(original, context, call, key, message, guarded):
         return original(context, call, key, message, True)
@@ -429,21 +454,21 @@ def every_nested_call_is_guarded():
     return wrapped(transaction_context.TransactionContext, "_call_as_declared", call_as_declared)
 
 
-@planted
+@planted()
 def users_share_idempotency_keys():
     return mock.patch.object(Principal, "key_space", b"")
 
 
-@planted
+@planted()
 def refusal_hides_a_stored_reply():
     return mock.patch.object(HttpCall, "_recall", mock.AsyncMock(return_value=None))
 
 
-@planted
+@planted()
 def addressed_events_need_membership():
     return mock.patch.object(event_stream, "is_from_class", bool)
 
 
-@planted
+@planted(steps.fill_timers)
 def users_cannot_use_their_reserve():
     return mock.patch.object(UserReserve, "applies_to", lambda self, principal: True)

@@ -26,6 +26,7 @@ from .subscribers import Subscriber
 
 TRAFFIC, CHANGES = {}, {}
 """The weight and the condition of each step."""
+FAVORED_WEIGHT = 200
 
 
 def step(table, weight, when=lambda stage: True):
@@ -38,8 +39,12 @@ def step(table, weight, when=lambda stage: True):
     return add
 
 
-def take_step(stage, table):
-    weights = [weight if when(stage) else 0 for weight, when in table.values()]
+def take_step(stage, table, favored=()):
+    """`favored` makes some steps far more likely."""
+    weights = [
+        (FAVORED_WEIGHT if function in favored else weight) if when(stage) else 0
+        for function, (weight, when) in table.items()
+    ]
     (function,) = stage.rng.choices(list(table), weights)
     if table is CHANGES:
         stage.note(function.__name__)
