@@ -75,10 +75,12 @@ class WebConfig:
     connect: str = "127.0.0.1:7700"
     host: str = "127.0.0.1"
     port: int = DEFAULT_WEB_PORT
-    listening_fd: int | None = None
-    """A socket on that port, which the parent process keeps open across restarts."""
+    listening_fds: tuple[int, ...] = ()
+    """Sockets on that port, which the parent process keeps open across restarts."""
     http_port: int | None = None
     """A second port that serves only the HTTP API."""
+    http_fds: tuple[int, ...] = ()
+    """Such sockets on the second port."""
     static: Path | None = None
     single_page: bool = False
     """Answer a navigation to a path without a file with index.html."""

@@ -34,11 +34,12 @@ from ..deployment.services import FIX_MEMBERS, LOOPBACK, WEB, Service, services_
 from ..deployment.systemd import systemd_files
 from ..deployment.worker import GRACE_S, worker_for
 from ..replicas.own_routes import own_routes
-from ..replicas.run_settings import SHARED, configured
+from ..replicas.run_settings import SHARED, check_server_settings, configured
 from ..replicas.temporary_directory import sibling_directory
-from ..terminal.option_ranges import between
+from ..terminal.option_ranges import Processes, between
 from .certificates import REPLICAS, certificates
 from .run import run
+from .web import web as web_command
 
 SECRETS = f"*.key\n*.token\ntoken\ntokens\nenvironment\nworker.env\nroutes.env\nbackup*.tar\n{FIX_MEMBERS}\n"
 INITIAL_REPLICAS, SPARE_REPLICAS = 3, 2
@@ -80,6 +81,7 @@ def deploy(
     web: Annotated[bool | None, Parameter(negative="--no-web")] = None,
     site: str = "",
     proxy: tuple[str, ...] = (),
+    processes: Processes | None = None,
     fix: Annotated[bool | None, Parameter(negative="--no-fix")] = None,
     json: bool = False,
 ) -> None:
@@ -124,14 +126,16 @@ def deploy(
     worker_grace_s
         How long a worker that is stopped lets its attempts run, before it hands them back.
     web
-        Run a web server beside each replica, on port 8000. With systemd and Compose, also write
-        nginx.conf. On by default if leftfold.toml has [web], whose settings are copied, or [routes].
+        Run a web server beside each replica, on port 8000. With systemd, also write nginx.conf.
+        On by default if leftfold.toml has [web], whose settings are copied, or [routes].
     site
         The host name that visitors use, such as bank.example. nginx serves it, and its pages may
-        connect.
+        connect. With Compose, it also gives the web servers TLS, and writes nginx.conf.
     proxy
         The IP address or network from which the proxy reaches the web servers, which then trust its
-        X-Forwarded-For. May be repeated. Default with Compose: Docker's networks.
+        X-Forwarded-For. May be repeated. Default with Compose and --site: Docker's networks.
+    processes
+        How many web servers share the port of each replica. Default: the setting in [web], or 1.
     fix
         Run a FIX acceptor beside each replica, on port 9878. On by default if leftfold.toml has a
         [fix] section.
@@ -159,11 +163,13 @@ def deploy(
     file = SettingsFile.find()
     file.app_values()  # It refuses a value that no setting can have.
     settings = configured(run, file)
+    if web is not False:
+        check_server_settings(web_command, "web", file)
     routes = own_routes(file)
     if web is None and routes is not None:
         web = True
     services = tuple(services_of(file.tables, {"web": web, "fix": fix}))
-    services = _behind_proxy(services, platform, site, proxy)
+    services = _with_web_options(services, platform, site, proxy, processes)
     backup = backup or _carried_backup(file, platform)
     shared = {name: settings[name] for name in SHARED if name in settings and name != "backup"}
     deployment = Deployment(
@@ -217,20 +223,28 @@ def _files(
     return kubernetes_files(deployment, options)
 
 
-def _behind_proxy(
-    services: tuple[Service, ...], platform: str, site: str, proxies: tuple[str, ...]
+def _with_web_options(
+    services: tuple[Service, ...],
+    platform: str,
+    site: str,
+    proxies: tuple[str, ...],
+    processes: int | None,
 ) -> tuple[Service, ...]:
-    """The services, with a web server that knows its site and its proxies."""
+    """The services, with these options in the settings of the web server."""
     web = next((service for service in services if service.name == WEB.name), None)
     if web is None:
-        if site or proxies:
-            raise OperatorError("--site and --proxy apply to the web server: add --web.")
+        if site or proxies or processes:
+            raise OperatorError(
+                "--site, --proxy and --processes apply to the web server: add --web."
+            )
         return services
-    if platform == "compose":
+    if platform == "compose" and site:
         proxies = proxies or DOCKER_NETWORKS
     public = web.adding("trusted-proxy", proxies)
     if site:
         public = public.adding("origin", [f"https://{site.lower()}"])
+    if processes:
+        public = evolve(public, settings={**public.settings, "processes": processes})
     TrustedProxies(public.trusted_proxies)  # It refuses what is no address or network.
     return tuple(public if service is web else service for service in services)
 
@@ -239,6 +253,12 @@ def _warnings_about_proxy(
     deployment: Deployment, platform: str, proxies: tuple[str, ...]
 ) -> Iterator[str]:
     if deployment.web is None:
+        return
+    if platform == "compose" and not deployment.site:
+        yield (
+            "The site's name is unknown, so there is no nginx.conf, and the web servers have no TLS. "
+            "A release may then cost requests. Pass --site, as in --site bank.example."
+        )
         return
     needs_site = platform != "kubernetes" or not deployment.web.origins
     if needs_site and not deployment.site:
@@ -383,7 +403,7 @@ def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
             mounted = secrets_dir / REPLICAS / host
             mounted.mkdir(parents=True)
             copies = [shutil.copy(path, mounted) for path in host_files]
-            if deployment.web is not None:
+            if deployment.site:
                 _link_certificate(mounted, host)
             # Compose preserves the owners of mounted files, and no replica runs as root.
             if os.geteuid() == 0:

@@ -41,6 +41,7 @@ from ..terminal.option_ranges import (
     Pid,
     Port,
     Priority,
+    Processes,
     ReplicaId,
     Seconds,
     between,
@@ -86,6 +87,7 @@ def run(
     metrics: Annotated[Port | None, CLIENTS] = None,
     web: Annotated[Port | None, CLIENTS] = None,
     caller: Annotated[str | None, CLIENTS] = None,
+    processes: Annotated[Processes | None, CLIENTS] = None,
     peer_address: Annotated[str | None, CLUSTER] = None,
     cluster: Annotated[str, CLUSTER] = "",
     replica: Annotated[ReplicaId | None, CLUSTER] = None,
@@ -280,6 +282,8 @@ def run(
     caller
         For the --web server: the function, as module:function, that maps a browser's token to its
         user. See `leftfold web`.
+    processes
+        For the --web server: how many web servers share its port. See `leftfold web`.
     health
         Serve /livez, /readyz and /leader over HTTP on this port, for load balancers and container
         platforms; 0 picks a free one.
@@ -430,8 +434,9 @@ def run(
         clusters_ms = join_cluster(start, join, replace, rejoin=rejoin)
         if options.election_ms is None:
             start = evolve(start, election_ms=clusters_ms)
-    if caller and web is None and "web" not in config_file.tables:
-        raise OperatorError("--caller is an option of the web server: add --web PORT.")
+    if (caller or processes) and web is None and "web" not in config_file.tables:
+        option = "--caller" if caller else "--processes"
+        raise OperatorError(f"{option} is an option of the web server: add --web PORT.")
     if member and not cluster and not (directory / IDENTITY_NAME).exists():
         raise OperatorError(
             f"{directory} holds no replica yet, and --member lists the members of a new cluster: "
@@ -452,7 +457,7 @@ def run(
         if has_web:
             from ..replicas.web_sidecar import replica_web_sidecar
 
-            yield replica_web_sidecar(current, address, web, output.put, config, caller)
+            yield replica_web_sidecar(current, address, web, output.put, config, caller, processes)
         if has_fix:
             from ..replicas.fix_sidecar import replica_fix_sidecar
 

@@ -8,9 +8,9 @@ import json as json_module
 import os
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Coroutine, Iterator
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from cyclopts import Parameter
 
@@ -26,14 +26,16 @@ from ..replicas.find_cluster import find_cluster
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.sidecar import with_heartbeat
 from ..replicas.sidecar_code import sidecar_code
+from ..replicas.web_sidecar import ALL_DOWN
 from ..terminal.log_lines import time_text
-from ..terminal.option_ranges import DAY_S, Pid, Port, between
+from ..terminal.option_ranges import DAY_S, Pid, Port, Processes, between
 from ..terminal.servers import fastest_loop, raise_file_limit
 from ..terminal.sigterm import run_until_sigterm
 from ..terminal.spellings import Directory
 
 LIMITS = WebLimits()
 Limit = Annotated[int, between(1, 1_000_000)]
+Descriptors = Annotated[tuple[Annotated[int, between(3, 1 << 20)], ...], Parameter(show=False)]
 
 
 def web(
@@ -45,6 +47,7 @@ def web(
     host: str = "127.0.0.1",
     port: Port = DEFAULT_WEB_PORT,
     http: Port | None = None,
+    processes: Processes = 1,
     static: Path | None = None,
     single_page: bool = False,
     prefix: str = "",
@@ -72,7 +75,9 @@ def web(
     config: Path | None = None,
     json: bool = False,
     end_with: Pid = None,
-    listening_fd: Annotated[int | None, between(3, 1 << 20), Parameter(show=False)] = None,
+    listening_fd: Descriptors = (),
+    http_fd: Descriptors = (),
+    like_parent: Annotated[bool, Parameter(show=False)] = False,
 ) -> int:
     """Serve an app to browsers, until Ctrl-C.
 
@@ -94,6 +99,9 @@ def web(
         The port to listen on for browsers; 0 picks a free one.
     http
         A second port that serves only the HTTP API, without pages or WebSockets.
+    processes
+        Run this many web servers on the same ports, and restart any that exits or hangs. Each can
+        use one core, and counts its limits separately.
     static
         Serve the app's own pages and files from this directory. Default: the directory `pages`
         next to the app's module, if there is one.
@@ -160,20 +168,27 @@ def web(
     config
         The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     json
-        Print the events "notice", "ready" and "stopped" as JSON lines on stdout.
+        Print the events "notice", "ready", "down" (no process runs) and "stopped" as JSON lines on stdout.
     """
+    given = {name: value for name, value in locals().items() if name not in ("app", "end_with")}
+    code = sidecar_code()
+    if like_parent:
+        return web(app, **code.options_from_parent, end_with=end_with)
     connect = find_cluster(directory, connect, config).awaited_address_list()
     if end_with is not None:
         die_with_parent(end_with)
     try:
         from ...runtime.web.process import WebServer
+        from ..replicas.web_processes import WebProcesses
     except ModuleNotFoundError as error:
         if error.name not in ("aiohttp", "httptools", "multidict"):
             raise
         raise OperatorError(
             f"{error.name} is not installed: {how_to_install(error.name)}."
         ) from None
-    code = sidecar_code()
+    if processes > 1:
+        _require_rereadable(token_file)
+        code.keep_for_children()
     loaded = code.load_app(app, config)
     plain, named, _ = (
         find_tokens(token, token_file, is_reloaded=False) if token or token_file else ((), (), "")
@@ -185,7 +200,8 @@ def web(
         connect=connect,
         host=host,
         port=port,
-        listening_fd=listening_fd,
+        listening_fds=listening_fd,
+        http_fds=http_fd,
         http_port=http,
         static=static or _default_pages(app),
         single_page=single_page,
@@ -235,13 +251,28 @@ def web(
         where = {"url": url, "address": [host, port], "http_port": http_port or None}
         report("ready", message, **where, has_pages=options.static is not None)
 
+    def serve() -> Coroutine[Any, Any, None]:
+        if processes == 1:
+            return server.run(ready)
+        each = given | {"processes": 1, "directory": None, "connect": connect, "json": True}
+        children = WebProcesses(processes, options, code, each)
+        return children.run(ready, down=lambda: report("down", ALL_DOWN))
+
     try:
-        run_until_sigterm(with_heartbeat(server.run(ready)), fastest_loop())
+        run_until_sigterm(with_heartbeat(serve()), fastest_loop())
     except KeyboardInterrupt:
         report("stopped", "Stopped.")
     if not server.gate.logins.close():
         os._exit(0)  # Python would wait forever for the thread of a caller function that hangs.
     return 0
+
+
+def _require_rereadable(token_file: Path | None) -> None:
+    if token_file is not None and token_file.exists() and not token_file.is_file():
+        raise OperatorError(
+            f"Each of the --processes reads the --token-file, so {token_file} cannot be a pipe: "
+            "name a regular file."
+        )
 
 
 def _notices(policy: Policy, config: WebConfig) -> Iterator[tuple[str, dict[str, list[str]]]]:

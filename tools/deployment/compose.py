@@ -32,15 +32,22 @@ def compose_files(deployment: Deployment, folder: Path) -> dict[str, str]:
         services="".join(services),
         volumes="\n".join(f"  {volume}:" for volume in volumes),
     )
+    certificate = f"tls/{WEB_CERTIFICATE}" if deployment.site else ""
     files = deployment.container_files(
-        "/backups", f"tls/{WEB_CERTIFICATE}", authority="tls/ca.pem", tokens="access/tokens"
+        "/backups", certificate, authority="tls/ca.pem", tokens="access/tokens"
     )
-    web_servers = [("127.0.0.1", WEB.port + number) for number in range(len(deployment.hosts))]
-    routes_servers = [
-        ("127.0.0.1", ROUTES_PORT + number) for number in range(len(deployment.hosts))
-    ]
-    files |= nginx_files(deployment, web_servers, routes_servers)
+    if (
+        deployment.site
+    ):  # Without one, the web servers speak plain HTTP, for the operator's own proxy.
+        files |= _nginx_files(deployment)
     return files | {"compose.yaml": compose, RELEASE_SCRIPT: deployment.fill("compose-release.sh")}
+
+
+def _nginx_files(deployment: Deployment) -> dict[str, str]:
+    numbers = range(len(deployment.hosts))
+    web_servers = [("127.0.0.1", WEB.port + number) for number in numbers]
+    routes_servers = [("127.0.0.1", ROUTES_PORT + number) for number in numbers]
+    return nginx_files(deployment, web_servers, routes_servers)
 
 
 def _routes(deployment: Deployment, host: str) -> str:

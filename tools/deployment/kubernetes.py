@@ -15,7 +15,7 @@ from .services import FIX_MEMBERS
 
 Spread = Literal["hosts", "zones", "none"]
 POD_MEMORY_GIB = 1
-STATE_COPIES, OTHER_PROCESSES_MIB = 3, 512
+STATE_COPIES, OTHER_PROCESSES_MIB, WEB_PROCESS_MIB = 3, 512, 256
 """What a pod needs: see templates/kubernetes.yaml."""
 STORAGE_GIB = 30
 PARTITION = "100"
@@ -87,6 +87,9 @@ def kubernetes_files(deployment: Deployment, options: KubernetesOptions) -> dict
 
 def _replicas(deployment: Deployment, options: KubernetesOptions, image: str) -> str:
     state_mib = 1024 * deployment.run_settings["memory-max-gib"]
+    memory_mib = ceil(STATE_COPIES * state_mib) + OTHER_PROCESSES_MIB
+    if deployment.web is not None and deployment.web.processes > 1:
+        memory_mib += WEB_PROCESS_MIB * deployment.web.processes
     storage_class = "# Without a storageClassName, the volumes have the default class."
     if options.storage_class:
         storage_class = f'storageClassName: "{options.storage_class}"'
@@ -96,7 +99,7 @@ def _replicas(deployment: Deployment, options: KubernetesOptions, image: str) ->
         image=image,
         partition=PARTITION,
         domain=deployment.hosts[0].partition(".")[2],
-        memory=f"{ceil(STATE_COPIES * state_mib) + OTHER_PROCESSES_MIB}Mi",
+        memory=f"{memory_mib}Mi",
         anti_affinity="" if options.spread == "none" else anti_affinity,
         zone_rule=REQUIRE_ZONES if options.spread == "zones" else PREFER_ZONES,
         storage=f"{options.storage_gib}Gi",

@@ -61,6 +61,11 @@ class Service:
         return self._listed("trusted-proxy")
 
     @property
+    def processes(self) -> int:
+        """How many of them share the port."""
+        return self.settings.get("processes", 1)
+
+    @property
     def origins(self) -> list[str]:
         """The sites whose pages may connect."""
         return self._listed("origin")

@@ -31,6 +31,7 @@ sidecar.py            another `leftfold` command as a child process, and its JSO
 fork_server.py        does the imports of a child once, for all of its runs
 sidecar_code.py       the code with which such a child recovers from a crash
 web_sidecar.py        the web server as such a sidecar
+web_processes.py      several web servers on the same ports
 fix_sidecar.py        the FIX acceptor as such a sidecar
 servers.py            whether those two listen
 metrics_sidecar.py    the metrics endpoint as such a sidecar

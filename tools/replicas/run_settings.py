@@ -101,6 +101,11 @@ def configured(run: Callable[..., object], file: SettingsFile) -> dict[str, Any]
     return {name: setting.value for name, setting in settings_of(options, file).items()}
 
 
+def check_server_settings(server: Callable[..., object], table: str, file: SettingsFile) -> None:
+    """Raise OperatorError if this server's command would refuse a setting in its table."""
+    _from_file(options_of(App(default_command=server).assemble_argument_collection()), file, table)
+
+
 def configured_location(file: SettingsFile) -> dict[str, Setting]:
     """The settings `dir`, `host` and `port`. A mistake in another does not keep an operator from
     reaching the replica. Raises OperatorError."""

@@ -55,7 +55,7 @@ class Servers:
             return
 
         def note(event: str, fields: dict[str, Any]) -> None:
-            if event in ("ready", "exited"):
+            if event in ("ready", "down", "exited"):
                 listens = self._is_listening[command] = event == "ready"
                 with suppress(OSError):  # After a failed start, it has that name already.
                     before = _path(self._directory, command, not listens)

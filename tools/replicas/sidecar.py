@@ -59,6 +59,8 @@ class Sidecar:
     stop_s: float | None = field(default=None, kw_only=True)
     """How long the child may take to stop. Default: `STOP_S`."""
     inherited_fds: Sequence[int] = field(default=(), kw_only=True)
+    code: bytes = field(default=b"", kw_only=True, repr=False)
+    """The records with which the child begins (sidecar_code.py)."""
     expendable: bool = field(default=False, kw_only=True)
     """Whether the kernel should kill this child first when memory runs out."""
     interpreter: "ForkServer | None" = field(default=None, kw_only=True)
@@ -92,6 +94,11 @@ class Sidecar:
     def is_starting(self) -> bool:
         """Whether the child has neither become ready nor exited."""
         return not self._ready_or_exited.is_set()
+
+    @property
+    def has_been_ready(self) -> bool:
+        """Whether this child or an earlier one became ready."""
+        return self._ready is not None
 
     @property
     def is_stopping(self) -> bool:
@@ -166,6 +173,7 @@ class Sidecar:
             began_s = time.monotonic()
             if self._ready is None:  # Code that has never served may have been corrected since.
                 os.ftruncate(code_fd, 0)
+                os.pwrite(code_fd, self.code, 0)
             try:
                 reason = self._run(code_fd)
             except OSError as error:

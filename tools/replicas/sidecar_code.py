@@ -6,13 +6,15 @@ while it is imported. A later process prefers those records to the disk.
 
 Libraries, pages, certificates and lists of tokens or members are always read from disk. A server that
 is nobody's sidecar keeps nothing for a later process.
+
+A server that starts others of its kind gives each a copy of its records, with their options.
 """
 
 import io
 import os
 import pickle
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 from importlib.machinery import ModuleSpec
@@ -36,6 +38,7 @@ from .sidecar import CODE_VARIABLE
 T = TypeVar("T")
 FILE_BYTES_MAX = 16 * 1024 * 1024
 """A larger data file is read from disk again, rather than kept in memory."""
+OPTIONS = "options", ""
 
 
 @define(eq=False)
@@ -56,6 +59,20 @@ class SidecarCode:
                 end = self._file.tell()
         self._file.seek(end)
         self._file.truncate()
+
+    def keep_for_children(self) -> None:
+        """Record what is loaded from now on, even if this process is nobody's sidecar."""
+        if self._file is None:
+            self._file = io.FileIO(memory_file("leftfold-code"), "r+")
+
+    def for_child(self, options: Mapping[str, Any]) -> bytes:
+        """The records for a sidecar. Unlike its command line, they may hold secrets."""
+        return pickle.dumps(self._records | {OPTIONS: options})
+
+    @property
+    def options_from_parent(self) -> Mapping[str, Any]:
+        """What the parent has passed to `for_child`."""
+        return self._records[OPTIONS]
 
     def settings_file(self, config: Path | None) -> SettingsFile:
         """The config file. Raises OperatorError."""

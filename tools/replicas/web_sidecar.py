@@ -25,6 +25,7 @@ RESTART_S = 0.5
 NO_PAGES = (
     " It has the API but no pages: serve them with `npm run dev`, or set `static` under [web]."
 )
+ALL_DOWN = "None of its processes is running."
 PORT_SETTINGS = {"--port": "--web, or with `port` under [web]", "--http": "`http` under [web]"}
 
 
@@ -74,6 +75,8 @@ def web_sidecar(
             report("warning", {"sentence": f"The web server: {line}"})
         elif event == "exited":
             report("warning", {"sentence": f"The web server {fields['reason']}. Restarting it."})
+        elif event == "down":
+            report("warning", {"sentence": f"The web server: {ALL_DOWN}"})
         elif event != "stopped":  # structlog's lines have the key "event" too.
             report("output", {"process": "web", "line": json.dumps({"event": event} | fields)})
 
@@ -88,10 +91,12 @@ def replica_web_sidecar(
     report: OnEvent,
     config_file: Path | None = None,
     caller: str | None = None,
+    processes: int | None = None,
 ) -> Sidecar:
     """A web server for the replica that serves at `address`, with that replica's credentials."""
     options = [] if config_file is None else ["--config", str(config_file)]
     options += ["--caller", caller] if caller else []
+    options += ["--processes", str(processes)] if processes else []
     sidecar = web_sidecar(config.app, certified_address(config, address), port, report, options)
     sidecar.environment = gateway_environment(config)
     return sidecar

@@ -45,6 +45,7 @@ SEED_MAX = REQUEST_MAX = 2**63 - 1
 
 Pid = Annotated[int | None, between(1, PID_MAX), Parameter(show=False)]
 ReplicaId = Annotated[int, between(1, REPLICA_ID_MAX)]
+Processes = Annotated[int, between(1, 64)]
 Port = Annotated[int, between(0, 65_535)]
 Seconds = Annotated[float, between(0, DAY_S)]
 ElectionMs = Annotated[int, Parameter(validator=Range(60, 60_000, allows_zero=True))]

@@ -5,8 +5,8 @@ import math
 import os
 import socket
 import ssl
-from collections.abc import AsyncGenerator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from collections.abc import AsyncGenerator, Callable, Generator
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager, suppress
 from functools import partial
 from struct import Struct
 
@@ -49,34 +49,44 @@ async def listening(
     protocol = partial(HttpConnection, server)
     own_listeners: list[Listener] = []
 
-    async def listen(option: str, port: int, inherited_fd: int | None = None) -> int:
-        try:
-            if inherited_fd is None:
-                sockets = await _bind(config.host, port)
-            else:
-                sockets = [socket.socket(fileno=inherited_fd)]
+    async def listen(option: str, port: int, inherited_fds: tuple[int, ...]) -> int:
+        with explaining_failure(config.host, port, option):
+            sockets = await sockets_of(config.host, port, inherited_fds)
             for bound in sockets:
                 listener = Listener(bound, protocol, tls, BacklogWatch(on_swamped), server.sockets)
                 cleanup.callback(listener.close)
                 listener.start()
-                if inherited_fd is None:  # Otherwise, other web servers may go on with the socket.
+                if not inherited_fds:  # Otherwise, other web servers may go on with the socket.
                     own_listeners.append(listener)
-        except OSError as error:
-            problem = f"Cannot listen on {address_text((config.host, port))}: {error.strerror}"
-            raise OperatorError(f"{problem}. Choose another port with {option}.") from None
         return sockets[0].getsockname()[1]
 
     async with AsyncExitStack() as cleanup:
         cleanup.push_async_callback(server.stop, end_streams)
-        port = await listen("--port", config.port, config.listening_fd)
+        port = await listen("--port", config.port, config.listening_fds)
         if config.http_port is not None:
-            routes.api_port = await listen("--http", config.http_port)
+            routes.api_port = await listen("--http", config.http_port, config.http_fds)
         try:
             yield port
         finally:
             for listener in own_listeners:
                 listener.refuse_connections()
             await asyncio.sleep(LAST_ARRIVALS_S)
+
+
+@contextmanager
+def explaining_failure(host: str, port: int, option: str) -> Generator[None]:
+    """Turn a failure to listen into an OperatorError that names the port's option."""
+    try:
+        yield
+    except OSError as error:
+        problem = f"Cannot listen on {address_text((host, port))}: {error.strerror}"
+        raise OperatorError(f"{problem}. Choose another port with {option}.") from None
+
+
+async def sockets_of(host: str, port: int, inherited_fds: tuple[int, ...]) -> list[socket.socket]:
+    """The port's sockets: those from the parent process, or else new ones. Raises OSError."""
+    inherited = [socket.socket(fileno=descriptor) for descriptor in inherited_fds]
+    return inherited or await _bind(host, port)
 
 
 async def _bind(host: str, port: int) -> list[socket.socket]:

@@ -11,6 +11,7 @@ import ssl
 import subprocess
 import sys
 import threading
+import tomllib
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -76,12 +77,30 @@ def test_an_unknown_site_or_proxy_gets_a_warning(platform, unknown, capsys):
     assert re.findall(r"The (\w+)'s \w+ is unknown", " ".join(warnings)) == unknown
 
 
+def test_compose_serves_plain_http_and_trusts_only_loopback_unless_it_has_a_site(capsys):
+    plain = generated(capsys, "compose", "bank:app", "--web")["files"]
+    public = generated(capsys, "compose", "bank:app", "--web", "--site=bank.example")["files"]
+
+    web = tomllib.loads(plain["leftfold.toml"])["web"]
+    assert "nginx.conf" not in plain and "tls-certificate" not in web
+    assert web["trusted-proxy"] == ["127.0.0.1", "::1"]
+    assert "172.16.0.0/12" in tomllib.loads(public["leftfold.toml"])["web"]["trusted-proxy"]
+
+
 def test_nginx_waits_for_as_long_as_a_page_may_be_silent(capsys):
     Path("leftfold.toml").write_text("[web]\nsilence-s = 600")
 
     files = generated(capsys, "systemd", "bank:app")["files"]
 
     assert "proxy_read_timeout 600s;" in files["nginx.conf"]
+
+
+@pytest.mark.parametrize("setting", ['silence-s = "1m"', "origin = 1", "processes = 0"])
+def test_a_wrong_setting_of_the_web_server_is_named(setting, capsys):
+    Path("leftfold.toml").write_text(f"[web]\n{setting}")
+
+    assert call(["deploy", "systemd", "bank:app"]) == 1
+    assert f"leftfold.toml:2: {setting.split()[0]}" in capsys.readouterr().err
 
 
 class Recorder(BaseHTTPRequestHandler):
@@ -110,7 +129,7 @@ class Site(contextlib.ExitStack):
 
     def __init__(self, platform: str = "systemd"):
         super().__init__()
-        assert call(["deploy", platform, "bank:app", "--web", "--no-worker", "--to", "d"]) == 0
+        assert call(["deploy", platform, "bank:app", "--web", "--site=bank.example", "--to=d"]) == 0
         self.port, self.routes_port, *self.ports = free_ports("127.0.0.1", 5)
         self.requests = []
         text, certificates = Path("d/nginx.conf").read_text(), Path("d/certificates").absolute()
@@ -227,6 +246,7 @@ def routes_unit(port: int) -> Iterator[None]:
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled
 def test_the_apps_own_routes_get_their_paths_their_visitor_and_their_token():
     Path("leftfold.toml").write_text(ROUTES)
     Path("routes.py").write_text(SERVICE)
@@ -244,9 +264,10 @@ def test_the_apps_own_routes_get_their_paths_their_visitor_and_their_token():
 
 
 @pytest.mark.campaign
+@pytest.mark.sampled
 def test_containers_of_routes_are_where_the_proxy_looks_and_have_their_token(capsys):
     Path("leftfold.toml").write_text(ROUTES)
-    files = generated(capsys, "compose", "bank:app", "--to", "d")["files"]
+    files = generated(capsys, "compose", "bank:app", "--site=bank.example", "--to=d")["files"]
     services = yaml.safe_load(files["compose.yaml"])["services"]
     published = [port for service in services.values() for port in service["ports"]]
 

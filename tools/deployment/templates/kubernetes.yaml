@@ -107,7 +107,8 @@ spec:
             timeoutSeconds: 2
           # If any process runs out of memory, Kubernetes kills the whole container. So this is three
           # times `memory-max-gib` in leftfold.toml, for the copies of the state in a snapshot and in
-          # a backup's verification, and 512 MiB for the other processes. Change both together.
+          # a backup's verification, and 512 MiB for the other processes. Several web `processes`
+          # add 256 MiB each. Change this together with those settings.
           resources:
             requests: {cpu: "1", memory: @memory}
             limits: {memory: @memory}

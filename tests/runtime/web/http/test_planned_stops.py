@@ -177,7 +177,7 @@ def test_an_inherited_socket_goes_on_listening(serve):
         site.dial().close()
 
     with server_socket("127.0.0.1", 0) as listener:
-        serve(talk, listening_fd=listener.dup().detach())
+        serve(talk, listening_fds=(listener.dup().detach(),))
 
 
 def test_an_idle_connection_is_closed_but_a_proxy_gets_longer(serve, monkeypatch):
