@@ -10,6 +10,7 @@ timer_queue.c        keeps them in the order of their deadlines
 timer_records.c      reads them from a snapshot
 pending_effects.py   effects that have no result yet
 effect_groups.py     names the effects that take turns, or pause together
+effect_turns.py      the order in which they take turns
 effect_index.py      finds effects, and queues those that are ready
 effect_throttles.py  the rates and pauses of effects
 creations.py         when the actors that can post were created

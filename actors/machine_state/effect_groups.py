@@ -2,7 +2,7 @@
 
     "api.example:8443"   the group of a class that declares none: the host in its field `url`, if any
     "40000/team=acme"    a declared group: the message id, the field and its value
-    "#<digest><group>"   a receiver: the effects of a group that have the same URL and headers
+    "#<digest><group>"   a receiver: the effects of a host that have the same URL and headers
     "/"                  the whole class
 
 No host has a "/" or a "#", so the kinds cannot be confused. A name follows from the stored effect
@@ -59,7 +59,13 @@ def group_of(effect: PendingEffect, field: str | None) -> str:
     return ""
 
 
-def receiver_of(effect: PendingEffect, group: str) -> str:
+def queue_of(effect: PendingEffect, field: str | None) -> str:
+    """The name of its receiver if its group is a host, and otherwise that of its group."""
+    group = group_of(effect, field)
+    return _receiver_of(effect, group) if group and field is None else group
+
+
+def _receiver_of(effect: PendingEffect, group: str) -> str:
     """The name of the effect's receiver. It reveals neither the URL's path nor the credentials."""
     try:
         call = _decode_call(effect.body)

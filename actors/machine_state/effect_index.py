@@ -1,39 +1,29 @@
 """Finds the timers of effects, and keeps the effects that are ready in queues which take turns.
 
-Each group has a queue, and so may a receiver that was paused (effect_groups.py). No step takes longer
-with more effects or groups, and unlike dicts, Tables grow without a pause.
+A class has groups, and a group has queues: a host has one for each receiver, and any other group has
+only one (effect_groups.py). No step takes longer with more effects or groups, and unlike dicts, Tables
+grow without a pause.
 
 The index is not state: timers.py keeps it in sync with the timers. A replica that has restored a
-snapshot has its queues in another order, so only queries may depend on them.
+snapshot, or has answered workers, has its queues in another order, so only queries may depend on them.
 """
 
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from itertools import chain, islice, zip_longest
-from typing import TypeVar
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping
 
 from attrs import Factory, define
 
 from ..table import Table
-from .effect_groups import group_in, group_of, receiver_of
+from .effect_groups import group_in, queue_of, scope_of
+from .effect_turns import Groups, Queue, Turns
 from .pending_effects import FINISHED, READY, PendingEffect
 
-T = TypeVar("T")
-Queues = Table[str, Table[str, None]]
-"""The keys of effects, by the name of their queue."""
-
-FULL_GROUPS_MAX = 400
-"""As many groups as a worker's request can leave out."""
-QUEUES_SEEN_MAX = 1_000
-"""A search looks at this many queues of a class, and at the newest."""
-NEWEST_QUEUES = 50
 REGROUPED_MAX = 500
 """The effects that one slice moves, in a few milliseconds."""
 
 
-def round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
-    """The first item of each group, then the second, and so on."""
-    return (item for item in chain.from_iterable(zip_longest(*groups)) if item is not None)
+def _shelf() -> defaultdict[int, Groups]:
+    return defaultdict(Turns)
 
 
 @define
@@ -42,11 +32,10 @@ class EffectIndex:
 
     by_key: Table[str, int] = Factory(Table[str, int])
     """The ids of the timers."""
-    ready: dict[int, Queues] = Factory(dict[int, Queues])
-    """The effects that are waiting for a worker. The most recently served queue comes last."""
-    held: dict[int, Queues] = Factory(dict[int, Queues])
-    """The effects that would be ready if their queue were not paused."""
-    held_counts: Counter[int] = Factory(Counter[int])
+    ready: defaultdict[int, Groups] = Factory(_shelf)
+    """The effects that are waiting for a worker."""
+    held: defaultdict[int, Groups] = Factory(_shelf)
+    """Those that would be, but for a pause. Here a paused receiver is a group of its own."""
     limits: dict[int, Table[str, int]] = Factory(dict[int, Table[str, int]])
     """How many attempts may start, by the name of a pause (effect_throttles.py). No class is empty."""
     retried: Table[str, None] = Factory(Table[str, None])
@@ -55,8 +44,8 @@ class EffectIndex:
     """The keys of the effects that are not finished, oldest first."""
     newly_given_up: Counter[int] = Factory(Counter[int])
     """Until they are reported to the operator. Cancelled effects do not count."""
-    misfiled: dict[int, dict[str, None]] = Factory(dict[int, dict[str, None]])
-    """The queues whose first effects may belong elsewhere, until `regroup_slice` has moved those."""
+    misfiled: dict[int, list[str]] = Factory(dict[int, list[str]])
+    """The groups whose effects may belong elsewhere, until `regroup_slice` has moved those."""
     _group_fields: Mapping[int, str] = Factory(dict[int, str])
     _queue_names: Table[str, str] = Factory(Table[str, str])
     """The queue of each effect that is ready or held, by key."""
@@ -75,7 +64,7 @@ class EffectIndex:
         if effect.phase is not READY:
             self.remove_ready(effect)
         elif effect.key not in self._queue_names:
-            self._enqueue(effect, group_of(effect, self._group_fields.get(effect.message_id)))
+            self._enqueue(effect, queue_of(effect, self._group_fields.get(effect.message_id)))
 
     def remove(self, effect: PendingEffect) -> None:
         """Record that the timer with this effect was removed."""
@@ -90,118 +79,136 @@ class EffectIndex:
             keys.pop(effect.key, None)
 
     def _enqueue(self, effect: PendingEffect, name: str) -> None:
-        id, shelf = effect.message_id, self.ready
-        if self.limits and self._is_held(id, name):
-            shelf = self.held
-            self.held_counts[id] += 1
-        if (queues := shelf.get(id)) is None:
-            queues = shelf[id] = Table()
-        if (keys := queues.get(name)) is None:
-            keys = queues[name] = Table()
-        keys[effect.key] = None
+        groups, group_name = self._place_of(effect.message_id, name)
+        group = groups.bring_ahead(group_name, Turns)
+        group.bring_ahead(name, Table)[effect.key] = None
+        group.effects += 1
+        groups.effects += 1
         self._queue_names[effect.key] = name
 
     def remove_ready(self, effect: PendingEffect) -> None:
         """Record that it no longer waits for a worker, which is all that a first lease changes."""
         if (name := self._queue_names.pop(effect.key, None)) is None:
             return
-        id, shelf = effect.message_id, self.ready
-        if self.limits and self._is_held(id, name):
-            shelf = self.held
-            self.held_counts[id] -= 1
-        queues = shelf[id]
-        keys = queues.pop(name)
-        del keys[effect.key]
-        if keys:
-            queues[name] = keys
+        groups, group_name = self._place_of(effect.message_id, name)
+        group = groups.pop(group_name)
+        queue = group.pop(name)
+        del queue[effect.key]
+        group.effects -= 1
+        groups.effects -= 1
+        if queue:
+            group.ahead[name] = queue
+        if group.effects:
+            groups.ahead[group_name] = group
 
-    def set_aside(self, effect: PendingEffect, name: str) -> None:
-        """Move an effect that is ready to the queue of the pause that holds it back. Nothing finds a
-        receiver's effects in their group's queue, so they leave it as they reach its head."""
-        self.misfiled.setdefault(effect.message_id, {})[self._queue_names[effect.key]] = None
-        self._move(effect, name)
+    def _place_of(self, id: int, name: str) -> tuple[Groups, str]:
+        """Where a queue belongs: the groups that are ready or held, and the name of its own."""
+        group_name = group_in(name)
+        if limits := self.limits.get(id):
+            if limits.get(name) == 0:
+                return self.held[id], name
+            if limits.get(group_name) == 0:
+                return self.held[id], group_name
+        return self.ready[id], group_name
 
-    def _move(self, effect: PendingEffect, name: str) -> None:
-        self.remove_ready(effect)
-        self._enqueue(effect, name)
-
-    def next_queues(self, id: int, full_groups: Collection[str], skip: int = 0) -> Iterator[str]:
-        """The queues of a class in the order of their turns, without those of these groups. The first
-        `skip` come last."""
-        queues = self.ready[id]
-        # A worker with more full groups than it can name needs a while to get past the others. But a
-        # group that is new, or was just served, is at the end.
-        is_crowded = len(full_groups) >= FULL_GROUPS_MAX and len(queues) > NEWEST_QUEUES
-        newest_count = NEWEST_QUEUES if is_crowded or len(queues) > QUEUES_SEEN_MAX else 0
-        end = len(queues) - newest_count
-        start = skip % end
-        older = chain(islice(queues, start, end), islice(queues, start))
-        names: Iterator[str] = islice(older, QUEUES_SEEN_MAX)
-        if newest_count:
-            newest = islice(reversed(queues), newest_count)
-            names = round_robin((names, newest)) if is_crowded else chain(names, newest)
-        if not full_groups:
-            return names
-        return (name for name in names if group_in(name) not in full_groups)
+    def pass_over(self, id: int, name: str) -> bool:
+        """Move a queue that a worker cannot take to the end of the second line. Its group follows once
+        it has no other in the first. Returns whether the queue was in the first line."""
+        groups, group_name = self.ready[id], group_in(name)
+        if group_name not in groups or name not in groups[group_name]:
+            return False
+        group = groups.pop(group_name)
+        was_ahead = name in group.ahead
+        group.passed[name] = group.pop(name)
+        line = groups.ahead if group.ahead else groups.passed
+        line[group_name] = group
+        return was_ahead
 
     # Pauses
 
     def set_limit(self, id: int, name: str, attempts: int | None) -> None:
         """Record how many attempts a pause allows. None: it has ended."""
-        was_held = self._is_held(id, name)
-        if attempts is not None:
-            self.limits.setdefault(id, Table())[name] = attempts
-        else:
-            del self.limits[id][name]
-            if not self.limits[id]:
-                del self.limits[id]
         is_held = attempts == 0
-        source, target = (self.ready, self.held) if is_held else (self.held, self.ready)
-        if is_held != was_held and name in source.get(id, ()):
-            keys = target.setdefault(id, Table())[name] = source[id].pop(name)
-            self.held_counts[id] += len(keys) if is_held else -len(keys)
+        if is_held == (self.limit_of(id, name) == 0):
+            self._keep_limit(id, name, attempts)
+        elif scope_of(name) == "url":
+            queue = self._take_queue(id, name)
+            self._keep_limit(id, name, attempts)
+            if queue is not None:
+                self._put_queue(id, name, queue)
+        else:
+            self._keep_limit(id, name, attempts)
+            source, target = (self.ready, self.held) if is_held else (self.held, self.ready)
+            if name in source[id]:
+                group = target[id].ahead[name] = source[id].pop(name)
+                source[id].effects -= group.effects
+                target[id].effects += group.effects
 
     def limit_of(self, id: int, name: str) -> int | None:
         """What `set_limit` has recorded."""
         limits = self.limits.get(id)
         return None if limits is None else limits.get(name)
 
-    def _is_held(self, id: int, name: str) -> bool:
-        return self.limit_of(id, name) == 0
+    def _keep_limit(self, id: int, name: str, attempts: int | None) -> None:
+        if attempts is not None:
+            self.limits.setdefault(id, Table())[name] = attempts
+            return
+        del self.limits[id][name]
+        if not self.limits[id]:
+            del self.limits[id]
 
-    # Effects that belong in another queue
+    def _take_queue(self, id: int, name: str) -> Queue | None:
+        groups, group_name = self._place_of(id, name)
+        if group_name not in groups or name not in groups[group_name]:
+            return None
+        group = groups[group_name]
+        queue = group.pop(name)
+        group.effects -= len(queue)
+        groups.effects -= len(queue)
+        if not group.effects:
+            groups.pop(group_name)
+        return queue
+
+    def _put_queue(self, id: int, name: str, queue: Queue) -> None:
+        groups, group_name = self._place_of(id, name)
+        group = groups.bring_ahead(group_name, Turns)
+        group.ahead[name] = queue
+        group.effects += len(queue)
+        groups.effects += len(queue)
+
+    # Effects that a release has put into other groups
 
     def group_by(self, fields: Mapping[int, str]) -> None:
         """Use these fields from now on. The effects that are waiting move in slices."""
         for id in self.ready.keys() | self.held.keys():
             if fields.get(id) != self._group_fields.get(id):
-                names = chain(self.ready.get(id, ()), self.held.get(id, ()))
-                self.misfiled[id] = dict.fromkeys(names)
+                ready, held = self.ready[id], self.held[id]
+                self.misfiled[id] = [*ready.ahead, *ready.passed, *held.ahead]
         self._group_fields = fields
 
     def regroup_slice(self, effect_with: Callable[[str], PendingEffect]) -> None:
-        """Move some effects to the queues of their new groups, or of their paused receivers.
-        `effect_with` takes a key."""
+        """Move some effects to the queues of their new groups. `effect_with` takes a key."""
         for _ in range(REGROUPED_MAX):
             if not self.misfiled:
                 return
             id, names = next(iter(self.misfiled.items()))
             if not names:
                 del self.misfiled[id]
-            elif not self._regroup_first(id, next(reversed(names)), effect_with):
-                names.popitem()
+            elif not self._regroup_first(id, names[-1], effect_with):
+                names.pop()
 
     def _regroup_first(
-        self, id: int, name: str, effect_with: Callable[[str], PendingEffect]
+        self, id: int, group_name: str, effect_with: Callable[[str], PendingEffect]
     ) -> bool:
-        """Returns whether this queue began with an effect that belongs in another."""
-        shelf = self.held if self._is_held(id, name) else self.ready
-        if name not in shelf.get(id, ()):
+        """Returns whether this group began with an effect that belongs in another."""
+        groups, found_name = self._place_of(id, group_name)
+        if found_name not in groups:
             return False
-        effect = effect_with(next(iter(shelf[id][name])))
-        target = group_of(effect, self._group_fields.get(id))
-        if id in self.limits and self._is_held(id, receiver := receiver_of(effect, target)):
-            target = receiver
+        group = groups[found_name]
+        name = next(iter(group))
+        effect = effect_with(next(iter(group[name])))
+        target = queue_of(effect, self._group_fields.get(id))
         if target != name:
-            self._move(effect, target)
+            self.remove_ready(effect)
+            self._enqueue(effect, target)
         return target != name

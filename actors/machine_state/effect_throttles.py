@@ -17,7 +17,7 @@ from attrs import define, evolve, field, frozen
 
 from ..limits import SECOND_NS
 from ..table import Table
-from .effect_groups import WHOLE_CLASS, group_of, receiver_of
+from .effect_groups import WHOLE_CLASS, group_in, queue_of
 from .effect_index import EffectIndex
 from .pending_effects import NEVER_NS, PendingEffect
 
@@ -51,8 +51,8 @@ class Pause:
 
 def scopes_of(effect: PendingEffect, group_field: str | None) -> dict[str, str]:
     """The names of the pauses that would cover an effect, by `PauseScope`, the widest first."""
-    group = group_of(effect, group_field)
-    return {"class": WHOLE_CLASS, "group": group or WHOLE_CLASS, "url": receiver_of(effect, group)}
+    queue = queue_of(effect, group_field) or WHOLE_CLASS
+    return {"class": WHOLE_CLASS, "group": group_in(queue), "url": queue}
 
 
 @define
@@ -101,12 +101,8 @@ class Throttles:
     ) -> bool:
         """Count an attempt of an effect that is ready, if it may start."""
         id, pauses = effect.message_id, self.pauses_of(effect, group_field)
-        if self.blocks(id, now_ns):
+        if self.blocks(id, now_ns) or not all(pause.left for pause in pauses):
             return False
-        for pause in pauses:
-            if not pause.left:
-                self._index.set_aside(effect, pause.name)
-                return False
         for pause in pauses:
             self._keep(evolve(pause, used=pause.used + 1))
         if interval_ns:

@@ -75,6 +75,9 @@ class Done:
 
 # Effects
 
+OFFERED_MAX = 100
+"""The groups and receivers in one answer to a worker."""
+
 
 @attrs.frozen
 class ReadyGroup:
@@ -84,6 +87,8 @@ class ReadyGroup:
     host: str
     """The name of the group (machine_state/effect_groups.py)."""
     keys: list[str]
+    receiver: str = ""
+    """The name of their receiver, if the group is a host. Older releases do not tell them apart."""
 
 
 @system_message()
@@ -94,6 +99,8 @@ class Keys:
     suspects: tuple[ReadyGroup, ...] = ()
     """For a request with `with_suspects`: the effects that may have killed their workers, one in each
     group, the least tried first. They are not in `groups`."""
+    has_advanced: bool = False
+    """Whether the request's `passed` has made way for other effects, so that it is worth asking on."""
 
 
 @system_message(1, role="worker")
@@ -103,13 +110,14 @@ class ReadyEffects(Command[Keys]):
     message_ids: list[int]
     most: Count
     full_hosts: list[str] | None = None
-    """Leave out the effects of these groups."""
+    """Leave out the effects of these groups and receivers."""
     with_suspects: bool = added(since=8, default=False)
     wait_ms: Count = 0
     """How long the answer may wait until there is one (runtime/logic/long_polls.py). Older releases
     answer at once."""
-    skip: Count = 0
-    """Pass over this many groups of each class, which the worker could not take. Older releases do not."""
+    passed: Annotated[tuple[tuple[int, str], ...], Meta(max_length=OFFERED_MAX)] = ()
+    """The class and the name of each group or receiver that the worker was just offered in vain. They
+    make way for the others (machine_state/effect_turns.py). Older releases ignore this."""
 
 
 @system_message()

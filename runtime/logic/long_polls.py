@@ -43,7 +43,11 @@ class _Effects(NamedTuple):
         """The key of the effect that a worker would lease first."""
         ready = state.timers.effects.ready
         for id in self.message_ids:
-            if ready.get(id) and (key := first_offer(state, id, self.full_hosts)):
+            if (
+                id in ready
+                and ready[id].effects
+                and (key := first_offer(state, id, self.full_hosts))
+            ):
                 return key
         return None
 

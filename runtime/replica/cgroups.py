@@ -8,6 +8,7 @@ on a slice above that.
 import contextlib
 import math
 import os
+import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -49,6 +50,15 @@ def held_bytes(group: Path) -> int:
     figures = figures_in(group / "memory.stat")
     names = ("total_rss", "total_shmem") if "total_rss" in figures else ("anon", "shmem")
     return sum(figures.get(name, 0) for name in names)
+
+
+def available_bytes() -> int:
+    """How much more memory this process and its children can use."""
+    available = re.search(r"MemAvailable: +(\d+) kB", Path("/proc/meminfo").read_text())
+    free = int(available[1]) * 1024 if available else sys.maxsize
+    for limit, group in memory_limits(own_membership(), CGROUPS):
+        free = min(free, max(0, limit - held_bytes(group)))
+    return free
 
 
 def processes_in(group: Path) -> list[str]:

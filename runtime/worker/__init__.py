@@ -12,7 +12,7 @@ threads.py          the pool of threads for `def` functions
 hung_calls.py       which calls have lost their slots, and when the worker must restart
 places.py           the function and the line where a call waits
 watchdog.py         ends the process if its event loop is blocked, or if it cannot exit in time
-trials.py          when an effect that may kill workers runs alone
+trials.py           runs an effect that may kill workers in a second process
 webhook.py          the function of the effect that comes with leftfold
 fast_http.py        its HTTP client, if aiohttp is installed
 webhook_secrets.py  the keys that sign a webhook, by its receiver

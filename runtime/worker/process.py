@@ -7,12 +7,16 @@ the log. The cluster decides on backoff and on giving up (actors/machine/request
 
 import asyncio
 import decimal
+import errno
 import inspect
+import os
 import random
 import time
 import traceback
-from collections.abc import Callable, Mapping
+from collections import Counter
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
+from itertools import islice
 from math import inf
 from typing import Any, cast
 
@@ -32,7 +36,6 @@ from ...actors.effect import (
 from ...actors.errors import Rejected, UnreadableVersion
 from ...actors.limits import SECOND_NS
 from ...actors.machine.failures import stack_of
-from ...actors.machine_state.effect_index import FULL_GROUPS_MAX
 from ...actors.machine_state.pending_effects import Outcome, PendingEffect
 from ...actors.protocol.failure import describe_error, shortened
 from ...actors.system_messages.system_requests import (
@@ -66,7 +69,7 @@ from .leased_effects import read_effect
 from .places import place_of, stack_of_coroutine, stack_of_thread
 from .slots import Slot, Slots
 from .threads import Threads
-from .trials import Trials
+from .trials import TrialDied, Trials
 
 Function = Callable[[Any, str], Any]
 
@@ -91,6 +94,7 @@ class Worker:
     cluster: ServiceClient
     concurrency: int
     concurrency_per_host: int | None = None
+    trials: Trials = field(factory=Trials)
     finished: int = field(default=0, init=False)
     _attempts: dict[asyncio.Task[None], HeldLease] = field(
         factory=dict[asyncio.Task[None], HeldLease], init=False
@@ -117,7 +121,6 @@ class Worker:
     _hung: HungCalls = field(init=False)
     _threads: Threads = field(factory=Threads, init=False)
     _slots: Slots = field(init=False)
-    _trials: Trials = field(factory=Trials, init=False)
     _ids: LogIds = field(init=False)
     _cancellations: Cancellations = field(init=False)
     _by_class: dict[type, Function] = field(init=False)
@@ -125,8 +128,8 @@ class Worker:
     """By the ids of the cluster's log, including those that it had earlier."""
     _error_log: ErrorLog = field(factory=ErrorLog, init=False)
     _unknown: str = field(default="", init=False)
-    _skipped: int = field(default=0, init=False)
-    """How many groups the next query passes over, since those before them were of no use."""
+    _passed: tuple[tuple[int, str], ...] = field(default=(), init=False)
+    """What the last offer had that must not hide other effects: a query cannot leave it all out."""
 
     def __attrs_post_init__(self) -> None:
         self._ids = LogIds(self.app)
@@ -172,13 +175,14 @@ class Worker:
             self.cluster.report("warning", warning)
         self._unknown = unknown
 
-    async def run(self) -> None:
+    async def run(self, source: Callable[[], Coroutine[Any, Any, None]] | None = None) -> None:
         """Work until the task is cancelled, or raise WorkerHangs. In both cases, first wait for the
-        attempts that have begun, unless it is cancelled again."""
+        attempts that have begun, unless it is cancelled again. With `source`, it leases nothing, and
+        runs only what that passes to `run_leased`."""
         asyncio.get_running_loop().set_task_factory(_new_task)
         self._watching = asyncio.create_task(self._cancellations.watch())
         self._is_leasing = self._is_stopping = False
-        leasing = asyncio.create_task(self._lease_effects())
+        leasing = asyncio.create_task((source or self._lease_effects)())
         try:
             await asyncio.shield(leasing)
         except (asyncio.CancelledError, WorkerHangs):
@@ -191,6 +195,19 @@ class Worker:
             self._watching.cancel()
             leasing.cancel()
             self._threads.retire()
+            self.trials.stop()
+
+    async def run_leased(self, pending: PendingEffect) -> bool:
+        """Make an attempt that another worker has leased. Returns whether it has delivered a result."""
+        await self._refresh_ids()
+        finished = self.finished
+        [slot] = self._slots.take([ReadyGroup(0, "", [pending.key])])
+        task = self._begin(pending, slot, is_renewed=False)
+        while task in self._attempts:  # One that hangs leaves them without ending.
+            await asyncio.wait([task], timeout=LEASE_MIN_S)
+        if self._failure is not None:
+            raise self._failure
+        return self.finished > finished
 
     async def _stop_leasing(self, leasing: asyncio.Task[None]) -> None:
         """The cluster grants the leases that were asked for even if the worker stops meanwhile, and
@@ -214,7 +231,6 @@ class Worker:
 
     async def _lease_effects(self) -> None:
         await self._refresh_ids()
-        self._trials.let_others_go_first(time.monotonic())
         poll, refresh_s = Poll(), time.monotonic() + IDS_S
         while not self._is_stopping:
             if time.monotonic() >= refresh_s:
@@ -225,43 +241,54 @@ class Worker:
             self._hung.check()
             if (ready := await self._wait_for_effects()) is None:
                 continue
-            taken, is_alone = self._take(ready)
-            self._note_offer(len(ready.groups), is_taken=bool(taken))
-            if taken:
-                await self._begin_attempts(taken, is_alone)
+            if taken := self._take(ready):
+                await self._begin_attempts(taken)
                 await asyncio.sleep(0)  # The functions start before the next query is made.
-            await poll.wait(found_work=bool(taken))
+            await poll.wait(found_work=bool(taken) or ready.has_advanced)
 
-    async def _begin_attempts(self, taken: list[Slot], is_alone: bool) -> None:
+    async def _begin_attempts(self, taken: list[Slot]) -> None:
         self._is_leasing = True
         renewed = {id for id, options in self._options.items() if options.heartbeat_timeout_s}
-        requests = [LeaseEffect(slot.key, is_alone, slot.message_id in renewed) for slot in taken]
+        alone = "" if self.trials.obstacle else self.trials.running
+        requests = [
+            LeaseEffect(slot.key, slot.key == alone, slot.message_id in renewed) for slot in taken
+        ]
         leases = await self.cluster.ask_each(requests)
-        self._is_leasing, now_s = False, time.monotonic()
+        self._is_leasing = False
         for slot, lease in zip(taken, leases, strict=True):
             if lease.effect is None:
                 self._release(slot)
                 continue
-            if slot.key == self._trials.running:
-                warning = (
-                    f"{self._name(lease.effect)} may have killed its workers: trying it alone. "
-                    "Other effects wait meanwhile, unless its class has workers of its own."
-                )
-                self.cluster.report("warning", warning)
+            if slot.key == self.trials.running:
+                self._announce_trial(lease.effect)
             if self._slots.by_key[slot.key] > 1:
                 warning = f"An earlier attempt of {self._name(lease.effect)} has not ended."
                 self.cluster.report("warning", warning)
-            task = asyncio.create_task(self._attempt(lease.effect))
-            end_s = now_s + self._options[lease.effect.message_id].lease_s
-            self._attempts[task] = HeldLease(lease.effect, end_s, slot.message_id in renewed)
-            self._calls[task] = slot
+            self._begin(lease.effect, slot, is_renewed=slot.message_id in renewed)
+
+    def _begin(self, pending: PendingEffect, slot: Slot, *, is_renewed: bool) -> asyncio.Task[None]:
+        task = asyncio.create_task(self._attempt(pending))
+        end_s = time.monotonic() + self._options[pending.message_id].lease_s
+        self._attempts[task] = HeldLease(pending, end_s, is_renewed)
+        self._calls[task] = slot
+        return task
+
+    def _announce_trial(self, pending: PendingEffect) -> None:
+        how = "alone, in a second process."
+        if obstacle := self.trials.obstacle:
+            how = (
+                f"beside the other effects, because {obstacle}. To protect those, give its class "
+                "workers of its own."
+            )
+        warning = f"{self._name(pending)} may have killed its workers: trying it {how}"
+        self.cluster.report("warning", warning)
 
     async def _wait_for_effects(self) -> Keys | None:
         """The ready effects for which there is room. None if the worker has to look again first."""
         slots, wait_s = self._slots, IDS_S if self._unknown else WAIT_S
         classes, full_hosts = slots.open_classes(), slots.full_hosts()
         wait_ms = round(wait_s * 1e3)
-        request = ReadyEffects(classes, self.concurrency, full_hosts, True, wait_ms, self._skipped)
+        request = ReadyEffects(classes, self.concurrency, full_hosts, True, wait_ms, self._passed)
         wait = asyncio.timeout(None)
         try:
             async with wait:
@@ -279,29 +306,20 @@ class Worker:
             (_, wait), self._waiting = self._waiting, None
             wait.reschedule(0)
 
-    def _take(self, ready: Keys) -> tuple[list[Slot], bool]:
-        """The slots of the effects to begin, and whether that is one which runs alone."""
-        slots, trials, now_s = self._slots, self._trials, time.monotonic()
-        groups = ready.groups or [ReadyGroup(0, "", ready.keys)]
-        suspects = {group.keys[0]: group for group in ready.suspects}
-        has_others, busy = any(group.keys for group in groups), len(self._attempts)
-        if key := trials.choose([*suspects], has_others, busy, now_s):
-            if not (taken := [*slots.take([suspects[key]])]):
-                trials.end(key, now_s)
-            return taken, not busy
-        return [] if trials.holds_back_others(now_s) else [*slots.take(groups)], False
-
-    def _note_offer(self, groups: int, *, is_taken: bool) -> None:
-        """A query cannot name every group that the worker has no slot for, and these must not hide
-        the others. Half of an offer may be from the end of the queue."""
-        if groups and not is_taken:
-            self._skipped += max(1, groups // 2)
-        elif self._skipped and len(self._slots.full_hosts()) < FULL_GROUPS_MAX:
-            self._skipped = 0
+    def _take(self, ready: Keys) -> list[Slot]:
+        """The slots of the effects to begin."""
+        slots, taken = self._slots, list[Slot]()
+        if ready.suspects and self.trials.prepare():
+            taken += islice(slots.take(ready.suspects), 1)
+            self.trials.running = taken[0].key if taken else ""
+        taken += slots.take(ready.groups or [ReadyGroup(0, "", ready.keys)])
+        passed = (group for group in ready.groups if not group.keys or slots.is_held_back(group))
+        self._passed = (*((group.message_id, group.receiver or group.host) for group in passed),)
+        return taken
 
     def _release(self, slot: Slot) -> None:
         self._slots.release(slot)
-        self._trials.end(slot.key, time.monotonic())
+        self.trials.end(slot.key)
 
     def _free_slot(self, task: asyncio.Task[None]) -> None:
         """A call has ended. That may make room for effects which the held query leaves out."""
@@ -321,6 +339,8 @@ class Worker:
         assert task is not None
         try:
             run = self._run_in_span if tracing.is_on() else self._run_and_report
+            if pending.key == self.trials.running and not self.trials.obstacle:
+                run = self._run_in_second_process
             with own_scopes():
                 await run(pending, task)
         except Exception as error:  # noqa: BLE001 (the main task raises it)
@@ -329,7 +349,21 @@ class Worker:
         finally:
             self._free_slot(task)
             if self._attempts.pop(task, None):
-                self._trials.end(pending.key, time.monotonic())
+                self.trials.end(pending.key)
+
+    async def _run_in_second_process(self, pending: PendingEffect, _: asyncio.Task[None]) -> None:
+        """After a crash, the lease runs out as usual: the function's own children may still be at work."""
+        try:
+            has_finished = await self.trials.run(pending)
+        except TrialDied as death:
+            if not self._is_stopping:
+                warning = (
+                    f"{self._name(pending)} has killed the process that ran only this effect "
+                    f"({death}). Fix its function, or use `leftfold effects --give-up {pending.key}`."
+                )
+                self.cluster.report("warning", warning)
+        else:
+            self.finished += has_finished
 
     async def _run_in_span(self, pending: PendingEffect, task: asyncio.Task[None]) -> None:
         name = self.app.messages[pending.message_id].__name__
@@ -403,7 +437,7 @@ class Worker:
     def _note_overdue(
         self, pending: PendingEffect, attempt: Attempt, task: asyncio.Task[Any]
     ) -> None:
-        self._trials.end(pending.key, time.monotonic())
+        self.trials.end(pending.key)
         self._slots.note_duration(self._calls[task], inf, has_failed=True)
         self._overdue[attempt] = asyncio.create_task(self._follow_overdue(pending, attempt, task))
 
@@ -489,6 +523,8 @@ class Worker:
         line = self._line_of(pending, error)
         warning = f"{self._name(pending)} failed {how} attempt {pending.attempts}: {reason}{line}"
         self.cluster.report("warning", warning)
+        if os.strerror(errno.EMFILE) in reason:  # Libraries wrap this error, but keep its text.
+            self._name_users_of_files()
         retry = options_of(self.app.messages[pending.message_id]).retry
         pause_ns = retry.pause_ns(pending.attempts) * random.uniform(1 - JITTER, 1)
         if isinstance(error, RetryAfter):
@@ -499,6 +535,18 @@ class Worker:
             others_pause_ns = round(error.seconds * SECOND_NS)
             return evolve(report, others=error.pause, others_pause_ns=others_pause_ns)
         return report
+
+    def _name_users_of_files(self) -> None:
+        """Nothing shows which function has opened a file, so the busiest classes are the likely cause."""
+        running = Counter(lease.effect.message_id for lease in self._attempts.values())
+        busiest = (
+            f"{count} {self.app.messages[id].__name__}" for id, count in running.most_common(3)
+        )
+        warning = (
+            f"The worker has no file descriptors left, while it runs {', '.join(busiest) or 'nothing'}. "
+            "Raise its limit (`ulimit -n`), or limit the class that uses them with @runs(concurrency=)."
+        )
+        self.cluster.report("warning", warning)
 
     def _track(self, pending: PendingEffect, error: BaseException) -> None:
         effect, module = self.app.messages[pending.message_id].__name__, type(error).__module__

@@ -4,8 +4,11 @@ Each effect class keeps a reserve of slots that the others cannot take. Within a
 
 - A host gets a further slot only while it has fewer than are free: alone it can take half, and leaves
   room for the next. A declared group may go on until only a tenth of all slots is free.
-- The groups whose last attempt was slow together leave a tenth of their slots. Those whose last attempt
-  timed out together leave half.
+- A receiver that was not slow may start its first few attempts, even if the others on its host have used
+  up that share. A host's first attempts have a share of the same size.
+- The groups and receivers whose last attempt was slow together leave a tenth of their slots. Those whose
+  last attempt timed out together leave half. So do the other receivers on their hosts, which may be dead
+  too.
 
 The groups within such a share take turns at it, however many they are.
 """
@@ -14,13 +17,14 @@ from collections import Counter, OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum, auto
 from itertools import chain, islice, zip_longest
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from attrs import define, field
 
 from ...actors.machine_state.effect_groups import is_declared
-from ...actors.machine_state.effect_index import FULL_GROUPS_MAX
 from ...actors.system_messages.system_requests import ReadyGroup
+
+T = TypeVar("T")
 
 SAME_EFFECT_MAX = 2
 """Attempts of one effect at a time, so that one whose thread always hangs cannot take all slots."""
@@ -29,8 +33,10 @@ SPARE_SHARE = 10
 SLOW_S = 1.0
 TIMEOUT_MIN_S = 5.0
 """Any error after this long counts as a timeout, since a function may have one of its own."""
-SLOW_GROUPS_MAX = 10_000
-"""Beyond this many, the one with the oldest attempt is forgotten."""
+DELAYS_MAX = 40_000
+"""Beyond this many slow groups and receivers, the one with the oldest attempt is forgotten."""
+FULL_MAX = 300
+"""A request leaves out at most this many, so that it fits in a message of any cluster version."""
 
 
 class Delay(Enum):
@@ -38,6 +44,8 @@ class Delay(Enum):
 
     SLOW = auto()
     TIMED_OUT = auto()
+    NEIGHBOR_TIMED_OUT = auto()
+    """That of a host, which holds for those of its receivers that have no delay of their own."""
 
 
 class Slot(NamedTuple):
@@ -48,8 +56,12 @@ class Slot(NamedTuple):
     """0 if the cluster's release does not report it."""
     host: str
     """The name of its group, if it has one."""
+    receiver: str = ""
+    """Empty unless the group is a host, and the cluster's release tells its receivers apart."""
     delay: Delay | None = None
-    """That of the group's last attempt, when this one began."""
+    """That of the last attempt of its receiver or group, when this one began."""
+    is_first: bool = False
+    """Whether its receiver ran few others, and had no delay of its own."""
 
 
 @define(eq=False)
@@ -67,54 +79,56 @@ class Slots:
     by_key: Counter[str] = field(factory=Counter[str], init=False)
     _by_class: Counter[int] = field(factory=Counter[int], init=False)
     _by_host: Counter[str] = field(factory=Counter[str], init=False)
+    _by_receiver: Counter[tuple[str, str]] = field(factory=Counter[tuple[str, str]], init=False)
+    """By host and receiver."""
+    _firsts_by_host: Counter[str] = field(factory=Counter[str], init=False)
     _by_delay: Counter[tuple[int, Delay]] = field(factory=Counter[tuple[int, Delay]], init=False)
     _delays: OrderedDict[str, tuple[int, Delay]] = field(
         factory=OrderedDict[str, tuple[int, Delay]], init=False
     )
-    """The class and the delay of each group whose last attempt had one."""
+    """The class and the delay of each group and receiver whose last attempt had one."""
 
     def open_classes(self) -> list[int]:
         """The classes for which another effect may start."""
         return [id for id in self.limits if self._free_for(id) > 0]
 
     def full_hosts(self) -> list[str]:
-        """The groups for which no further effect may start."""
+        """The groups and receivers for which no further effect may start."""
         free = self.total - self.used
-        full = [host for host in self._by_host if not self._admits(host, free)]
+        full = [host for host in self._firsts_by_host if self._is_full(host, free)]
+        for host, receiver in self._by_receiver:
+            if not self._admits(host, receiver, free):
+                full.append(receiver or host)
         if not (spent := self._spent_shares()):
-            return full[:FULL_GROUPS_MAX]
-        delayed = (host for host, share in self._delays.items() if share in spent)
-        return [*dict.fromkeys(islice(chain(full, delayed), FULL_GROUPS_MAX))]
+            return full[:FULL_MAX]
+        delayed = (name for name, share in self._delays.items() if share in spent)
+        return [*dict.fromkeys(islice(chain(full, delayed), FULL_MAX))]
 
     def has_more_room(self, open_classes: Sequence[int], full_hosts: Sequence[str] | None) -> bool:
-        """Whether there is room for a class or a group that had none when these were listed."""
+        """Whether there is room for a class, a group or a receiver that had none when these were
+        listed."""
         if any(self._free_for(id) > 0 for id in self.limits if id not in open_classes):
             return True
-        if not full_hosts:
-            return False
-        free, spent = self.total - self.used, self._spent_shares()
-        return any(
-            self._delays.get(host) not in spent and self._admits(host, free) for host in full_hosts
-        )
+        return bool(full_hosts) and not set(self.full_hosts()).issuperset(full_hosts)
 
     def take(self, groups: Sequence[ReadyGroup]) -> Iterator[Slot]:
         """Occupy a slot for as many ready effects as may begin. The least busy groups come first."""
-        ranked = sorted(groups, key=lambda group: self._by_host[group.host] if group.host else 0)
+        ranked = sorted(groups, key=self._load_of)
         for keys in zip_longest(*(group.keys for group in ranked)):
             if self.used >= self.total:
                 return
             for group, key in zip(ranked, keys, strict=True):
                 if key is None or self.by_key.get(key, 0) >= SAME_EFFECT_MAX:
                     continue
-                id, host = group.message_id, group.host
-                free = self._free_for(id)
-                if free <= 0 or not self._admits(host, free):
-                    continue
-                _, delay = self._delays.get(host, (id, None))
-                if delay is None or self._has_share(id, delay, free):
-                    slot = Slot(key, id, host, delay)
+                if slot := self._slot_for(key, group):
                     self._count(slot, 1)
                     yield slot
+
+    def is_held_back(self, group: ReadyGroup) -> bool:
+        """Whether these effects wait because they are slow, while others of their class could start."""
+        if (group.receiver or group.host) not in self._delays and group.host not in self._delays:
+            return False
+        return self._free_for(group.message_id) > 0 and self._slot_for("", group) is None
 
     def release(self, slot: Slot) -> None:
         """The attempt has ended, or another worker has leased it."""
@@ -123,11 +137,36 @@ class Slots:
     def note_duration(self, slot: Slot, seconds: float, *, has_failed: bool) -> None:
         """Remember how an attempt of a group has ended."""
         self._delays.pop(slot.host, None)
-        if slot.host and seconds > SLOW_S:
-            delay = Delay.TIMED_OUT if has_failed and seconds >= TIMEOUT_MIN_S else Delay.SLOW
+        self._delays.pop(slot.receiver, None)
+        if not slot.host or seconds <= SLOW_S:
+            return
+        has_timed_out = has_failed and seconds >= TIMEOUT_MIN_S
+        delay = Delay.TIMED_OUT if has_timed_out else Delay.SLOW
+        self._delays[slot.receiver or slot.host] = slot.message_id, delay
+        if slot.receiver:
+            delay = Delay.NEIGHBOR_TIMED_OUT if has_timed_out else Delay.SLOW
             self._delays[slot.host] = slot.message_id, delay
-            if len(self._delays) > SLOW_GROUPS_MAX:
-                self._delays.popitem(last=False)
+        while len(self._delays) > DELAYS_MAX:
+            self._delays.popitem(last=False)
+
+    def _load_of(self, group: ReadyGroup) -> tuple[int, int]:
+        if not group.host:
+            return 0, 0
+        return self._by_host[group.host], self._by_receiver[group.host, group.receiver]
+
+    def _slot_for(self, key: str, group: ReadyGroup) -> Slot | None:
+        """None if this effect may not begin."""
+        id, host, receiver = group.message_id, group.host, group.receiver
+        if (free := self._free_for(id)) <= 0:
+            return None
+        if not host:
+            return Slot(key, id, host)
+        _, delay = self._delays.get(receiver) or self._delays.get(host) or (id, None)
+        if not self._admits(host, receiver, free):
+            return None
+        if delay is not None and not self._has_share(id, delay, free):
+            return None
+        return Slot(key, id, host, receiver, delay, self._is_first(host, receiver))
 
     def _free_for(self, id: int) -> int:
         if id not in self.limits:
@@ -142,19 +181,29 @@ class Slots:
                 free -= max(0, min(reserve, limit) - running)
         return free
 
-    def _admits(self, host: str, free: int) -> bool:
-        if not host:
-            return True
+    def _admits(self, host: str, receiver: str, free: int) -> bool:
         if is_declared(host):
             return free > min(self._by_host[host], self.total // SPARE_SHARE)
+        if self._is_first(host, receiver):
+            return not self._is_full(host, free)
         return self._by_host[host] < (self.per_host or free)
+
+    def _is_first(self, host: str, receiver: str) -> bool:
+        if not receiver or receiver in self._delays:
+            return False
+        return self._by_receiver[host, receiver] < max(1, self.total // SPARE_SHARE)
+
+    def _is_full(self, host: str, free: int) -> bool:
+        """Whether not even a receiver that runs nothing may start on this host."""
+        if self.per_host is not None:
+            return self._by_host[host] >= self.per_host
+        return self._firsts_by_host[host] >= free
 
     def _has_share(self, id: int, delay: Delay, free: int) -> bool:
         """Whether the groups of a class that have this delay may take another slot."""
-        timed_out = self._by_delay[id, Delay.TIMED_OUT]
-        if delay is Delay.TIMED_OUT:
-            return timed_out < free
-        spare = (self._by_delay[id, Delay.SLOW] + timed_out + free) // SPARE_SHARE
+        if delay is not Delay.SLOW:
+            return self._by_delay[id, delay] < free
+        spare = (sum(self._by_delay[id, each] for each in Delay) + free) // SPARE_SHARE
         return free > min(self._by_delay[id, Delay.SLOW], spare)
 
     def _spent_shares(self) -> set[tuple[int, Delay]]:
@@ -167,10 +216,17 @@ class Slots:
     def _count(self, slot: Slot, change: int) -> None:
         self.used += change
         self._by_class[slot.message_id] += change
-        for counter, name in ((self.by_key, slot.key), (self._by_host, slot.host)):
-            if count := counter.pop(name, 0) + change:
-                counter[name] = count
+        _add(self.by_key, slot.key, change)
+        if slot.host:
+            _add(self._by_host, slot.host, change)
+            _add(self._by_receiver, (slot.host, slot.receiver), change)
+        if slot.is_first:
+            _add(self._firsts_by_host, slot.host, change)
         if slot.delay is not None:
-            share = slot.message_id, slot.delay
-            if count := self._by_delay.pop(share, 0) + change:
-                self._by_delay[share] = count
+            _add(self._by_delay, (slot.message_id, slot.delay), change)
+
+
+def _add(counter: Counter[T], name: T, change: int) -> None:
+    """Keep no count of 0."""
+    if count := counter.pop(name, 0) + change:
+        counter[name] = count

@@ -1,54 +1,133 @@
-"""Decides when a worker runs an effect alone, because it may be what kills workers. No I/O.
+"""Tries the effects that may be what kills workers in a second process, so that others need not wait.
 
 The cluster names such *suspects*: effects whose last two leases ended without a word from their
-workers. A worker runs one at a time, so two never take each other down. It also lets its other attempts
-end first, and starts no new ones meanwhile, but each for at most PATIENCE_S. After a trial, other
-effects get as much time as it took. They also go first when a worker starts.
+workers. A worker tries one at a time, so two never take each other down. It leases the suspect, and
+keeps a slot for it. The second process is a worker too, which runs the attempt and reports it.
+
+If that process cannot start, suspects run beside the other effects, and the worker says so.
 """
 
-from collections.abc import Sequence
+import asyncio
+import signal
+import subprocess
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from multiprocessing import Pipe
+from multiprocessing.connection import Connection
+from typing import Any
 
 from attrs import define, field
 
-PATIENCE_S = 10.0
+from ...actors.machine_state.pending_effects import PendingEffect
+from ..errors import OperatorError
+
+Start = Callable[[int], subprocess.Popen[bytes]]
+"""Starts a process that calls `serve_trials` with this file descriptor. Raises OperatorError or OSError."""
+
+POLL_S = 0.02
+START_S_MAX = 120
+IDLE_S = 10
+"""The second process ends after this long without a suspect."""
+RESTART_S = 300
+"""If it has failed to start, the worker tries again after this long."""
+
+
+class TrialDied(Exception):
+    """The second process has ended without an answer. The text says how."""
 
 
 @define(eq=False)
 class Trials:
-    """Times are those of a monotonic clock."""
+    """The worker's side."""
 
+    start: Start | None = None
     running: str = field(default="", init=False)
-    """The key of the suspect that is running."""
-    _began_s: float | None = field(default=None, init=False)
-    """When the worker stopped taking other effects."""
-    _alone_until_s: float = field(default=0.0, init=False)
-    _others_until_s: float = field(default=0.0, init=False)
+    """The key of the suspect that is being tried."""
+    obstacle: str = field(default="", init=False)
+    """Why suspects run in the worker's own process, if they do."""
+    _restart_s: float = field(default=0.0, init=False)
+    _used_s: float = field(default=0.0, init=False)
+    _process: subprocess.Popen[bytes] = field(init=False)
+    _pipe: "Connection[Any, Any]" = field(init=False)
+    _is_ready: bool = field(default=False, init=False)
+    _keeper: asyncio.Task[None] | None = field(default=None, init=False)
 
-    def let_others_go_first(self, now_s: float) -> None:
-        """The worker is starting. If it began with a trial that kills it, no other effect would ever
-        run, however often it was restarted."""
-        self._others_until_s = now_s + PATIENCE_S
-
-    def choose(self, suspects: Sequence[str], has_others: bool, busy: int, now_s: float) -> str:
-        """The suspect to start now, if any. `has_others`: whether other effects are ready. `busy`:
-        how many attempts are running."""
+    def prepare(self) -> bool:
+        """Suspects are waiting. Returns whether one may begin now."""
+        self._used_s = time.monotonic()
         if self.running:
-            return ""
-        if not suspects or (has_others and now_s < self._others_until_s):
-            self._began_s = None
-            return ""
-        self._began_s = now_s if self._began_s is None else self._began_s
-        if busy and now_s < self._began_s + PATIENCE_S:
-            return ""
-        self.running, self._alone_until_s = suspects[0], now_s + PATIENCE_S
-        return self.running
+            return False
+        if self.start is None:
+            self.obstacle = "this worker cannot start another process"
+        elif self._keeper is None and self._used_s >= self._restart_s:
+            self.obstacle = ""
+            self._keeper = asyncio.create_task(self._keep_process(self.start))
+        return self._is_ready or bool(self.obstacle)
 
-    def holds_back_others(self, now_s: float) -> bool:
-        """Whether no other effect may start now."""
-        return now_s < self._alone_until_s if self.running else self._began_s is not None
+    async def run(self, effect: PendingEffect) -> bool:
+        """Have the second process make an attempt, and return whether that has delivered a result.
+        Raises TrialDied."""
+        with suppress(OSError):  # It has just ended.
+            await asyncio.to_thread(self._pipe.send, effect)
+        return await self._answer()
 
-    def end(self, key: str, now_s: float) -> None:
+    def end(self, key: str) -> None:
         """An attempt has ended, or has outlived its lease."""
-        if key == self.running and self._began_s is not None:
-            self._others_until_s = now_s + min(now_s - self._began_s, 2 * PATIENCE_S)
-            self.running, self._began_s = "", None
+        if key == self.running:
+            self.running, self._used_s = "", time.monotonic()
+
+    def stop(self) -> None:
+        """The worker is ending."""
+        if self._keeper is not None:
+            self._keeper.cancel()
+
+    async def _keep_process(self, start: Start) -> None:
+        self._pipe, theirs = Pipe()
+        try:
+            with theirs:
+                self._process = start(theirs.fileno())
+            try:
+                await self._use_process()
+            finally:
+                self._is_ready = False
+                self._process.kill()
+                self._process.wait()
+        except (OperatorError, OSError, TrialDied) as error:
+            self.obstacle = f"a second process could not start ({str(error) or 'it took too long'})"
+            self._restart_s = time.monotonic() + RESTART_S
+        finally:
+            self._pipe.close()
+            self._keeper = None
+
+    async def _use_process(self) -> None:
+        async with asyncio.timeout(START_S_MAX):
+            await self._answer()
+        self._is_ready = True
+        while self.running or self._is_wanted():
+            await asyncio.sleep(POLL_S)
+
+    def _is_wanted(self) -> bool:
+        return self._process.poll() is None and time.monotonic() < self._used_s + IDLE_S
+
+    async def _answer(self) -> bool:
+        """The pipe does not show the end of the process, since a function's children may inherit it."""
+        while True:
+            code = self._process.poll()
+            with suppress(EOFError, OSError):
+                if self._pipe.poll():
+                    return self._pipe.recv()
+            if code is not None:
+                self._is_ready = False
+                raise TrialDied(signal.strsignal(-code) if code < 0 else f"exit code {code}")
+            await asyncio.sleep(POLL_S)
+
+
+async def serve_trials(descriptor: int, run: Callable[[PendingEffect], Awaitable[bool]]) -> None:
+    """The side of the second process, which the worker ends. `run` makes one attempt."""
+    with Connection(descriptor) as pipe, suppress(EOFError):
+        pipe.send(True)
+        while True:
+            while not pipe.poll():
+                await asyncio.sleep(POLL_S)
+            pipe.send(await run(pipe.recv()))

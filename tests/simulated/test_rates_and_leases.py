@@ -16,6 +16,7 @@ from leftfold.actors.machine_state import effect_index
 from leftfold.actors.webhook import Response, Webhook
 from leftfold.runtime.worker.held_leases import HeldLeases
 from leftfold.runtime.worker.process import Worker
+from leftfold.runtime.worker.slots import Slot
 
 SOURCE = (APPS / "neighbors.py").read_text()
 RATE = 20
@@ -40,6 +41,7 @@ class Site:
             app, classes = self.build.app, [self.build.Mail, self.build.Text, self.build.Export]
             functions = {app.id_of(cls): run for cls in (*classes, Webhook)}
             worker = Worker(app, functions, client, concurrency)
+            running.worker = worker
             running.leases, running.client = HeldLeases(worker.leases), client
 
             async def work():
@@ -210,8 +212,8 @@ def test_idle_replicas_regroup_all_effects_after_a_release(site, monkeypatch):
     site.cluster.upgrade(build_of(SOURCE.replace('(group="team")', '(group="region")')))
 
     for replica in site.cluster:
-        [queues] = replica.machine.state.timers.effects.ready.values()
-        assert [name.partition("/")[2] for name in queues] == ["region=east"]
+        ready = replica.machine.state.timers.effects.ready.values()
+        assert [name.partition("/")[2] for groups in ready for name in groups] == ["region=east"]
 
 
 def test_a_dead_workers_export_starts_again_after_its_heartbeat_timeout(site):
@@ -243,23 +245,44 @@ def test_an_attempt_that_is_handed_back_starts_again_after_a_second(site):
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("seconds", [0.05, 5, *in_long(99)], ids=["greedy", "slow", "dead"])
-@pytest.mark.parametrize("neighbor", ["class", "group", "receivers"])
+@pytest.mark.parametrize("neighbor", ["class", "group", "receivers", "url", *in_long("urls")])
 def test_a_healthy_effect_starts_at_once_beside_any_neighbor(site, neighbor, seconds):
     def is_healthy(effect):
         return "healthy" in repr(effect)
 
     site.behave = lambda effect: asyncio.sleep(0.01 if is_healthy(effect) else seconds)
-    if neighbor == "receivers":
+    urls = {"receivers": "https://host-{}/", "url": "https://shared/", "urls": "https://shared/{}"}
+    if neighbor in urls:
         for number in range(25):
-            site.start("acme", "call", f"https://host-{number}/", {}, 8)
+            site.start("acme", "call", urls[neighbor].format(number), {}, 8)
     else:
         site.start("acme", "mail", 200)
     site.add_worker()
-    # Each receiver may use its slots until it has timed out once.
-    site.cluster.run(2 * min(seconds, 30) + 1 if neighbor == "receivers" and seconds > 1 else 0.1)
-    step = ("mail",) if neighbor == "group" else ("call", "https://healthy/", {})
+    site.cluster.run(0.1)
+    if neighbor in ("receivers", "urls") and seconds > 1:
+        # Each receiver may use its slots until it has timed out once.
+        site.cluster.run_until(lambda: len({call.url for _, call in site.calls}) == 25, "all", 300)
+        site.cluster.run(min(seconds, 30) + 1)
+    step = ("mail",) if neighbor == "group" else ("call", "https://shared/healthy", {})
     started_s = site.start("healthy", *step)
     site.cluster.run(1)
 
     [at_s] = site.times(is_healthy)
+    assert at_s - started_s < 1
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("count", [1_500, *in_long(10_000)])
+def test_a_healthy_webhook_starts_at_once_amid_a_call_to_each_of_many_dead_hosts(site, count):
+    site.behave = lambda effect: asyncio.sleep(0.01 if "healthy" in effect.url else 99)
+    hosts, running = [f"dead-{number}" for number in range(count)], site.add_worker()
+    site.cluster.run(1)
+    for host in hosts:
+        running.worker._slots.note_duration(Slot("", 65_001, host), 30, has_failed=True)
+    hosts.insert(count * 9 // 10, "healthy")
+    for first in range(0, len(hosts), 500):
+        started_s = site.start("acme", "announce", hosts[first : first + 500])
+    site.cluster.run(1)
+
+    [at_s] = site.times(lambda effect: "healthy" in effect.url)
     assert at_s - started_s < 1

@@ -9,10 +9,8 @@ is changed; the file used to measure fsync is removed.
 import json
 import os
 import platform
-import re
 import resource
 import shutil
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -30,8 +28,7 @@ from ...runtime.journal.direct_io import BlockBuffer
 from ...runtime.protocol.slots import CONTROL_STATUS
 from ...runtime.replica.cgroups import (
     CGROUPS,
-    held_bytes,
-    memory_limits,
+    available_bytes,
     own_membership,
     quota_cores,
 )
@@ -200,7 +197,7 @@ def _memory() -> Finding:
     limits = TransportLimits()
     rings = sum(ring.capacity_bytes(limits) for ring in RINGS)
     needed = rings + 5 * PROCESS_BYTES
-    free = _available_bytes()
+    free = available_bytes()
     detail = f"{free // MIB} MiB free; one replica uses {needed // MIB} MiB plus its state"
     if free >= needed:
         return Finding("memory", True, detail)
@@ -219,14 +216,6 @@ def _shared_memory() -> Finding:
     detail = f"{free // MIB} MiB free; the rings of one replica take {needed // MIB + 1} MiB"
     small = "" if free >= needed else ", and what does not fit uses ordinary memory"
     return Finding("/dev/shm", True, detail + small)
-
-
-def _available_bytes() -> int:
-    available = re.search(r"MemAvailable: +(\d+) kB", Path("/proc/meminfo").read_text())
-    free = int(available[1]) * 1024 if available else sys.maxsize
-    for limit, group in memory_limits(own_membership(), CGROUPS):
-        free = min(free, max(0, limit - held_bytes(group)))
-    return free
 
 
 def _open_files() -> Finding:

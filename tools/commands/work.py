@@ -2,6 +2,8 @@
 
 import asyncio
 import os
+import resource
+import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
@@ -10,15 +12,20 @@ from math import inf
 from pathlib import Path
 from typing import Annotated
 
+from cyclopts import Parameter
+
 from ...actors.effect import has_heartbeats, is_effect
 from ...actors.webhook import Webhook
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
+from ...runtime.replica.cgroups import available_bytes
 from ...runtime.worker.functions import marked_functions
 from ...runtime.worker.held_leases import HeldLeases
 from ...runtime.worker.missing_functions import warn_of_missing_functions
 from ...runtime.worker.process import Function, Worker
+from ...runtime.worker.trials import Trials, serve_trials
 from ...runtime.worker.watchdog import Watchdog
+from ..replicas.child_process import tied_to_parent
 from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
 from ..terminal.service import Service
@@ -39,6 +46,7 @@ def work(
     grace_s: Annotated[int | None, between(1, 1_000_000)] = None,
     webhook_secrets: Path | None = None,
     json: bool = False,
+    trials_fd: Annotated[int | None, between(3, 1 << 20), Parameter(show=False)] = None,
 ) -> int:
     """Run an app's effects, until Ctrl-C. Any number of workers may run, on any machine.
 
@@ -72,6 +80,7 @@ def work(
     # In a service's log, what an effect prints would otherwise appear only when the worker exits.
     if reconfigure := getattr(sys.stdout, "reconfigure", None):
         reconfigure(line_buffering=True)
+    folder = Path.cwd()
     loaded = load_app(app)
     effects = {id: cls for id, cls in loaded.messages.items() if is_effect(cls)}
     if not effects:
@@ -91,18 +100,44 @@ def work(
             f"No function runs {others}: mark one with @runs, and name its module, as in "
             f"`leftfold work {app} effects`."
         )
+    arguments = [app, *modules, f"--connect={connect}", *(["--json"] if json else [])]
+    if webhook_secrets is not None:
+        arguments.append(f"--webhook-secrets={webhook_secrets}")
+    loaded_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
+    trials = Trials(partial(_start_for_trials, arguments, folder, loaded_bytes))
     with service:
-        worker = Worker(loaded, functions, service.cluster, concurrency, concurrency_per_host)
+        cluster = service.cluster
+        worker = Worker(loaded, functions, cluster, concurrency, concurrency_per_host, trials)
+        run = partial(_run, worker, resources, grace_s or inf, trials_fd)
+        if trials_fd is not None:
+            service.run(run, "The process for suspects has ended.", dict)
+            return 0
         names = ", ".join(effects[id].__name__ for id in functions)
         remainder = f" Other workers have to run {others}." if others else ""
         service.report("info", f"Running {names} for {connect}.{remainder}")
-
-        run = partial(_run, worker, resources, grace_s or inf)
         service.run(run, "Effects finished: {finished}.", lambda: {"finished": worker.finished})
     return 0
 
 
-async def _run(worker: Worker, resources: AsyncExitStack, grace_s: float) -> None:
+def _start_for_trials(
+    arguments: list[str], folder: Path, needed_bytes: int, descriptor: int
+) -> subprocess.Popen[bytes]:
+    """Start this command again, as the process in which a worker tries suspects."""
+    if available_bytes() < needed_bytes:  # The kernel might kill the worker too.
+        raise OperatorError(f"it needs {needed_bytes >> 20:,} MiB of free memory")
+    command = [sys.executable, "-P", "-m", "leftfold.tools", "work", *arguments]
+    return subprocess.Popen(
+        tied_to_parent([*command, f"--trials-fd={descriptor}"]),
+        cwd=folder,
+        stdin=subprocess.DEVNULL,
+        pass_fds=[descriptor],
+        process_group=0,  # Ctrl-C is for the worker, which then waits for the attempt.
+    )
+
+
+async def _run(
+    worker: Worker, resources: AsyncExitStack, grace_s: float, trials_fd: int | None
+) -> None:
     cluster, leases = worker.cluster, HeldLeases(worker.leases)
     # With Python's few threads, one effect's slow calls would hold up those of all others.
     threads = ThreadPoolExecutor(worker.concurrency + SPARE_THREADS, thread_name_prefix="asyncio")
@@ -114,6 +149,9 @@ async def _run(worker: Worker, resources: AsyncExitStack, grace_s: float) -> Non
         worker.functions.values(), worker.lease_s, cluster.report, grace_s, hand_back
     )
     async with watchdog.watching(), resources:
+        if trials_fd is not None:
+            await worker.run(partial(serve_trials, trials_fd, worker.run_leased))
+            return
         reminder = asyncio.create_task(warn_of_missing_functions(worker))
         resources.callback(reminder.cancel)
         await worker.run()

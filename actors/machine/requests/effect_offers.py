@@ -1,8 +1,8 @@
 """Chooses the effects that a worker should lease next.
 
-Classes take turns, and so do the groups within each, so that many effects of one do not delay the
-others. No more are offered than rates and pauses allow. An offer is only a hint: `lease` in effects.py
-decides, and does not depend on it.
+Classes take turns, as do the groups of a class and the receivers of a host, so that many effects of one
+do not delay the others. No more are offered than rates and pauses allow. An offer is only a hint:
+`lease` in effects.py decides, and does not depend on it.
 """
 
 from collections import Counter
@@ -10,29 +10,40 @@ from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from attrs import define
+from attrs import define, evolve
 
 from ...app import App
 from ...effect import options_of
-from ...machine_state.effect_groups import group_in
-from ...machine_state.effect_index import round_robin
+from ...machine_state.effect_turns import Group, Queue, round_robin
 from ...machine_state.state import State
 from ...protocol.rules import Rules
-from ...system_messages.system_requests import Keys, ReadyEffects, ReadyGroup
+from ...system_messages.system_requests import OFFERED_MAX, Keys, ReadyEffects, ReadyGroup
 
 KEYS_MAX = 1_000
-GROUPS_MAX = 100
 SUSPECTS_MAX = 20
+NO_LIMIT = KEYS_MAX * OFFERED_MAX
 
 
-def first_offer(state: State, id: int, full_groups: Collection[str] = ()) -> str | None:
+def first_offer(state: State, id: int, full: Collection[str] = ()) -> str | None:
     """The key of the effect of this class that a worker would lease first, if there is one."""
-    timers = state.timers
-    queues = timers.effects.ready.get(id)
-    if queues and not timers.throttles.blocks(id, state.time_ns):
-        for name in timers.effects.next_queues(id, full_groups):
-            return next(iter(queues[name]))
+    if not state.timers.throttles.blocks(id, state.time_ns):
+        for _, group in _open_groups(state, id, full):
+            return next(iter(group[next(_open_queues(group, full))]))
     return None
+
+
+def _open_groups(state: State, id: int, full: Collection[str]) -> Iterator[tuple[str, Group]]:
+    """The groups of a class in the order of their turns, without those that a worker has left out."""
+    groups = state.timers.effects.ready[id]
+
+    def is_open(name: str) -> bool:
+        return name not in full and any(queue not in full for queue in groups[name])
+
+    return ((name, groups[name]) for name in groups.in_turn(is_open))
+
+
+def _open_queues(group: Group, full: Collection[str]) -> Iterator[str]:
+    return group.in_turn(lambda name: name not in full)
 
 
 class _Turn(NamedTuple):
@@ -40,8 +51,14 @@ class _Turn(NamedTuple):
 
     message_id: int
     group: str
-    keys: Collection[str]
+    name: str
+    keys: Queue
     most: int
+
+    def offer(self, keys: list[str]) -> ReadyGroup:
+        """Some of its effects, as a worker gets them."""
+        receiver = "" if self.name == self.group else self.name
+        return ReadyGroup(self.message_id, self.group, keys, receiver)
 
 
 @define(eq=False)
@@ -56,6 +73,12 @@ class Offers:
 
     def answer(self, request: ReadyEffects) -> Keys:
         """The effects of the queues whose turn it is."""
+        index = self.state.timers.effects
+        moved = [index.pass_over(id, name) for id, name in request.passed if id in index.ready]
+        offer = self._offer(request)
+        return evolve(offer, has_advanced=True) if any(moved) else offer
+
+    def _offer(self, request: ReadyEffects) -> Keys:
         turns, most = self._turns(request), min(request.most, KEYS_MAX)
         if request.full_hosts is None:
             keys = round_robin(islice(turn.keys, turn.most) for turn in turns)
@@ -63,28 +86,35 @@ class Offers:
         most = min(most, KEYS_MAX // max(1, len(turns)))
         if request.with_suspects and self.state.timers.effects.retried:
             return self._with_suspects(turns, most)
-        groups = (
-            ReadyGroup(turn.message_id, turn.group, [*islice(turn.keys, min(most, turn.most))])
-            for turn in turns
-        )
+        groups = [turn.offer([*islice(turn.keys, min(most, turn.most))]) for turn in turns]
         return Keys([], (*groups,))
 
     def _turns(self, request: ReadyEffects) -> list[_Turn]:
-        index, full = self.state.timers.effects, set(request.full_hosts or ())
-        allowances = {id: self._allowance(id) for id in request.message_ids if index.ready.get(id)}
+        ready, full = self.state.timers.effects.ready, set(request.full_hosts or ())
+        ids = [id for id in request.message_ids if id in ready and ready[id].effects]
+        allowances = {id: self._allowance(id) for id in ids}
+        classes = [islice(self._turns_of(id, full), allowances[id]) for id in allowances]
+        chosen = [*islice(round_robin(classes), OFFERED_MAX)]
+        sharing = Counter(turn.message_id for turn in chosen)
+        shares = {id: allowances[id] // count for id, count in sharing.items()}
+        return [turn._replace(most=min(turn.most, shares[turn.message_id])) for turn in chosen]
 
-        def queues_of(id: int) -> Iterator[tuple[int, str]]:
-            names = index.next_queues(id, full, request.skip)
-            return ((id, name) for name in islice(names, allowances[id]))
+    def _turns_of(self, id: int, full: Collection[str]) -> Iterator[_Turn]:
+        """The first queue of each group, then the second, and so on."""
+        groups = islice(_open_groups(self.state, id, full), OFFERED_MAX)
+        return round_robin(self._turns_in(id, name, group, full) for name, group in groups)
 
-        chosen = list(islice(round_robin(map(queues_of, allowances)), GROUPS_MAX))
-        sharing = Counter(id for id, _ in chosen)
-        turns: list[_Turn] = []
-        for id, name in chosen:
-            share = allowances[id] // sharing[id]
-            most = min(share, index.limit_of(id, name) or share)
-            turns.append(_Turn(id, group_in(name), index.ready[id][name], most))
-        return turns
+    def _turns_in(
+        self, id: int, group_name: str, group: Group, full: Collection[str]
+    ) -> Iterator[_Turn]:
+        index = self.state.timers.effects
+        left = index.limit_of(id, group_name) or NO_LIMIT
+        for name in _open_queues(group, full):
+            most = min(left, index.limit_of(id, name) or KEYS_MAX, len(group[name]))
+            yield _Turn(id, group_name, name, group[name], most)
+            left -= most
+            if not left:
+                return
 
     def _allowance(self, id: int) -> int:
         options = options_of(self.app.messages[id])
@@ -102,12 +132,11 @@ class Offers:
                 if key in timers.effects.retried:
                     effect = timers.effect_with(key)
                     if effect.last_error in self.signs:
-                        suspect = ReadyGroup(turn.message_id, turn.group, [key])
-                        suspects.append((effect.attempts, suspect))
+                        suspects.append((effect.attempts, turn.offer([key])))
                         continue
                 if len(keys) == count_max:
                     break
                 keys.append(key)
-            others.append(ReadyGroup(turn.message_id, turn.group, keys))
+            others.append(turn.offer(keys))
         least_tried = sorted(suspects, key=lambda pair: pair[0])[:SUSPECTS_MAX]
         return Keys([], (*others,), tuple(group for _, group in least_tried))

@@ -1,11 +1,17 @@
 """An effect that kills its workers is tried alone, and named."""
 
+import asyncio
+import subprocess
+
 import pytest
+from services.external_services import FoldedCluster, until
 
 from leftfold import Actor, App, Effect, Folded, GaveUp, command, effect, on_result
 from leftfold.actors.protocol.rules import REPEATED_DEATHS_NOTED
 from leftfold.actors.system_messages import system_requests as requests
-from leftfold.runtime.worker.trials import PATIENCE_S, Trials
+from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.worker.process import Worker
+from leftfold.runtime.worker.trials import Trials
 
 
 @effect(lease_s=3)
@@ -69,25 +75,38 @@ def test_an_ordinary_error_is_no_death_since_repeated_deaths_noted(rules):
     assert row.last_error.endswith("in a row") == is_noted
 
 
-def test_a_new_worker_runs_the_other_effects_before_a_trial():
-    trials = Trials()
-    trials.let_others_go_first(100)
-    assert not trials.choose(["a"], True, 0, 100) and not trials.holds_back_others(100)
-    assert trials.choose(["a"], False, 0, 101) == "a"
+def lack_memory(descriptor):
+    raise OperatorError("it needs more memory")
 
 
-def test_a_trial_waits_for_other_attempts_and_then_leaves_them_as_much_time():
-    trials = Trials()
-    assert not trials.choose(["a", "b"], True, 2, 0) and trials.holds_back_others(0)
-    assert trials.choose(["a", "b"], True, 0, 1) == "a" and trials.holds_back_others(2)
-    trials.end("a", 3)
-    assert not trials.choose(["b"], True, 0, 5) and not trials.holds_back_others(5)
-    assert trials.choose(["b"], True, 0, 6) == "b"
+@pytest.mark.parametrize(
+    ("start", "cause"),
+    [
+        (None, "cannot start another process"),
+        (lack_memory, "(it needs more memory)"),
+        (lambda descriptor: subprocess.Popen(["false"]), "(exit code 1)"),
+    ],
+)
+def test_without_a_second_process_suspects_run_one_at_a_time_and_delay_no_other(start, cause):
+    async def resize(job, key):
+        begun.append(job.image)
+        if job.image != "small":
+            await asyncio.Event().wait()
+        return ""
 
+    async def main():
+        task = asyncio.create_task(worker.run())
+        await until(lambda: begun, task)
+        album.upload("small")
+        await until(lambda: worker.finished, task)
 
-def test_attempts_that_hang_delay_a_trial_and_a_slow_trial_delays_others_only_for_a_while():
-    trials = Trials()
-    assert not trials.choose(["a", "b"], False, 1, 0)
-    assert trials.choose(["a", "b"], False, 1, PATIENCE_S) == "a"
-    assert not trials.holds_back_others(2 * PATIENCE_S)
-    assert not trials.choose(["b"], False, 1, 9 * PATIENCE_S), "two suspects never run together"
+    cluster, begun = FoldedCluster(App(actors=[Album])), []
+    fold, album = cluster.fold, cluster.fold.at(Album, "a")
+    for key in [album.upload("huge"), album.upload("vast")] * 2:
+        fold.ask_system(requests.LeaseEffect(key))
+        fold.advance(seconds=60)
+    worker = Worker(fold.app, {fold.app.id_of(Resize): resize}, cluster, 9, trials=Trials(start))
+    asyncio.run(main())
+
+    assert begun == ["huge", "small"]
+    assert cause in cluster.logged[0] and "workers of its own" in cluster.logged[0]

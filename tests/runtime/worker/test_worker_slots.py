@@ -17,6 +17,14 @@ def take(slots, *names, id=1, each=100):
     return [*slots.take(groups)]
 
 
+def call(slots, host, *paths, each=100):
+    groups = [
+        ReadyGroup(1, host, [str(next(NUMBERS)) for _ in range(each)], f"#{path}{host}")
+        for path in paths
+    ]
+    return [*slots.take(groups)]
+
+
 def end(slots, taken, seconds, *, has_failed=False):
     for slot in taken:
         slots.note_duration(slot, seconds, has_failed=has_failed)
@@ -83,8 +91,41 @@ def test_one_bad_moment_does_not_put_a_host_among_the_dead():
     assert take(slots, "healthy")
 
 
+def test_a_receiver_that_has_its_hosts_share_leaves_a_little_for_the_others():
+    slots = Slots(100, {1: 100})
+
+    assert len(call(slots, "host", "slow")) == 50 and slots.full_hosts() == ["#slowhost"]
+    assert len(call(slots, "host", "healthy")) == 10
+
+
+def test_a_fixed_limit_holds_for_all_receivers_of_a_host():
+    slots = Slots(100, {1: 100}, per_host=3)
+
+    assert len(call(slots, "host", *"abcde")) == 3 and "host" in slots.full_hosts()
+
+
+@pytest.mark.parametrize("has_failed", [True, False])
+def test_dead_or_slow_receivers_leave_room_for_a_healthy_one_on_their_host(has_failed):
+    slots = Slots(100, {1: 100})
+    for path in range(120):
+        end(slots, call(slots, "host", path, each=1), 30, has_failed=has_failed)
+
+    assert len(call(slots, "host", *range(120))) == 50
+    assert slots.is_held_back(ReadyGroup(1, "host", [], "#119host"))
+    assert not slots.is_held_back(ReadyGroup(1, "host", [], "#healthyhost"))
+    assert len(call(slots, "host", "healthy", each=5)) == 5
+
+
+def test_dead_hosts_whose_urls_never_repeat_leave_half():
+    slots = Slots(100, {1: 100})
+    for host in HOSTS:
+        end(slots, call(slots, host, "first", each=1), 30, has_failed=True)
+
+    assert sum(len(call(slots, host, "second", each=1)) for host in HOSTS) == 50
+
+
 def test_only_the_latest_slow_groups_are_remembered(monkeypatch):
-    monkeypatch.setattr(module, "SLOW_GROUPS_MAX", 2)
+    monkeypatch.setattr(module, "DELAYS_MAX", 2)
     slots = after_one_attempt_each(Slots(100, {1: 100}), "abc", 30, has_failed=True)
 
     assert [slot.delay is None for slot in take(slots, *"abc", each=1)] == [True, False, False]

@@ -37,5 +37,10 @@ class Team(Actor[str]):
     def call(self, url: str, headers: dict[str, str], count: int = 1) -> list[str]:
         return [self.context.start(Webhook(url, headers=headers)) for _ in range(count)]
 
+    @command
+    def announce(self, hosts: list[str]) -> None:
+        for host in hosts:
+            self.context.start(Webhook(f"https://{host}/"))
+
 
 app = App(actors=[Team], strict_releases=True)

@@ -58,6 +58,16 @@ def offered(fold, cls, full=()):
     return groups
 
 
+def offer(fold, cls, passed=()):
+    ids = [neighbors_id(fold, cls)]
+    return fold.ask_system(requests.ReadyEffects(ids, 1_000, [], passed=passed))
+
+
+def pass_over(fold, groups):
+    """The next offer of webhooks."""
+    return offer(fold, Webhook, tuple((group.message_id, group.receiver) for group in groups))
+
+
 def neighbors_id(fold, cls):
     return next(id for id, each in fold.app.messages.items() if each.__name__ == cls.__name__)
 
@@ -95,8 +105,8 @@ def test_a_single_mail_is_offered_beside_another_teams_mailing(fold):
     assert offered(fold, Mail) == {"acme": mailing[:500], "other": single}
     lease(fold, mailing[0])
     assert [*offered(fold, Mail)] == ["other", "acme"]
-    [queues] = restored(fold).state.timers.effects.ready.values()
-    assert sorted(map(len, queues.values())) == [1, 899]
+    groups = restored(fold).state.timers.effects.ready[neighbors_id(fold, Mail)]
+    assert sorted(groups[name].effects for name in groups) == [1, 899]
 
 
 def test_any_value_names_a_group_briefly_and_within_its_class():
@@ -123,12 +133,31 @@ def test_a_release_regroups_the_waiting_effects_in_slices(fold, release, monkeyp
     assert [*offered(fold, Mail)] == ["acme"]
 
 
-def test_a_new_host_is_offered_to_a_worker_that_cannot_name_all_its_full_ones(fold):
-    team, hosts = fold.at(Team, "acme"), [f"dead-{number}" for number in range(520)]
-    for host in *hosts, "healthy":
-        team.call(f"https://{host}/", {})
+def test_the_receivers_of_a_host_take_turns_and_the_host_has_only_one(fold):
+    team = fold.at(Team, "acme")
+    busy, [single] = team.call(URL, {}, 500), team.call(f"{URL}b", {})
+    [elsewhere] = team.call("https://other.test/", {})
+    first, *others = offer(fold, Webhook).groups
 
-    assert "healthy" in offered(fold, Webhook, full=hosts[: effect_index.FULL_GROUPS_MAX])
+    assert first.keys == busy[: len(first.keys)]
+    assert [group.keys for group in others] == [[elsewhere], [single]]
+    assert offered(fold, Webhook, [first.receiver])["hooks.test"] == [single]
+
+
+@pytest.mark.parametrize("url", ["https://dead-{}/", "https://hooks.test/dead-{}"])
+def test_receivers_that_were_passed_over_hide_no_other_and_keep_their_turns(fold, url):
+    team = fold.at(Team, "acme")
+    dead = {key for number in range(250) for key in team.call(url.format(number), {})}
+    answer = pass_over(fold, offer(fold, Webhook).groups)
+    while answer.has_advanced:
+        answer = pass_over(fold, answer.groups)
+    healthy, seen = team.call(URL, {}), set()
+
+    for _ in range(3):
+        answer = pass_over(fold, [group for group in answer.groups if group.keys != healthy])
+        assert answer.groups[0].keys == healthy and not answer.has_advanced
+        seen.update(key for group in answer.groups for key in group.keys)
+    assert seen >= dead
 
 
 @pytest.mark.parametrize(
@@ -230,16 +259,18 @@ def test_a_receivers_pause_spares_other_urls_and_credentials(fold):
     assert {fold.machine.state.timers.effect_with(key).attempts for key in waiting} == {0}
 
 
-def test_one_refused_lease_clears_a_paused_receiver_out_of_its_hosts_queue(fold):
+def test_a_paused_receiver_leaves_its_host_at_once_and_waits_for_both_pauses(fold):
     team = fold.at(Team, "acme")
     refused, first, *_ = team.call(URL, {}, count=900)
-    spared = team.call(f"{URL}b", {})
-    refuse(fold, refused, "url", 120)
-    assert not lease(fold, first)
-    while fold.machine.state.timers.regroup_effects():
-        pass
+    other, *spared = team.call(f"{URL}b", {}, count=2)
+    refuse(fold, refused, "url", 10)
+    assert offered(fold, Webhook) == {"hooks.test": [other, *spared]}
 
-    assert offered(fold, Webhook) == {"hooks.test": spared}
+    refuse(fold, other, "group", 20)
+    fold.advance(seconds=15)
+    assert not offered(fold, Webhook) and not lease(fold, first)
+    fold.advance(seconds=5)
+    assert len(work(fold, Webhook)) == 1
 
 
 def test_replicas_compare_rates_and_pauses(fold):
@@ -309,13 +340,17 @@ def test_random_histories_agree_in_python_and_after_any_snapshot(seed):
                     fold.ask_system(requests.FinishEffect(key, Outcome(0, 0, b"")))
             case 3:
                 fold.ask_system(requests.RetryEffect(key))
+            case 6:
+                pass_over(fold, offer(fold, Webhook).groups[:1])
             case 4 | 5:
                 fold.advance(seconds=rng.random())
             case _:
                 lease(fold, key)
         index = fold.machine.state.timers.effects
-        for id, queues in index.held.items():
-            assert index.held_counts[id] == sum(map(len, queues.values()))
+        for groups in *index.ready.values(), *index.held.values():
+            assert groups.effects == sum(groups[name].effects for name in groups)
+            for group in map(groups.__getitem__, groups):
+                assert 0 < group.effects == sum(len(group[name]) for name in group)
 
     fold.check_replay(every=5)
     with general_paths():

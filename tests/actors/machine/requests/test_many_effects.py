@@ -49,7 +49,7 @@ def test_no_step_takes_long():
         assert not look()
 
         fold.time_ns += 60 * SECOND
-        while timers.effects.held_counts[id]:
+        while timers.effects.held[id].effects:
             timed("the end of the pauses", fold.apply, EntryKind.TIME, b"")
         assert len(look()) == 100
         timed("a release", timers.effects.group_by, {id: "region"})

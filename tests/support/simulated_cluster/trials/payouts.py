@@ -217,7 +217,9 @@ class Operator:
                 leader = self.cluster.current_leader()
                 if leader is not None:
                     ready = leader.machine.state.timers.effects.ready.values()
-                    keys = [key for hosts in ready for keys in hosts.values() for key in keys]
+                    keys = [
+                        key for groups in ready for name in groups for key in groups[name][name]
+                    ]
                     self.cluster.reached["transfer repeated after a restore"] += len(
                         known_before & {*keys}
                     )
