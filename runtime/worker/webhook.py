@@ -53,7 +53,17 @@ def new_client() -> httpx.AsyncClient:
 
         cls = FastClient
     limits, hooks = httpx.Limits(max_connections=None), {"response": [_drop_location]}
-    return cls(timeout=None, limits=limits, event_hooks=hooks)
+    try:
+        return cls(timeout=None, limits=limits, event_hooks=hooks)
+    except ImportError:
+        raise OperatorError(
+            "The environment names a SOCKS proxy for webhooks: install 'httpx[socks]'."
+        ) from None
+    except (ValueError, httpx.InvalidURL):  # Its text may quote the proxy's credentials.
+        raise OperatorError(
+            "HTTPS_PROXY, HTTP_PROXY, ALL_PROXY or NO_PROXY is invalid. A proxy for webhooks needs "
+            "a URL whose scheme is http, https, socks5 or socks5h."
+        ) from None
 
 
 def has_aiohttp() -> bool:

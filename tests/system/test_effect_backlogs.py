@@ -3,8 +3,10 @@
 import json
 
 import pytest
+from browsers.chromium import browser
 from neighbors import Team
 from processes.command import leftfold
+from processes.console_server import console
 from processes.replica import replica, wait_until
 from unheard import User
 
@@ -70,7 +72,7 @@ def test_an_operator_sees_a_pause_and_ends_it(tmp_path):
     def effects(*options):
         return leftfold("effects", "--dir", directory, *options).stdout
 
-    def console():
+    def live_lines():
         return "".join(Live(directory).report([])["effects"])
 
     directory = tmp_path / "data"
@@ -80,6 +82,26 @@ def test_an_operator_sees_a_pause_and_ends_it(tmp_path):
             client.ask(NO_KEY, FailEffect(key, 1, "429", 0, False, "group", 300 * 10**9))
 
         assert effects().count("waits for a pause of its group, until 2") == 2
-        wait_until(lambda: "Mail: 2 held back by 1 pause" in console(), "the console shows it")
+        wait_until(lambda: "Mail: 2 held back by 1 pause" in live_lines(), "the console shows it")
         effects("--retry", key)
         assert effects().count("waits for a worker") == 2
+
+
+@pytest.mark.sampled
+def test_the_console_shows_why_effects_wait(tmp_path):
+    with replica(tmp_path / "data", "neighbors:app") as running:
+        with BlockingClient.connect(f"127.0.0.1:{running.port}") as client:
+            key, _ = client.at(Team, "acme").mail(2)
+            client.ask(NO_KEY, FailEffect(key, 1, "429", 0, False, "group", 300 * 10**9))
+            for team in "ab":
+                client.at(Team, team).text(100)
+
+        with console(tmp_path / "data") as server, browser() as tabs:
+            page = tabs.open()
+            page.go(server.url)
+            page.wait(
+                "document.querySelector('nav [data-tab=live]')?.click() ?? live.children.length"
+            )
+            for line in "2 held back by 1 pause", "2 groups take turns", "at 20 a second":
+                page.wait(f"live.innerText.includes({line!r})")
+            assert not page.errors

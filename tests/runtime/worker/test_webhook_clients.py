@@ -9,12 +9,15 @@ import contextlib
 import gzip
 import os
 import ssl
+import struct
+import sys
 
 import httpx
 import pytest
 
 from leftfold import PermanentError
 from leftfold.actors.webhook import Response, Webhook
+from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.worker import fast_http, webhook
 from leftfold.runtime.worker.webhook_secrets import Secrets
 from leftfold.tools.commands.certificates import certificates as write_certificates
@@ -233,6 +236,53 @@ def test_only_the_proxy_gets_its_credentials_and_none_is_bypassed(scheme, tls, m
     assert credentials == [basic("ann:se/cret")] + [None] * (scheme == "https")
     assert isinstance(error, httpx.ConnectError) and "cret" not in str(error)
     assert not receiver.connections
+
+
+class Socks(Mock):
+    """A SOCKS 5 proxy that notes where it should connect, and then plays the receiver."""
+
+    async def _serve(self, reader, writer):
+        _, count = await reader.readexactly(2)
+        await reader.readexactly(count)
+        writer.write(b"\x05\x00")
+        *address, port = struct.unpack("!4x4BH", await reader.readexactly(10))
+        self.target = f"{'.'.join(map(str, address))}:{port}"
+        writer.write(b"\x05\x00\x00\x01" + bytes(6))
+        if self.tunnels:
+            await writer.start_tls(self.tunnels)
+        await super()._serve(reader, writer)
+
+
+@pytest.mark.needs("socksio")
+@pytest.mark.parametrize(
+    ("variable", "protocol", "scheme"),
+    [("ALL_PROXY", "socks5", "http"), ("HTTPS_PROXY", "socks5h", "https")],
+)
+def test_a_socks_proxy_is_used_and_never_bypassed(variable, protocol, scheme, tls, monkeypatch):
+    async def main():
+        async with receiver:
+            effect = Webhook(f"{scheme}://{receiver.address}/hook")
+            async with proxy:
+                monkeypatch.setenv(variable, f"{protocol}://{proxy.address}")
+                assert await send(effect) == Response(200, b"ok")
+            return await send(effect)
+
+    proxy, receiver = Socks(tunnels=tls if scheme == "https" else None), Mock()
+
+    assert isinstance(asyncio.run(main()), httpx.ConnectError)
+    assert proxy.target == receiver.address and not receiver.connections
+
+
+@pytest.mark.parametrize(
+    ("protocol", "remedy"), [("socks5", r"install 'httpx\[socks\]'"), ("socks4", "socks5h")]
+)
+def test_a_worker_does_not_start_with_a_proxy_that_it_cannot_use(protocol, remedy, monkeypatch):
+    monkeypatch.setitem(sys.modules, "socksio", None)
+    monkeypatch.setenv("ALL_PROXY", f"{protocol}://ann:secret@127.0.0.1:1")
+
+    with pytest.raises(OperatorError, match=remedy) as raised:
+        webhook.new_client()
+    assert "secret" not in str(raised.value)
 
 
 def test_connections_are_kept_for_only_so_many_hosts(library, monkeypatch):
