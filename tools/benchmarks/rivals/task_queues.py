@@ -57,17 +57,24 @@ def missing(name: str) -> str | None:
     return None
 
 
+def load_tasks(directory: Path, source: str) -> Any:
+    """Write the module `tasks` for a worker, and load it here too."""
+    path = directory / "tasks.py"
+    path.write_text(source)
+    spec = spec_from_file_location("tasks", path)
+    assert spec is not None and spec.loader is not None
+    tasks = module_from_spec(spec)
+    spec.loader.exec_module(tasks)
+    return tasks
+
+
 @asynccontextmanager
 async def running(name: str, directory: Path, function: str) -> AsyncGenerator[TaskQueue]:
     """`function` is the source of `note_start`, which becomes the task."""
     redis, port = synced_server(directory / "redis")
-    path = directory / "tasks.py"
-    path.write_text(function + MODULES[name].format(url=f"redis://{LOOPBACK}:{port}"))
     with redis:
-        spec = spec_from_file_location("tasks", path)
-        assert spec is not None and spec.loader is not None
-        tasks: Any = module_from_spec(spec)
-        spec.loader.exec_module(tasks)
+        url = f"redis://{LOOPBACK}:{port}"
+        tasks = load_tasks(directory, function + MODULES[name].format(url=url))
 
         async def send(numbers: Sequence[int]) -> None:
             for number in numbers:

@@ -1,0 +1,209 @@
+"""The longest pauses of a replica in which a million effects wait, in 100,000 groups.
+
+    python -m leftfold.tools.benchmarks.waiting [--groups N] [--effects N] [--dir DIR] [--json]
+
+One client sends one small batch at a time. For each step, the benchmark reports its longest wait, and the
+most CPU time that the logic process has used during one wait. Other programs on the machine distort the
+second figure far less. The release changes the field that divides the queue. It restarts the only
+replica, so it is measured from when that serves again.
+"""
+
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Annotated, Any
+
+from attrs import define, field
+from rich.table import Table
+
+from ...actors.limits import SECOND_NS
+from ...actors.machine_state.pending_effects import Outcome
+from ...actors.system_messages import system_requests as requests
+from ...actors.system_messages.effect_requests import CountEffects, EffectCount
+from ...actors.system_messages.system_requests import NO_KEY
+from ...runtime.client import BlockingClient
+from ...runtime.errors import OperatorError
+from ...runtime.replica.cpu_time import cpu_time_ns
+from ...runtime.supervisor.supervisor import read_status
+from ..replicas.admin_client import AdminClient
+from ..replicas.child_process import Child
+from ..replicas.snapshot_request import take_snapshot
+from ..terminal.console import stdout_console
+from .load import tenants_app
+from .load.bank_client import succeeded
+from .measure.report import Directory, Flag, machine, program
+
+APP: Any = tenants_app  # Type checkers take its `leftfold` for another package.
+HOST = "127.0.0.1"
+BATCH = 200
+"""The effects that one batch starts, leases or finishes."""
+PAUSE_NS_PER_GROUP = 300_000
+"""Enough time to pause all groups, so that their pauses end together."""
+PROBE_S = 0.002
+PATIENCE_S = 900
+TITLES = {
+    "start": "the effects are started",
+    "pause": "each group is paused",
+    "snapshot": "a snapshot",
+    "resume": "all pauses end together",
+    "work": "a worker finishes some, and an operator lists them",
+    "release": "a release puts all effects into one group",
+    "rollback": "its rollback",
+}
+
+
+@define(eq=False)
+class _Run:
+    """One replica, and the client that measures it."""
+
+    root: Path
+    replica: Child
+    stack: ExitStack
+    groups: int
+    effects_per_group: int
+    longest_ms: dict[str, float] = field(factory=dict[str, float], init=False)
+    """In the current step."""
+    _client: BlockingClient = field(init=False)
+    _logic_pid: int = field(init=False)
+    _first_keys: list[str] = field(factory=list[str], init=False)
+
+    def start_replica(self, group: str) -> None:
+        """Run a copy of the app, whose mails are grouped by this field."""
+        source = Path(APP.__file__).read_text().replace('group="tenant"', f'group="{group}"')
+        (self.root / "tenants_app.py").write_text(source)
+        self.replica.start()
+        self._logic_pid = read_status(self.replica.directory)["pids"]["logic"]
+        client = BlockingClient(HOST, self.replica.port, deadline_s=PATIENCE_S)
+        self._client = self.stack.enter_context(client)
+
+    def _timed(self, send: Callable[..., Any], *arguments: object) -> Any:
+        began_ns, cpu_ns = time.monotonic_ns(), cpu_time_ns(self._logic_pid)
+        reply = send(*arguments)
+        took_ns = {
+            "cpu_ms": cpu_time_ns(self._logic_pid) - cpu_ns,
+            "wait_ms": time.monotonic_ns() - began_ns,
+        }
+        for name, nanoseconds in took_ns.items():
+            self.longest_ms[name] = max(self.longest_ms.get(name, 0), nanoseconds / 1e6)
+        return reply
+
+    def _ask_each(self, commands: Sequence[object]) -> None:
+        succeeded(self._timed(self._client.ask_many, [(NO_KEY, each) for each in commands]))
+
+    def _mails(self) -> EffectCount:
+        counts = self._timed(self._client.query, NO_KEY, CountEffects()).classes
+        return next(count for count in counts if count.name == "Mail")
+
+    def _probe_until(self, is_over: Callable[[EffectCount], bool]) -> None:
+        end_s = time.monotonic() + PATIENCE_S
+        while not is_over(self._mails()):
+            if time.monotonic() > end_s:
+                raise OperatorError(f"A step has not ended within {PATIENCE_S} s.")
+            time.sleep(PROBE_S)
+
+    def start(self) -> None:
+        """Each tenant is a group."""
+        mail = APP.Tenant.mail(self.effects_per_group)
+        for tenants in _batches(range(self.groups), max(1, BATCH // self.effects_per_group)):
+            replies = self._timed(self._client.ask_many, [(str(each), mail) for each in tenants])
+            succeeded(replies)
+            self._first_keys += (keys[0] for keys in replies)
+
+    def pause(self) -> None:
+        """The provider refuses each tenant's first mail."""
+        end_ns = time.monotonic_ns() + PAUSE_NS_PER_GROUP * self.groups
+        for keys in _batches(self._first_keys, BATCH):
+            pause_ns = max(SECOND_NS, end_ns - time.monotonic_ns())
+            self._ask_each([requests.LeaseEffect(key) for key in keys])
+            self._ask_each(
+                [
+                    requests.FailEffect(key, 1, "429", pause_ns, False, "group", pause_ns)
+                    for key in keys
+                ]
+            )
+
+    def snapshot(self) -> None:
+        """The replica may also begin snapshots by itself, in any step."""
+        with AdminClient((HOST, self.replica.port)) as admin, ThreadPoolExecutor() as threads:
+            taken = threads.submit(take_snapshot, admin, None)
+            self._probe_until(lambda _: taken.done())
+            taken.result()
+
+    def resume(self) -> None:
+        """The refused mails' backoffs end at the same time."""
+        self._probe_until(lambda mails: not mails.pauses and mails.groups == self.groups)
+
+    def work(self) -> None:
+        """One mail of every tenth group."""
+        ready = requests.ReadyEffects([self._mails().message_id], 1, [], with_suspects=True)
+        for _ in range(0, self.groups // 10, requests.OFFERED_MAX):
+            offer = self._timed(self._client.query, NO_KEY, ready)
+            keys = [group.keys[0] for group in offer.groups]
+            self._ask_each([requests.LeaseEffect(key) for key in keys])
+            self._ask_each([requests.FinishEffect(key, Outcome(0, 0, b"")) for key in keys])
+            self._timed(self._client.query, NO_KEY, requests.ListEffects())
+
+    def release(self) -> None:
+        """All mails have the same region."""
+        self._client.close()
+        self.replica.stop()
+        self.start_replica("region")
+        self._probe_until(lambda mails: mails.groups == 1)
+
+    def rollback(self) -> None:
+        """Back to a group for each tenant."""
+        command = [sys.executable, "-P", "-m", "leftfold.tools", "upgrade", "--back"]
+        command += ["--dir", str(self.replica.directory)]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+            self._probe_until(lambda _: process.poll() is not None)
+        if process.returncode:
+            raise OperatorError("`leftfold upgrade --back` has failed.")
+        self._probe_until(lambda mails: mails.groups == self.groups)
+
+
+def _batches(items: Sequence[Any], size: int) -> Iterator[Sequence[Any]]:
+    return (items[start : start + size] for start in range(0, len(items), size))
+
+
+def run(
+    groups: int = 100_000,
+    effects: Annotated[int, Flag("in all groups together")] = 1_000_000,
+    directory: Directory = None,
+) -> dict[str, Any]:
+    """The longest wait and the most CPU time in each step."""
+    if not 2 <= groups <= effects // 2:
+        raise OperatorError("It takes at least two groups, and two effects for each.")
+    steps: dict[str, dict[str, float]] = {}
+    with ExitStack() as stack:
+        scratch = tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory)
+        root = Path(stack.enter_context(scratch)).absolute()
+        environment = {"PYTHONPATH": str(root), "PYTHONDONTWRITEBYTECODE": "1"}
+        replica = Child("tenants_app:app", root / "replica", PATIENCE_S, environment=environment)
+        stack.callback(replica.kill)
+        measured = _Run(root, replica, stack, groups, effects // groups)
+        measured.start_replica("tenant")
+        for name, title in TITLES.items():
+            measured.longest_ms = steps[name] = {}
+            getattr(measured, name)()
+            print(f"{title}: {steps[name]['cpu_ms']:,.0f} ms of CPU time", file=sys.stderr)
+    return {"machine": machine(), "groups": groups, "effects": effects, "steps": steps}
+
+
+def show(results: dict[str, Any]) -> None:
+    """Print a row for each step."""
+    heading = f"{results['effects']:,} effects in {results['groups']:,} groups"
+    table = Table(heading, "longest wait", "most CPU time", box=None)
+    for name, step in results["steps"].items():
+        table.add_row(TITLES[name], f"{step['wait_ms']:,.0f} ms", f"{step['cpu_ms']:,.0f} ms")
+    stdout_console().print(table)
+
+
+main = program(run, show)
+
+if __name__ == "__main__":
+    main()
