@@ -353,8 +353,9 @@ class Worker:
 
     async def _run_in_second_process(self, pending: PendingEffect, _: asyncio.Task[None]) -> None:
         """After a crash, the lease runs out as usual: the function's own children may still be at work."""
+        lease_s = self._options[pending.message_id].lease_s
         try:
-            has_finished = await self.trials.run(pending)
+            has_finished = await self.trials.run(pending, lease_s)
         except TrialDied as death:
             if not self._is_stopping:
                 warning = (

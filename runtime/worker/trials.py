@@ -9,11 +9,11 @@ If that process cannot start, suspects run beside the other effects, and the wor
 
 import asyncio
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from typing import Any
 
@@ -21,6 +21,7 @@ from attrs import define, field
 
 from ...actors.machine_state.pending_effects import PendingEffect
 from ..errors import OperatorError
+from .hung_calls import HUNG_LEASES, LEASE_MIN_S
 
 Start = Callable[[int], subprocess.Popen[bytes]]
 """Starts a process that calls `serve_trials` with this file descriptor. Raises OperatorError or OSError."""
@@ -65,12 +66,20 @@ class Trials:
             self._keeper = asyncio.create_task(self._keep_process(self.start))
         return self._is_ready or bool(self.obstacle)
 
-    async def run(self, effect: PendingEffect) -> bool:
+    async def run(self, effect: PendingEffect, lease_s: float) -> bool:
         """Have the second process make an attempt, and return whether that has delivered a result.
         Raises TrialDied."""
-        with suppress(OSError):  # It has just ended.
-            await asyncio.to_thread(self._pipe.send, effect)
-        return await self._answer()
+        # It gives up a call that hangs by itself, unless that call holds the GIL.
+        limit_s = (HUNG_LEASES + 2) * max(lease_s, LEASE_MIN_S)
+        try:
+            async with asyncio.timeout(limit_s):
+                with suppress(ConnectionError):  # It has just ended.
+                    await asyncio.to_thread(self._pipe.send, effect)
+                return await self._answer()
+        except TimeoutError:
+            self._is_ready = False
+            self._process.kill()
+            raise TrialDied(f"no answer within {limit_s:g} s") from None
 
     def end(self, key: str) -> None:
         """An attempt has ended, or has outlived its lease."""
@@ -83,7 +92,8 @@ class Trials:
             self._keeper.cancel()
 
     async def _keep_process(self, start: Start) -> None:
-        self._pipe, theirs = Pipe()
+        ours, theirs = socket.socketpair()
+        self._pipe = Connection(ours.detach())
         try:
             with theirs:
                 self._process = start(theirs.fileno())

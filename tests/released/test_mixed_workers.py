@@ -23,6 +23,10 @@ class Mail(Effect[None]):
 class Export(Effect[None]):
     pass
 
+@effect
+class Ping(Effect[None]):
+    url: str
+
 class Team(Actor[str]):
     @command
     def mail(self, count: int) -> None:
@@ -32,6 +36,15 @@ class Team(Actor[str]):
     @command
     def export(self) -> None:
         self.context.start(Export())
+
+    @command
+    def ping(self) -> None:
+        for number in range(300):
+            self.context.start(Ping(f"https://host-{{number % 2}}.test/{{number % 150}}"))
+
+@runs(Ping)
+def ping(ping, key):
+    print("pinged;")
 
 @runs(Mail)
 def send(mail, key):
@@ -82,12 +95,15 @@ def test_workers_of_either_release_serve_through_an_upgrade(tmp_path):
         with program(False, "work", *connect, "--grace-s", 1) as worker:
             call("refused", "mail", "count=2")
             call("acme", "export")
+            call("acme", "ping")
+            wait_for(worker, "pinged;", 300)
             wait_for(worker, "sent refused", 2)
             wait_for(worker, "export 1")
             assert worker.stop() == 0
         assert "its worker was stopped" in pending()[0]["last_error"]
         call("acme", "mail", "count=20")
         call("other", "mail", "count=1")
+        call("acme", "ping")
         assert replica.stop() == 0
 
     with program(False, *run) as replica:
@@ -100,4 +116,5 @@ def test_workers_of_either_release_serve_through_an_upgrade(tmp_path):
     sent = re.findall(r"sent (acme|other) ([\d.]+)", output)
     assert [team for team, _ in sent].index("other") < 8, "it takes its turn"
     assert float(sent[-1][1]) - float(sent[0][1]) > 1, "the rate holds"
+    assert output.count("pinged;") == 300, "it takes a host's receivers for one group"
     assert len(sent) == 21 and output.count("export ") == 1, "the whole lease is granted"

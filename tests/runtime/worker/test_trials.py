@@ -1,7 +1,10 @@
 """An effect that kills its workers is tried alone, and named."""
 
 import asyncio
+import os
+import signal
 import subprocess
+from multiprocessing.connection import Connection
 
 import pytest
 from services.external_services import FoldedCluster, until
@@ -10,8 +13,9 @@ from leftfold import Actor, App, Effect, Folded, GaveUp, command, effect, on_res
 from leftfold.actors.protocol.rules import REPEATED_DEATHS_NOTED
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.worker import trials as module
 from leftfold.runtime.worker.process import Worker
-from leftfold.runtime.worker.trials import Trials
+from leftfold.runtime.worker.trials import TrialDied, Trials
 
 
 @effect(lease_s=3)
@@ -110,3 +114,25 @@ def test_without_a_second_process_suspects_run_one_at_a_time_and_delay_no_other(
 
     assert begun == ["huge", "small"]
     assert cause in cluster.logged[0] and "workers of its own" in cluster.logged[0]
+
+
+def test_a_second_process_that_stops_answering_is_killed(monkeypatch):
+    def start(descriptor):
+        with Connection(os.dup(descriptor)) as pipe:
+            pipe.send(True)
+        processes.append(subprocess.Popen(["sleep", "600"], pass_fds=[descriptor]))
+        return processes[-1]
+
+    async def main():
+        trials = Trials(start)
+        await until(trials.prepare)
+        with pytest.raises(TrialDied, match="no answer within"):
+            await trials.run("an effect", 0.01)
+        await until(lambda: trials.prepare() and len(processes) == 2)
+        trials.stop()
+
+    processes = []
+    monkeypatch.setattr(module, "LEASE_MIN_S", 0)
+    asyncio.run(main())
+
+    assert [process.poll() for process in processes] == [-signal.SIGKILL] * 2

@@ -13,7 +13,19 @@ from apps.neighbors import Mail, Team, Text
 from harnesses.general_paths import general_paths, replayed
 from paths import APPS
 
-from leftfold import DefinitionError, Effect, Folded, Rejected, RetryAfter, effect
+from leftfold import (
+    Actor,
+    App,
+    DefinitionError,
+    Effect,
+    Folded,
+    GaveUp,
+    Rejected,
+    RetryAfter,
+    command,
+    effect,
+    on_result,
+)
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state import effect_index, effect_throttles
 from leftfold.actors.machine_state.effect_groups import group_of
@@ -24,6 +36,7 @@ from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.actors.webhook import Webhook
+from leftfold.testing import SimulationFailed, simulate
 
 SECOND = 10**9
 URL = "https://hooks.test/a"
@@ -173,6 +186,26 @@ def test_a_wrong_option_is_refused(options, problem):
         @effect(**options)
         class Wrong(Effect[None]):
             team: str
+
+
+@pytest.mark.campaign
+def test_simulate_delivers_the_results_of_effects_with_these_options(tmp_path):
+    @effect(group="team", per_second=0.001, lease_s=60, heartbeat_timeout_s=3)
+    class Report(Effect[None]):
+        team: str
+
+    class Office(Actor[str]):
+        @command
+        def order(self) -> None:
+            self.context.start(Report(self.key))
+
+        @on_result
+        def reported(self, report: Report, result: GaveUp | None) -> None:
+            if result is None:
+                raise KeyError("the planted bug")
+
+    with pytest.raises(SimulationFailed, match="the planted bug"):
+        simulate(App(actors=[Office]), histories=50, determinism=False, directory=str(tmp_path))
 
 
 def test_a_wrong_pause_is_refused():
