@@ -2,7 +2,7 @@
 
     "api.example:8443"   the group of a class that declares none: the host in its field `url`, if any
     "40000/team=acme"    a declared group: the message id, the field and its value
-    "#<digest><group>"   a receiver: the effects of a host that have the same URL and headers
+    "#<digest><host>"    a receiver: the effects of a host that have the same URL and headers
     "/"                  the whole class
 
 No host has a "/" or a "#", so the kinds cannot be confused. A name follows from the stored effect
@@ -47,33 +47,33 @@ _decode_call = msgspec.msgpack.Decoder(_Call).decode
 _decode_plain_value = msgspec.msgpack.Decoder(str | int).decode
 
 
-def group_of(effect: PendingEffect, field: str | None) -> str:
-    """The name of the effect's group, if its class declares this field, or none."""
+def queue_of(effect: PendingEffect, field: str | None) -> str:
+    """The name of the effect's group, if its class declares this field. Otherwise that of its receiver,
+    if it has one."""
     if field is not None:
         return f"{effect.message_id}/{field}={_text_of_field(effect.body, field)}"
     if effect.body.find(b"://") < 0:  # `in` first tries to read it as an integer, which raises.
         return ""
+    host = _host_of(effect)
+    return _receiver_of(effect, host) if host else ""
+
+
+def _host_of(effect: PendingEffect) -> str:
     with suppress(*UNREADABLE):
         if match := HOST.match(_decode_url(effect.body).url):
             return match[1].lower().encode()[:NAME_BYTES_MAX].decode(errors="ignore")
     return ""
 
 
-def queue_of(effect: PendingEffect, field: str | None) -> str:
-    """The name of its receiver if its group is a host, and otherwise that of its group."""
-    group = group_of(effect, field)
-    return _receiver_of(effect, group) if group and field is None else group
-
-
-def _receiver_of(effect: PendingEffect, group: str) -> str:
+def _receiver_of(effect: PendingEffect, host: str) -> str:
     """The name of the effect's receiver. It reveals neither the URL's path nor the credentials."""
     try:
         call = _decode_call(effect.body)
     except UNREADABLE:
-        call = _Call()
+        call = _Call(_decode_url(effect.body).url)
     headers = sorted((name.lower(), value) for name, value in call.headers.items())
     credentials = [header for header in headers if header[0] not in HEADERS_OF_ONE_CALL]
-    return RECEIVER_MARK + _digest(msgspec.msgpack.encode((call.url, credentials))) + group
+    return RECEIVER_MARK + _digest(msgspec.msgpack.encode((call.url, credentials))) + host
 
 
 def group_in(name: str) -> str:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from attrs import Factory, define
 
 from ..table import Table
-from .effect_groups import group_in, queue_of, scope_of
+from .effect_groups import RECEIVER_MARK, group_in, queue_of, scope_of
 from .effect_turns import Groups, Queue, Turns
 from .pending_effects import FINISHED, READY, PendingEffect
 
@@ -79,9 +79,13 @@ class EffectIndex:
             keys.pop(effect.key, None)
 
     def _enqueue(self, effect: PendingEffect, name: str) -> None:
-        groups, group_name = self._place_of(effect.message_id, name)
-        group = groups.bring_ahead(group_name, Turns)
-        group.bring_ahead(name, Table)[effect.key] = None
+        # This and `remove_ready` run for every effect, so they make no calls in the common case.
+        groups, group_name = self.ready[effect.message_id], name
+        if self.limits or name.startswith(RECEIVER_MARK):
+            groups, group_name = self._place_of(effect.message_id, name)
+        group = groups.ahead.get(group_name) or groups.bring_ahead(group_name, Turns)
+        queue = group.ahead.get(name) or group.bring_ahead(name, Table)
+        queue[effect.key] = None
         group.effects += 1
         groups.effects += 1
         self._queue_names[effect.key] = name
@@ -90,9 +94,11 @@ class EffectIndex:
         """Record that it no longer waits for a worker, which is all that a first lease changes."""
         if (name := self._queue_names.pop(effect.key, None)) is None:
             return
-        groups, group_name = self._place_of(effect.message_id, name)
-        group = groups.pop(group_name)
-        queue = group.pop(name)
+        groups, group_name = self.ready[effect.message_id], name
+        if self.limits or name.startswith(RECEIVER_MARK):
+            groups, group_name = self._place_of(effect.message_id, name)
+        group = groups.ahead.pop(group_name, None) or groups.passed.pop(group_name)
+        queue = group.ahead.pop(name, None) or group.passed.pop(name)
         del queue[effect.key]
         group.effects -= 1
         groups.effects -= 1

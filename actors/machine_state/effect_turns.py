@@ -29,7 +29,8 @@ class Turns(Generic[T]):
         self.effects = 0
         """How many effects the items hold. Whoever changes an item keeps this up to date."""
 
-    def __len__(self) -> int:
+    def count(self) -> int:
+        """How many items there are."""
         return len(self.ahead) + len(self.passed)
 
     def __iter__(self) -> Iterator[str]:

@@ -10,6 +10,7 @@ orders.py        a warehouse's whole order, against PostgreSQL
 crowd.py         more buyers than it can serve, against PostgreSQL
 tpcc.py          a workload derived from TPC-C, against PostgreSQL
 effects.py       how soon an effect starts and what it costs, against Celery and Dramatiq
+neighbors.py     tenants that share a worker, a rate limit, and webhooks, against Celery
 
 The state machine alone:
 untuned.py       four whole apps against bare Python; profiling them chose our fast paths
@@ -24,6 +25,7 @@ One replica:
 replica.py       its highest rate, and a restart
 accounts.py      a thousand to a million accounts in one actor
 millions.py      ten million actors
+waiting.py       its pauses while a million effects wait
 clients.py       1 to 500 Redis clients, against Redis
 idle.py          what it costs while no client uses it
 ring.py          messages between two processes

@@ -114,7 +114,7 @@ def _count(app: App, state: State, id: int, name: str) -> EffectCount:
         period_ns=0 if min(periods_ns) == NEVER_NS else min(periods_ns),
         lease_ns=round(options_of(cls).lease_s * SECOND_NS),
         given_up=given_up,
-        groups=len(index.ready[id]),
+        groups=index.ready[id].count(),
         pauses=len(index.limits.get(id, ())),
         paused=len(pending) if index.limit_of(id, WHOLE_CLASS) == 0 else index.held[id].effects,
         per_second=float(options_of(cls).per_second or 0),

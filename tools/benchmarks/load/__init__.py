@@ -17,6 +17,7 @@ app_loads.py     the calls to those three
 tpcc_load.py     the rows and the transactions of TPC-C
 notes_app.py     the app of the benchmark of distant replicas
 ping_app.py      the app of the benchmark of effects
+tenants_app.py   the app whose tenants share workers    provider.py  what its effects call
 tally_app.py     the app of the benchmark of HTTP    tally_users.py  its users
 fix_app.py       the app of the FIX benchmark
 failover_worker.py  the faults of the benchmark of failovers    failover_page.js  its page

@@ -28,7 +28,7 @@ from leftfold import (
 )
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state import effect_index, effect_throttles
-from leftfold.actors.machine_state.effect_groups import group_of
+from leftfold.actors.machine_state.effect_groups import queue_of
 from leftfold.actors.machine_state.pending_effects import Outcome, PendingEffect
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import EFFECTS_THROTTLED
@@ -124,7 +124,7 @@ def test_a_single_mail_is_offered_beside_another_teams_mailing(fold):
 
 def test_any_value_names_a_group_briefly_and_within_its_class():
     def name(value, id=7):
-        return group_of(PendingEffect("", id, 0, encode_body({"team": value}), 0, 0), "team")
+        return queue_of(PendingEffect("", id, 0, encode_body({"team": value}), 0, 0), "team")
 
     values = ["a", "b", 1, None, UUID(int=1), Decimal("1.5"), ("a", 1), "x" * 999, "x" * 998]
     names = {*map(name, values), name("a", id=8)}
