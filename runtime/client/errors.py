@@ -30,6 +30,7 @@ subclass of it arrives as that class (actors/rejections.py). Handlers raise `For
 its bases are defined in actors/protocol/client_errors.py.
 """
 
+import re
 from typing import Any
 
 from leftfold.names import names_of
@@ -283,6 +284,14 @@ NEVER_APPLIED = (
 """After these errors the command has changed nothing. After any other it may have."""
 
 
+ROLE_DENIAL = re.compile(r"the token \S+ has the role \w+, which may only ")
+"""How a replica refuses a request for its token (runtime/gateway/tokens.py)."""
+ROLE_REMEDY = (
+    "Use a token with the role that the request needs: gateway for `caller=`, client for other "
+    "commands, worker for effects and streams, or else operator"
+)
+
+
 def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:
     """The exception for a status other than OK."""
     reason = body.decode(errors="replace")
@@ -292,6 +301,8 @@ def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:
         return SessionExpired(reason)
     if status == Status.TOO_MANY_SESSIONS:
         reason += f": {SESSIONS_REMEDY}"
+    if status == Status.FORBIDDEN and ROLE_DENIAL.match(reason):
+        reason += f". {ROLE_REMEDY}"
     error = FAILURES.get(status, RequestRefused)(reason, index, ordinal)
     if status not in FAILURES:
         error.applied = None  # Only a later version of leftfold knows.

@@ -227,22 +227,23 @@ def test_the_asyncio_client_uses_tls_and_its_token(
 @pytest.mark.parametrize(
     ("issuer", "token", "pattern"),
     [
-        ("ours", "", "requires a valid token"),
-        ("ours", "open says me", "requires a valid token"),
-        ("theirs", TOKEN, "its certificate is not accepted"),
+        ("ours", "", "requires a valid token.*`token=`"),
+        ("ours", "open says me", "requires a valid token.*its token file"),
+        ("theirs", TOKEN, "its certificate is not accepted.*the cluster's ca.pem"),
+        (None, TOKEN, "if the replica uses TLS.*`authority=`"),
     ],
 )
 def test_a_client_without_the_right_certificate_or_token_gets_the_reason(
     secured: RunningGateway,
     authority: Authority,
     stranger: Authority,
-    issuer: str,
+    issuer: str | None,
     token: str,
     pattern: str,
     blocking: bool,
 ) -> None:
     certificate = (authority if issuer == "ours" else stranger).certificate
-    options = {"authority": certificate, "token": token}
+    options = {"authority": issuer and certificate, "token": token}
 
     async def enter(connect_s: float) -> None:
         async with Client(secured.host, secured.port, connect_s=connect_s, **options):

@@ -150,8 +150,11 @@ def test_clients_raise_forbidden_and_stay_usable(port):
         with pytest.raises(Forbidden, match="may only query and subscribe"):
             client.ask("bob", PayIn(5))
         assert client.query("bob", Held()) == Balance(5)
-    with pytest.raises(Forbidden), BlockingClient(port=port, token="client!", caller="ann"):
+    names_remedy = pytest.raises(Forbidden, match="gateway for `caller=`")
+    with names_remedy, BlockingClient(port=port, token="client!", caller="ann"):
         pass
+    with names_remedy, BlockingClient(port=port, token="client!") as client:
+        client.ask("bob", PayIn(5), caller="ann")
 
 
 @pytest.mark.campaign

@@ -18,7 +18,7 @@ import errno
 import ssl
 from typing import TypeAlias
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from ...protocol import client_frames as frames
 from ..refusals import ANSWERS_UNREAD, DRAINING, MEMORY_FULL, NOT_LEADER, OVERLOADED, why
@@ -34,6 +34,15 @@ FATAL_ERRORS = {2, 3, FORBIDDEN}
 """Codes of ERROR after which reconnecting cannot help: wrong version, wrong cluster, forbidden."""
 REFUSED_MARKS = (f"[Errno {errno.ECONNREFUSED}]", "[WinError 1225]")
 """How the text of an error names a refused connection."""
+NO_TOKEN = f"give a Python client `token=`, or set {frames.TOKEN_VARIABLE} for a command"
+UNKNOWN_TOKEN = "it does not know this one: use a token from its token file"
+NO_AUTHORITY = (
+    "if the replica uses TLS, give a Python client its ca.pem as `authority=`, or set "
+    f"{frames.AUTHORITY_VARIABLE} for a command"
+)
+UNTRUSTED = "use the cluster's ca.pem as the authority, and a host name that the certificate lists"
+EXPIRED_CERTIFICATE = 10
+"""OpenSSL's code for it."""
 
 
 @frozen
@@ -64,6 +73,11 @@ class TokenRefused(TryNext):
 
 
 @frozen
+class Closed(TryNext):
+    """The other side has ended the connection without a reason."""
+
+
+@frozen
 class Ban:
     """Disconnect and never try this address again."""
 
@@ -72,7 +86,7 @@ class Ban:
 
 Departure: TypeAlias = Redirect | TryNext | Ban
 
-CLOSED = TryNext("the connection was closed")
+CLOSED = Closed("the connection was closed")
 NO_GREETING = TryNext("no answer in time", timed_out=True)
 
 
@@ -103,7 +117,20 @@ def on_exception(error: Exception) -> TryNext:
     """Decide what to do about a connection that failed, or could not be made."""
     if isinstance(error, TimeoutError):
         return NO_GREETING
+    if isinstance(error, ConnectionResetError):
+        return Closed(reason_of(error))
     return TryNext(reason_of(error) if isinstance(error, OSError | UnicodeError) else str(error))
+
+
+def with_remedy(departure: Departure, *, has_token: bool, may_need_tls: bool) -> Departure:
+    """Add what to do about credentials, if they may be the cause."""
+    if isinstance(departure, TokenRefused):
+        remedy = UNKNOWN_TOKEN if has_token else NO_TOKEN
+    elif isinstance(departure, Closed) and may_need_tls:
+        remedy = NO_AUTHORITY
+    else:
+        return departure
+    return evolve(departure, reason=f"{departure.reason} ({remedy})")
 
 
 def depart(addresses: Addresses, departure: Departure, now_s: float) -> None:
@@ -130,7 +157,8 @@ def reason_of(error: OSError | UnicodeError) -> str:
             "connection refused: nothing listens there; start the replica, or correct the address"
         )
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not accepted: {error.verify_message.rstrip('.')}"
+        remedy = "renew it" if error.verify_code == EXPIRED_CERTIFICATE else UNTRUSTED
+        return f"its certificate is not accepted: {error.verify_message.rstrip('.')}; {remedy}"
     if isinstance(error, ssl.SSLError):
         return "it does not speak TLS; omit the CA, or start it with certificates"
     return error.strerror or text

@@ -25,7 +25,7 @@ from attrs import define, field
 from ...protocol import client_frames as frames
 from ...replica.host_address import address_text
 from ..transport.greeting import Greeting, Trust
-from .failover import Departure, Redirect, TryNext, depart
+from .failover import Departure, Redirect, TryNext, depart, with_remedy
 from .liveness import Liveness
 from .reconnect import Address, Addresses
 
@@ -106,6 +106,9 @@ class Lookout:
     """The last one on the current connection."""
     is_scouting: bool = field(default=False, init=False)
     """Whether a scout's news would be acted on now, so that `check` should follow it."""
+    _has_token: bool = field(default=False, init=False)
+    _may_need_tls: bool = field(default=False, init=False)
+    """Whether the connection has no TLS, and no replica has ever greeted this client."""
     _replica_id: int = field(default=0, init=False)
     _orphaned_s: float = field(default=inf, init=False)
     """From when on the current replica has been without a leader for too long."""
@@ -135,6 +138,8 @@ class Lookout:
         """How to begin at the current address. A given one must lead to `cluster_id`, which may be
         ANY_CLUSTER, and a learned one to the cluster that it was learned from."""
         addresses = self.addresses
+        self._has_token = bool(token)
+        self._may_need_tls = not has_tls and addresses.cluster_id == frames.ANY_CLUSTER
         if addresses.current in addresses.given:
             return Greeting(cluster_id, token, trust=addresses.trust)
         untrusted = None if has_tls else addresses.current
@@ -143,6 +148,7 @@ class Lookout:
     def greeted(self, welcome: frames.Welcome, now_s: float) -> None:
         """There is a new connection, to the current address."""
         assert self.addresses.current is not None
+        self._may_need_tls = False
         if welcome.cluster_id != self.addresses.cluster_id:
             self.end_scouts()
         self.addresses.greeted(self.addresses.current, welcome)
@@ -188,7 +194,8 @@ class Lookout:
         """The connection has ended, or could not be made."""
         self.roster, self.is_scouting = None, False
         self._end_second()
-        depart(self.addresses, departure, now_s)
+        advised = with_remedy(departure, has_token=self._has_token, may_need_tls=self._may_need_tls)
+        depart(self.addresses, advised, now_s)
         if isinstance(departure, TryNext):
             self._send_scouts(self.addresses.spare, now_s)
 

@@ -56,7 +56,7 @@ def test_the_decision_after_an_error_frame(code: int, kind: type) -> None:
     ("error", "decision"),
     [
         (TimeoutError(), TryNext("no answer in time", timed_out=True)),
-        (ConnectionResetError(errno.ECONNRESET, "reset"), TryNext("reset")),
+        (ConnectionResetError(errno.ECONNRESET, "reset"), failover.Closed("reset")),
         (ProtocolError("a frame of 3 bytes"), TryNext("a frame of 3 bytes")),
     ],
 )
