@@ -18,6 +18,7 @@ from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.start_options import START_NAME, StartOptions
 from ..backups.sidecar import backup_arguments
 from ..replicas.configured_app import configured_app
+from ..replicas.own_routes import OwnRoutes, own_routes
 from ..replicas.replica_tokens import HIDDEN
 from ..replicas.run_settings import (
     Setting,
@@ -91,6 +92,8 @@ def checked_options(
     """The settings of `run`, and those of each of its servers. Raises OperatorError."""
     options = _options(file, directory)
     servers = {name: _server_options(name, file) for name in SERVERS if name in file.tables}
+    if routes := own_routes(file):
+        servers["routes"] = _route_settings(routes, file)
     parse_forget_after(options["forget-after"].value)
     parse_period_or_never(options["keep-before-release"].value)
     parse_keep_history(options["keep-history"].value)
@@ -98,6 +101,14 @@ def checked_options(
         names = ("", "-every", "-keep", "-max-age", "-encrypt-to")
         backup_arguments(options["dir"].value, *(options[f"backup{name}"].value for name in names))
     return options, servers
+
+
+def _route_settings(routes: OwnRoutes, file: SettingsFile) -> dict[str, Setting]:
+    table = file.table("routes")
+    return {
+        name: Setting(value or None, file.place("routes", name) if name in table else DEFAULT)
+        for name, value in attrs.asdict(routes).items()
+    }
 
 
 def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:

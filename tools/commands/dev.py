@@ -17,6 +17,7 @@ import select
 import subprocess
 import sys
 import time
+from collections.abc import Collection
 from enum import Enum
 from pathlib import Path
 from typing import Annotated, Any
@@ -36,6 +37,7 @@ from ..history.comparing.answer_difference import contrasted
 from ..history.outputs import command_text
 from ..replicas.configured_app import default_app
 from ..replicas.fork_server import ForkServer
+from ..replicas.own_routes import OwnRoutes, own_routes
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
@@ -45,6 +47,7 @@ from .parts.dev_check import Check, EndlessCommand, check_server, unfinished
 from .parts.dev_files import forget_compiled, is_save, set_aside, type_files
 from .parts.dev_ports import WantedPort, require_free
 from .parts.dev_processes import Processes
+from .parts.dev_routes import DevRoutes, routes_for_dev, service_port
 from .parts.upgrade_report import print_different_actors, print_effects_on_data
 
 REPLIES_SHOWN_MAX = 40
@@ -70,7 +73,7 @@ def dev(
     """Run a replica that restarts on every save, and show which replies the new code changes.
 
     Saving a test changes nothing, and an installed package is used from the next save on. Files that
-    `leftfold types` wrote are regenerated.
+    `leftfold types` wrote are regenerated. The paths under `[routes]` are served on the web port too.
 
     Parameters
     ----------
@@ -96,19 +99,16 @@ def dev(
     """
     watch = _watchfiles()
     root, directory = Path.cwd(), directory.resolve()
-    tables = SettingsFile.find().tables
+    file = SettingsFile.find()
+    tables = file.tables
     app = app or default_app("dev")
     _check_sources(app, root)
     if web is None and "web" in tables:
         web = tables["web"].get("port", DEFAULT_WEB_PORT)
     if caller and web is None:
         raise OperatorError("--caller is an option of the web server: add --web PORT.")
-    ports = {"run": WantedPort(host, port, "--port")}
-    if web is not None:
-        ports["web"] = WantedPort(tables.get("web", {}).get("host", "127.0.0.1"), web, "--web")
-    if (fix := tables.get("fix")) is not None:
-        address = fix.get("host", "127.0.0.1"), fix.get("port", DEFAULT_FIX_PORT)
-        ports["fix"] = WantedPort(*address, "`port` under [fix]")
+    routes = routes_for_dev(file, has_web=web is not None)
+    ports = {"run": WantedPort(host, port, "--port"), **_server_ports(tables, web, routes)}
     require_free(directory, list(ports.values()))
     console = stdout_console(soft_wrap=True)
 
@@ -121,6 +121,7 @@ def dev(
     with sigterm_as_interrupt(), contextlib.ExitStack() as stack:
         pages = None if web is None else stack.enter_context(ports["web"].listen())
         processes = Processes(app, directory, host, port, pages, caller, say, "fix" in tables)
+        processes.routes = routes and DevRoutes(routes, say)
         stack.callback(processes.close)
         session = Session(processes, root, last, console)
         stack.callback(session.end_checks)
@@ -139,11 +140,26 @@ def dev(
             for changes in saves:
                 _require_same_folder(root)
                 if changes:
-                    forget_compiled(Path(path) for _, path in changes)
-                    session.on_save()
+                    saved = [Path(path) for _, path in changes]
+                    forget_compiled(saved)
+                    session.on_save(saved)
                 else:
                     session.poll()
     return 0
+
+
+def _server_ports(
+    tables: dict[str, Any], web: int | None, routes: OwnRoutes | None
+) -> dict[str, WantedPort]:
+    ports: dict[str, WantedPort] = {}
+    if web is not None:
+        ports["web"] = WantedPort(tables.get("web", {}).get("host", "127.0.0.1"), web, "--web")
+    if (fix := tables.get("fix")) is not None:
+        address = fix.get("host", "127.0.0.1"), fix.get("port", DEFAULT_FIX_PORT)
+        ports["fix"] = WantedPort(*address, "`port` under [fix]")
+    if routes is not None and routes.app:
+        ports["routes"] = service_port(routes)
+    return ports
 
 
 def _require_same_folder(root: Path) -> None:
@@ -239,16 +255,38 @@ class Session:
         else:
             self._check_saved_code()
 
-    def on_save(self) -> None:
-        """Restart the replica. If the saved code cannot continue the log, say why and leave the
-        replica running.
+    def on_save(self, saved: Collection[Path] = ()) -> None:
+        """Restart the replica, unless only the service of [routes] uses these files. If the saved
+        code cannot continue the log, say why and leave the replica running.
         """
+        if saved and self._restart_routes_alone(saved):
+            return
         self._poll_report()
         if self._last_check is not None and self._has_saved:
             self._say("Saved again, so the report on the previous save is skipped.")
         self._end_last_check()
         self._has_saved = True
         self._check_saved_code()
+
+    def _restart_routes_alone(self, saved: Collection[Path]) -> bool:
+        """Returns whether that was enough."""
+        processes, running = self.processes, self.processes.routes
+        try:
+            file = SettingsFile.find()
+            declared = own_routes(file)
+        except OperatorError as error:
+            if running is not None:  # Otherwise the check of the saved code reports it.
+                self._say(f"Not reloaded. {error}")
+            return running is not None
+        if declared != (running and running.routes):
+            self._say("[routes] has changed. To use it, stop `leftfold dev` and run it again.")
+        if running is None or not processes.is_ready:
+            return False
+        caller = processes.caller or str(file.table("web").get("caller", ""))
+        if not running.is_sole_user(saved, self.root, [processes.app, caller]):
+            return False
+        running.restart()
+        return True
 
     def poll(self) -> None:
         """Do what is due between saves."""

@@ -23,6 +23,7 @@ from ...runtime.web.access.policy import Policy
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
 from ...shm import die_with_parent
 from ..replicas.find_cluster import find_cluster
+from ..replicas.own_routes import CONNECT_VARIABLE
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.sidecar import with_heartbeat
 from ..replicas.sidecar_code import sidecar_code
@@ -189,6 +190,7 @@ def web(
     if processes > 1:
         _require_rereadable(token_file)
         code.keep_for_children()
+    os.environ[CONNECT_VARIABLE] = connect  # A caller function may ask the cluster.
     loaded = code.load_app(app, config)
     plain, named, _ = (
         find_tokens(token, token_file, is_reloaded=False) if token or token_file else ((), (), "")

@@ -12,6 +12,8 @@ from attrs import frozen
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile, nearest
 
+CONNECT_VARIABLE = "LEFTFOLD_CONNECT"
+"""Tells the service and the caller function where the replicas are."""
 TABLE = "routes"
 NAMES = ("paths", "app", "port")
 DEFAULT_ROUTES_PORT = 9000

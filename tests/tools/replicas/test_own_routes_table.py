@@ -1,9 +1,12 @@
 """The table [routes] gives values that a proxy can use, or says which line is wrong."""
 
+import json
+
 import pytest
 
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.settings_file import SettingsFile
+from leftfold.tools.cli import call
 from leftfold.tools.replicas.own_routes import OwnRoutes, own_routes
 
 
@@ -17,6 +20,15 @@ def test_only_the_paths_are_required(tmp_path):
     assert read(tmp_path, '[routes]\npaths = ["/a/", "/a/"]') == OwnRoutes(("/a/",), "", 9000)
     text = '[routes]\npaths = ["/api/v1.0/"]\napp = "shop.routes:service"\nport = 81'
     assert read(tmp_path, text) == OwnRoutes(("/api/v1.0/",), "shop.routes:service", 81)
+
+
+def test_config_shows_the_table(tmp_path, capsys):
+    read(tmp_path, '[routes]\npaths = ["/a/"]')
+
+    assert call(["config", "--json", f"--config={tmp_path}/leftfold.toml"]) == 0
+    shown = json.loads(capsys.readouterr().out)["routes"]
+    assert shown["paths"] == {"value": ["/a/"], "source": f"{tmp_path}/leftfold.toml:2"}
+    assert shown["port"] == {"value": 9000, "source": "default"}
 
 
 @pytest.mark.parametrize(

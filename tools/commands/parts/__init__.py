@@ -4,6 +4,10 @@ run_membership.py      bootstraps or joins a cluster
 run_display.py         shows a replica's events
 dev_files.py           the files that `leftfold dev` watches
 dev_processes.py       the processes that it runs
+dev_routes.py          the service of [routes], which it runs too
+dev_service.py         the process of that service
+dev_proxy.py           one origin for it and the web server
+dev_imports.py         which of them a saved file concerns
 dev_ports.py           finds its port clashes
 dev_check.py           tries the saved code on a copy of the state
 dev_replica.py         serves the saved code

@@ -31,6 +31,7 @@ from ...replicas.fix_sidecar import fix_sidecar
 from ...replicas.fork_server import ForkServer
 from ...replicas.sidecar import Sidecar
 from ...replicas.web_sidecar import web_sidecar
+from .dev_routes import DevRoutes
 from .run_display import Display
 
 ROUTINE_EVENTS = frozenset({"starting", "role", "draining", "snapshot", "stopped"})
@@ -77,6 +78,9 @@ class Processes:
     caller: str | None
     say: Callable[[str], None]
     has_fix: bool = False
+    routes: DevRoutes | None = None
+    _web_socket: socket.socket | None = field(default=None, init=False)
+    """The same as `pages`, unless a proxy serves that."""
     is_ready: bool = field(default=False, init=False)
     """Whether the replica has become ready since its last start."""
     is_stuck: bool = field(default=False, init=False)
@@ -108,6 +112,9 @@ class Processes:
     def prepare(self) -> None:
         """Start the interpreters, so that they do their imports side by side."""
         assert not self._interpreters
+        self._web_socket = self.pages
+        if self.routes is not None and self.pages is not None:
+            self._web_socket = self.routes.open(self.pages)
         self._interpreters["run"] = _fork_server("run", self._replica_environment)
         for command, is_used in (("web", self.pages is not None), ("fix", self.has_fix)):
             if is_used:
@@ -130,9 +137,15 @@ class Processes:
     def stop(self) -> None:
         """Stop the replica and the servers, and wait until they have exited."""
         self._display.quiet_until_s = time.monotonic() + QUIET_S
+        self._stop_routes()  # First, so that their service can close its session.
         if self._running is not None:
             self._running.stop()
             self._running = None
+        self._stop_routes()  # The replica may have become ready meanwhile.
+
+    def _stop_routes(self) -> None:
+        if self.routes is not None:
+            self.routes.stop()
 
     def close(self) -> None:
         """Stop every process."""
@@ -140,6 +153,8 @@ class Processes:
         self.stop()
         for interpreter in self._interpreters.values():
             interpreter.close()
+        if self.routes is not None:
+            self.routes.close()
 
     def start_console(self, *, opens_browser: bool) -> None:
         """Start the console on the data directory."""
@@ -186,6 +201,8 @@ class Processes:
         self._running.servers = self._running.servers or self._new_servers()
         for server in self._running.servers:
             server.start()
+        if self.routes is not None:
+            self.routes.start(self._address)
         if self.pages is not None:
             with suppress(OSError):  # The vite.config.js of `leftfold new --react` reads this.
                 (self.directory / "web-port").write_text(str(self.pages.getsockname()[1]))
@@ -203,8 +220,8 @@ class Processes:
 
     def _new_servers(self) -> list[Sidecar]:
         servers: list[Sidecar] = []
-        if self.pages is not None:
-            servers.append(self._new_web_server(self.pages))
+        if self._web_socket is not None:
+            servers.append(self._new_web_server(self._web_socket))
         if self.has_fix:
             servers.append(self._new_acceptor())
         for server in servers:
@@ -215,7 +232,7 @@ class Processes:
     def _new_web_server(self, pages: socket.socket) -> Sidecar:
         options = [f"--listening-fd={pages.fileno()}"]
         options += ["--caller", self.caller] if self.caller else []
-        web = web_sidecar(self.app, self._address, pages.getsockname()[1], self._show, options)
+        web = web_sidecar(self.app, self._address, pages.getsockname()[1], self._show_web, options)
         web.inherited_fds = [pages.fileno()]
         return web
 
@@ -225,6 +242,12 @@ class Processes:
             fix.arguments = self._fix.arguments
         self._fix = fix
         return fix
+
+    def _show_web(self, event: str, fields: dict[str, Any]) -> None:
+        if self.routes is not None and self.pages is not None and "web" in fields:
+            url = f"http://{address_text(self.pages.getsockname()[:2])}"
+            fields = {"sentence": fields["sentence"].replace(fields["web"], url), "web": url}
+        self._show(event, fields)
 
     def _show(self, event: str, fields: dict[str, Any]) -> None:
         with self._showing:
