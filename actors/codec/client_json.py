@@ -9,6 +9,9 @@ from .former_names import all_names, renamer_for
 from .json_values import encode_json, to_plain
 from .records import may_hold_open_records
 
+SCALARS = frozenset((type(None), bool, int, float, str))
+"""They have no fields to rename or to hide."""
+
 
 def encode_part(value: object, message: type | None) -> bytes:
     """The JSON of a value that was made from a message of this class. Records show only fields."""
@@ -19,6 +22,8 @@ def encode_part(value: object, message: type | None) -> bytes:
 
 def encode_for_clients(value: object, message: type | None) -> bytes:
     """The JSON of a message of this class, or of the value that this box carries."""
+    if type(value) in SCALARS:
+        return encode_json(value, is_untyped=True)
     if message is None or (renamer := renamer_for(message)) is None:
         return encode_part(value, message)
     if "__boxed__" in vars(message):

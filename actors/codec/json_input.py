@@ -45,8 +45,10 @@ type_info = lru_cache(CLASSES_MAX)(inspect.type_info)
 def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
     """The message in a JSON document. Raises msgspec's errors."""
     if not NEGATIVE_ZERO.search(text) and renamer_for(cls) is None:
-        with suppress(msgspec.ValidationError):
+        try:
             return _decoder(cls).decode(text)
+        except msgspec.ValidationError:
+            pass
     return from_plain(decode_exactly(text), cls)
 
 

@@ -64,6 +64,8 @@ PROGRESS_READERS, PROGRESS_PAUSE_S = 100, 0.05
 PROGRESS_MIN_S = 0.5
 """The shortest pause before they hear of it again."""
 FOR_THE_FEED = SlotType.EVENT, SlotType.PROGRESS
+CHANGES = SlotType.EVENT, SlotType.REPLY
+NOTICES = SlotType.QUEUED, SlotType.FRAME_LIMIT, SlotType.BUILD
 
 
 class WebServer:
@@ -214,13 +216,9 @@ class WebServer:
         has_changed = has_live_answers = False
         for kind, frame in received:
             session = frame[SESSION]
-            has_changed |= kind in (SlotType.EVENT, SlotType.REPLY)
-            if kind == SlotType.QUEUED:
-                self.overload.take(frames.decode(frame))
-            elif kind == SlotType.FRAME_LIMIT:
-                self._raise_frame_limit(frames.decode(frame))
-            elif kind == SlotType.BUILD:
-                self._pause_events(frames.Activation.unpack(frame))
+            has_changed |= kind in CHANGES
+            if kind in NOTICES:
+                self._take_notice(kind, frame)
             elif kind in FOR_THE_FEED or session == self.feed.session:
                 self.feed.take(frames.decode(frame))
             elif session == self.live.session:
@@ -237,6 +235,14 @@ class WebServer:
         for stream in self.feed.streams.values():
             stream.wake_readers()
         return has_changed, has_live_answers
+
+    def _take_notice(self, kind: int, frame: bytes) -> None:
+        if kind == SlotType.QUEUED:
+            self.overload.take(frames.decode(frame))
+        elif kind == SlotType.FRAME_LIMIT:
+            self._raise_frame_limit(frames.decode(frame))
+        else:
+            self._pause_events(frames.Activation.unpack(frame))
 
     def _run_live(self) -> None:
         self.live.run_due(asyncio.get_running_loop().time())

@@ -71,18 +71,15 @@ class ActorQuota:
 
     # Before a command is sent
 
-    def unknown(self, commands: Iterable[Command], findings: Findings) -> list[Command]:
-        """The commands whose targets have to be looked up."""
-        return [
-            (route, key)
-            for route, key in dict.fromkeys(commands)
-            if not self._knows(route.actor.id, key) and (route.message_id, key) not in findings
-        ]
+    def needs_lookup(self, route: Route, key: bytes, findings: Findings) -> bool:
+        """Whether the leader has to be asked about a command's target."""
+        return not self._knows(route.actor.id, key) and (route.message_id, key) not in findings
 
     async def look_up(self, client: Client, commands: list[Command], has_leader: bool) -> Findings:
         """Ask the leader about these targets. A limited number of a page's commands pass unchecked if
         it does not answer soon: a waiting page is not read, so its pings go unanswered and it reconnects."""
         caller, unchecked = client.principal.caller, client.quota.unchecked_actors
+        commands = [*dict.fromkeys(commands)]
         if not client.is_page:
             return await self._find(caller, commands)
         if has_leader:

@@ -30,7 +30,7 @@ from ..cluster.cluster_calls import ClusterCalls
 from ..cluster.cluster_link import ClusterLink
 from ..config import WebConfig
 from ..messages.exposure import Exposure
-from .actor_quota import ActorQuota, Findings
+from .actor_quota import ActorQuota, Command, Findings
 from .client import Client
 from .gate_requests import Call, GateRequest, Permit, Purpose
 from .guest_window import GuestWindow
@@ -136,16 +136,14 @@ class Gate:
     async def _prepare(self, request: GateRequest[T], policy: Policy) -> list[int]:
         """Every other wait. Returns the sizes of the commands that need a place in the guests' window."""
         await request.read(policy)
-        client, routes = request.client, policy.exposure.commands
-        if client.account:
-            commands = [
-                (routes[call.message_id], call.key)
-                for call in request.calls
-                if call.purpose in CREATING and call.message_id in routes
-            ]
-            if commands and (unknown := self._actor_quota.unknown(commands, request.findings)):
-                has_leader = self._link.connected
-                request.findings |= await self._actor_quota.look_up(client, unknown, has_leader)
+        client, actor_quota = request.client, self._actor_quota
+        unknown: list[Command] = []
+        for call in request.calls if client.account else ():
+            route = call.purpose in CREATING and policy.exposure.commands.get(call.message_id)
+            if route and actor_quota.needs_lookup(route, call.key, request.findings):
+                unknown.append((route, call.key))
+        if unknown:
+            request.findings |= await actor_quota.look_up(client, unknown, self._link.connected)
         await request.look_up()
         if not (client.is_restricted and client.is_page):  # HTTP has one request at a time.
             return []

@@ -3,7 +3,9 @@
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from enum import Enum, auto
-from typing import ClassVar, Generic, NamedTuple, TypeVar
+from typing import ClassVar, Generic, TypeVar
+
+from attrs import define
 
 from ....actors.schema.routes import Route
 from .actor_quota import Findings
@@ -23,7 +25,8 @@ class Purpose(Enum):
     CANCEL_WILL = auto()
 
 
-class Call(NamedTuple):
+@define
+class Call:
     """One use of a method of the app."""
 
     purpose: Purpose
@@ -34,7 +37,8 @@ class Call(NamedTuple):
     """How many commands of its session have no confirmed reply, including this one."""
 
 
-class Permit(NamedTuple):
+@define
+class Permit:
     """A call may be sent now, with this stamp (actors/machine/withdrawn_methods.py)."""
 
     route: Route

@@ -158,12 +158,11 @@ class Logins:
 
     async def _run(self, call: Callable[[], Any]) -> Principal | None:
         if self._is_async:
-            result = call()
-        else:
-            future = self._threads.submit(call)
-            self._calls.add(future)
-            future.add_done_callback(self._calls.discard)
-            result = await asyncio.wrap_future(future)
+            return _principal_of(await call())
+        future = self._threads.submit(call)
+        self._calls.add(future)
+        future.add_done_callback(self._calls.discard)
+        result = await asyncio.wrap_future(future)
         return _principal_of(await result if inspect.isawaitable(result) else result)
 
     async def follow_token_file(self) -> None:

@@ -10,20 +10,19 @@ its arguments would refuse it now.
 from collections.abc import Awaitable, Callable
 from functools import partial
 from http import HTTPStatus
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, TypeVar, cast
 from urllib.parse import parse_qsl, unquote
 
 import msgspec
 from attrs import define, field, frozen
 
-from ....actors.app import App
 from ....actors.errors import Rejected
 from ....actors.limits import MESSAGE_BYTES_MAX
 from ....actors.machine_state.receipts import UNIT_BYTES
 from ....actors.message_sizes import arguments_too_large
 from ....actors.post import EncodedCommand
 from ....actors.protocol.slot_layout import Status
-from ....actors.schema.routes import Route
+from ....actors.schema.routes import Route, encode_body
 from ....actors.system_messages.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
 from ...client import tracing
 from ...protocol import client_frames as frames
@@ -53,6 +52,7 @@ TOO_MANY_KEYS = (
     "This caller has used too many idempotency keys within an hour. "
     f"Every {UNIT_BYTES} bytes of a command's reply count as one more key."
 )
+PURPOSES = {"ask": Purpose.COMMAND, "query": Purpose.QUERY}
 T = TypeVar("T")
 Answered = tuple[int, Outcome]
 """A log index, and the outcome there."""
@@ -83,13 +83,22 @@ class Body:
     is_dense: bool
 
 
-class Decoded(NamedTuple):
+@define
+class Decoded:
     """A request as one build has read it."""
 
     route: Route
-    command: EncodedCommand
+    key: bytes
+    body: bytes = field(repr=False)
     fingerprint: bytes = b""
     """Only a command with an idempotency key has one."""
+
+    def command(self) -> EncodedCommand:
+        """The form in which the cluster takes it with its idempotency key."""
+        route = self.route
+        key_type = cast(Any, route.actor.key.__name__)
+        version = route.versions.current
+        return EncodedCommand(key_type, self.key, route.message_id, version, self.body)
 
 
 class HttpCall(GateRequest[Awaitable[Answered]]):
@@ -106,6 +115,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         self.idempotency_key = (
             request.headers.get("Idempotency-Key", "") if self._is_command else ""
         )
+        self._is_traced = tracing.is_on()
         self._has_turn = False
         self._text: bytes | None = None
         self._decoded: Decoded | None = None
@@ -116,7 +126,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         await self._parts.overload.wait_for_turn(self.user)
         self._has_turn = True
         try:
-            answered = await (self._execute_in_span() if tracing.is_on() else self._execute())
+            answered = await (self._execute_in_span() if self._is_traced else self._execute())
         except BaseException:
             self._end_turn(is_answered=False)
             raise
@@ -166,14 +176,17 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
     def screen(self) -> tuple[Route, Call]:
         """What the path names in the current build. Raises Problem if that is refused."""
         route = self._route()
-        purpose = Purpose.COMMAND if self._is_command else Purpose.QUERY
-        if refusal := self._parts.gate.screen(self.client, Call(purpose, route.message_id)):
+        call = Call(PURPOSES[self._verb], route.message_id)
+        if refusal := self._parts.gate.screen(self.client, call):
             raise refused(refusal)
-        return route, Call(purpose, route.message_id, self._key(route))
+        call.key = self._key(route)
+        return route, call
 
     def _route(self) -> Route:
         exposure, verb, names = self._parts.gate.exposure, self._verb, self._names
-        actor, message = exposure.current_names(unquote(names[0]), unquote(names[-1]))
+        actor, message = names[0], names[-1]
+        if (actor, message) not in exposure.routes:
+            actor, message = exposure.current_names(unquote(actor), unquote(message))
         route = exposure.routes.get((actor, message))
         listed = exposure.commands if self._is_command else exposure.queries
         if (
@@ -204,11 +217,10 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             text = self._request.query_string
             decode, is_slow = self._decode_query, is_dense_query(text)
             size_bytes = len(text) + len(self._request.body)
-        arguments = policy.exposure.app, route, call.key
         if is_slow:
-            self._decoded = await self._in_thread(partial(decode, *arguments), size_bytes)
+            self._decoded = await self._in_thread(partial(decode, route, call.key), size_bytes)
         else:
-            self._decoded = decode(*arguments)
+            self._decoded = decode(route, call.key)
 
     def _charged_body(self) -> Body:
         """It is decompressed and charged only once. Raises Problem."""
@@ -235,34 +247,32 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         self._has_turn = True
         return result
 
-    def _decode_query(self, app: App, route: Route, key: bytes) -> Decoded:
+    def _decode_query(self, route: Route, key: bytes) -> Decoded:
         """It may run in a thread."""
         text = self._request.query_string
         parameters = parse_qsl(text, keep_blank_values=True) if text else ()
         message = message_of_parameters(route.message, parameters)
-        return Decoded(route, self._encoded(app, route, key, message))
+        return Decoded(route, key, self._encoded(route, message))
 
-    def _decode_command(self, app: App, route: Route, key: bytes) -> Decoded:
+    def _decode_command(self, route: Route, key: bytes) -> Decoded:
         """It may run in a thread."""
         assert self._text is not None
         message, fields = message_of_body(route.message, self._text)
-        command = self._encoded(app, route, key, message)
-        if not self.idempotency_key:
-            return Decoded(route, command)
-        return Decoded(route, command, self._fingerprint(route, key, fields))
+        body = self._encoded(route, message)
+        fingerprint = self._fingerprint(route, key, fields) if self.idempotency_key else b""
+        return Decoded(route, key, body, fingerprint)
 
-    def _encoded(self, app: App, route: Route, key: bytes, message: object) -> EncodedCommand:
+    def _encoded(self, route: Route, message: object) -> bytes:
         if may_be_extreme(route.message) and (reason := extreme_number(message)):
             raise bad_request(reason)
         try:
-            id, body = app.encode(message)
+            body = encode_body(message)
         except (OverflowError, UnicodeError, RecursionError) as error:
             raise bad_request(str(error)) from None
         # Before cluster version 13, it is the frame's lower limit that the error must name.
         if len(body) > MESSAGE_BYTES_MAX and self._parts.calls.frame_bytes_max > MESSAGE_BYTES_MAX:
             raise TooLarge(f"{arguments_too_large(len(body)).capitalize()}.")
-        key_type = cast(Any, route.actor.key.__name__)
-        return EncodedCommand(key_type, key, id, route.versions.current, body)
+        return body
 
     # Sending
 
@@ -278,20 +288,20 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         permit = self._parts.gate.judge(self.client, call, self.findings)
         if isinstance(permit, Refusal):
             raise refused(permit)
-        assert self._decoded is not None
-        _, command, fingerprint = self._decoded
-        if fingerprint:
-            return self._ask_once(self._once(command, fingerprint, permit.stamp))
-        return self._ask(command, permit.stamp)
+        decoded = self._decoded
+        assert decoded is not None
+        if decoded.fingerprint:
+            return self._ask_once(self._once(decoded.command(), decoded.fingerprint, permit.stamp))
+        return self._ask(decoded, permit.stamp)
 
-    async def _ask(self, command: EncodedCommand, stamp: int) -> Answered:
+    async def _ask(self, decoded: Decoded, stamp: int) -> Answered:
         calls, caller = self._parts.calls, self.client.principal.caller.encode()
-        arguments = command.message_id, command.version, command.key, command.body, caller
-        if self._is_command:
-            return _answered(await calls.user_command(*arguments, self.user, stamp))
-        answer = await calls.query(*arguments, self.user, stamp)
-        self._charge_bytes(len(answer.body))
-        return _answered(answer)
+        id, version = decoded.route.message_id, decoded.route.versions.current
+        send = calls.user_command if self._is_command else calls.query
+        response = await send(id, version, decoded.key, decoded.body, caller, self.user, stamp)
+        if not self._is_command:
+            self._charge_bytes(len(response.body))
+        return self._answered(response)
 
     async def _ask_once(self, once: RunOnce) -> Answered:
         parts, command, caller = self._parts, once.command, self.client.principal.caller.encode()
@@ -301,10 +311,15 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         if reply.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
             # Before cluster version 6, a key is a session with one request.
             plain = command.message_id, command.version, command.key, command.body, caller
-            return _answered(await parts.calls.command(*plain, session=once.key))
-        outcome = system_reply(RunOnce, reply)
-        tracing.note_reply(reply)
-        return _answered(reply) if outcome is None else (reply.index, outcome)
+            return self._answered(await parts.calls.command(*plain, session=once.key))
+        index, outcome = self._answered(reply)
+        return index, system_reply(RunOnce, reply) or outcome
+
+    def _answered(self, response: frames.Reply | frames.Answer) -> Answered:
+        if self._is_traced:
+            tracing.note_reply(response)
+        outcome = Outcome(response.status, response.message_id, response.version, response.body)
+        return response.index, outcome
 
     # Idempotency keys
 
@@ -369,9 +384,3 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         reply = await self._parts.keys.recall(probe, self.client.principal.caller.encode())
         outcome = system_reply(RunOnce, reply) if reply else None
         return outcome is not None and outcome.status != NO_KEYS_LEFT
-
-
-def _answered(response: frames.Reply | frames.Answer) -> Answered:
-    tracing.note_reply(response)
-    outcome = Outcome(response.status, response.message_id, response.version, response.body)
-    return response.index, outcome

@@ -267,24 +267,35 @@ class HttpConnection(asyncio.Protocol):
     async def _answer(self, request: Request) -> None:
         try:
             response = await self._server.handler.answer(request)
-            if response is None or self._is_chunked:
-                self._end_stream()
-            else:
-                # Python runs slower after a system call. So the other responses of this iteration
-                # are built first, and then all are written in a row.
-                await asyncio.sleep(0)
-                self._respond(request, response)
         except BaseException:
             if not (self._is_abandoned and request.method == "POST"):
                 self.transport.abort()  # Proxies and browsers repeat any other request.
                 raise
-            self._respond(request, unknown_outcome("The web server has stopped.").response())
+            response = unknown_outcome("The web server has stopped.").response()
+        if response is None or self._is_chunked:
+            self._end_stream()
+            self._end_request()
+        else:
+            # Python runs slower after a system call. So the other responses of this iteration
+            # are built first, and then all are written in a row.
+            self._server.loop.call_soon(self._finish, request, response)
+
+    def _finish(self, request: Request, response: Response) -> None:
+        try:
+            self._respond(request, response)
+        except BaseException:
+            self.transport.abort()
+            raise
+        self._end_request()
+
+    def _end_request(self) -> None:
         self._task = None
         if not self.closed.done():
             self._server.sockets.idle[self] = self.transport.abort
         if self._reserved_bytes:  # `_advance` would not free it while the client does not read.
             self.reserve_body(0)
-        self._advance()
+        if self._reader.has_input:
+            self._advance()
 
     # Responses
 

@@ -8,7 +8,7 @@ import re
 import zlib
 from collections.abc import Callable, Collection
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, ParamSpec
 from urllib.parse import unquote
 
 import msgspec
@@ -31,6 +31,7 @@ from ....actors.schema.routes import encode_key
 from ...protocol.client_frames import KEY_BYTES_MAX
 from .http_messages import Problem, Request, bad_request, body_too_large, no_room_for_body
 
+P = ParamSpec("P")
 NESTED = (
     inspect.DictType,
     inspect.DataclassType,
@@ -105,7 +106,7 @@ def fields_of_body(body: bytes) -> Any:
 def _decoded(decode: Callable[[bytes], Any], text: bytes) -> Any:
     """Names a lone surrogate, for which msgspec may say that the JSON is truncated."""
     try:
-        return _validated(lambda: decode(text))
+        return _validated(decode, text)
     except Problem:
         masked = text.replace(b"\\\\", b"__")  # An escaped backslash begins no escape.
         if half := LONE_SURROGATE.search(masked):
@@ -119,7 +120,7 @@ def _decoded(decode: Callable[[bytes], Any], text: bytes) -> Any:
 def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
     """The message in a JSON body, and its plain values. Raises Problem."""
     plain = fields_of_body(body)
-    message = _validated(lambda: built_from_json(body, cls))
+    message = _validated(built_from_json, body, cls)
     _check_fields(plain, cls)
     return message, plain
 
@@ -128,7 +129,7 @@ def message_of_parameters(cls: type[object], parameters: Collection[tuple[str, s
     """The message in a query string. A list repeats its name, and whatever is nested is JSON. A
     field without a default that is left out is None or empty, if it can be. Raises Problem."""
     if (simple := _simple_values(cls, parameters)) is not None:
-        return _validated(lambda: msgspec.convert(simple, cls))
+        return _validated(msgspec.convert, simple, cls)
     plain: dict[str, Any] = {}
     forms = parameter_forms(cls)
     current = {old: new for new, names in former_names_of(cls).items() for old in names}
@@ -145,7 +146,7 @@ def message_of_parameters(cls: type[object], parameters: Collection[tuple[str, s
     for name, form in forms.items():
         if form.is_implied:
             plain.setdefault(name, None if _is_optional(form.type) else [])
-    message = _validated(lambda: built_from_plain(plain, cls, strict=False))
+    message = _validated(built_from_plain, plain, cls, strict=False)
     _check_fields(plain, cls)
     return message
 
@@ -186,16 +187,16 @@ def _parsed(text: str, kind: inspect.Type) -> object:
             for value in member.values:
                 if str(value) == text:
                     return value
-    return _validated(lambda: from_bare_text(text, kind))
+    return _validated(from_bare_text, text, kind)
 
 
 def _takes_text(members: list[inspect.Type]) -> bool:
     return any(isinstance(member, inspect.StrType) for member in members)
 
 
-def _validated(decode: Callable[[], Any]) -> Any:
+def _validated(decode: Callable[P, Any], *arguments: P.args, **options: P.kwargs) -> Any:
     try:
-        return decode()
+        return decode(*arguments, **options)
     except Rejected:
         raise
     except (msgspec.MsgspecError, UnicodeError) as error:
@@ -210,7 +211,7 @@ def _check_fields(plain: Any, cls: type) -> None:
     is_flat = plain.__class__ is dict and NESTING.isdisjoint(map(type, plain.values()))
     if is_flat and plain.keys() <= parameter_forms(cls).keys():
         return
-    if unknown := _validated(lambda: unknown_field(plain, cls)):
+    if unknown := _validated(unknown_field, plain, cls):
         path = "".join(
             f".{label}" if is_field else f"[{label}]" for label, is_field in unknown.path
         )

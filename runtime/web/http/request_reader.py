@@ -47,6 +47,11 @@ class RequestReader:
         self._head_bytes = 0
         """The size of the head or the trailers that are arriving. It may be short by one slice."""
 
+    @property
+    def has_input(self) -> bool:
+        """Whether any part of a request has arrived that `next_request` has not returned."""
+        return bool(self.unread or self._complete or self.is_within_request)
+
     def next_request(self) -> Request | None:
         """Return the next request, if all of it has arrived."""
         while self.unread and not self._complete and not self.has_ended:
