@@ -41,7 +41,8 @@ struct client_protocol {
                      struct destination *to);
     /* Send a slot of the replica to the client: an answer for one of its sessions, or an event. */
     void (*deliver)(struct gateway *gateway, struct connection *connection, const uint8_t *slot);
-    /* Write the message for a wire_error, at most ERROR_BYTES_MAX. Returns its length. */
+    /* Write the message for a wire_error, at most ERROR_BYTES_MAX. Returns its length, or 0 if
+     * the connection should just be closed. */
     uint32_t (*write_error)(uint8_t *at, int error, const char *reason);
     /* Whether the client may be read now. After returning 0, the protocol calls
      * connection_make_ready when it may be read again. NULL: always. */

@@ -316,6 +316,10 @@ void connection_fail(struct gateway *gateway, struct connection *connection, int
 {
     uint8_t frame[ERROR_BYTES_MAX];
     uint32_t length = connection->protocol->write_error(frame, error, REASONS[error]);
+    if (!length) {
+        connection_hang_up(gateway, connection);
+        return;
+    }
     end(gateway, connection, CONNECTION_CLOSING);
     uint8_t *at = output_frame(gateway, connection, length);
     if (!at)

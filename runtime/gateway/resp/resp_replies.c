@@ -77,7 +77,7 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
         [REFUSED_NOT_LEADER] = "READONLY this replica does not lead; the leader is",
         [REFUSED_NOT_READY] = "LOADING",
         [REFUSED_DISK_FULL] = "MISCONF",
-        [REFUSED_DRAINING] = "ERR this replica is stopping",
+        [REFUSED_DRAINING] = "READONLY this replica is stopping",
         [REFUSED_MEMORY_FULL] = "OOM",
     };
     struct resp_client *client = connection->client;

@@ -86,7 +86,8 @@ static void close_session(struct gateway *gateway, struct connection *connection
 
 static uint32_t write_error(uint8_t *at, int error, const char *reason)
 {
-    (void)error;
+    if (error == WIRE_STOPPING)
+        return 0; /* Clients retry after a hang-up, but would take an error for their next reply. */
     return (uint32_t)snprintf((char *)at, ERROR_BYTES_MAX, "-ERR %s\r\n", reason);
 }
 

@@ -9,7 +9,8 @@ from processes.resp_client import encoded
 from leftfold.actors.cache import app as cache
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.protocol.slot_layout import SlotType
-from leftfold.runtime.client.refusals import NOT_LEADER
+from leftfold.runtime._native import lib
+from leftfold.runtime.client.refusals import DRAINING, NOT_LEADER
 from leftfold.runtime.protocol.client_frames import Roster
 
 NOBODY, THIS, OTHER, THIRD = range(4)
@@ -31,11 +32,11 @@ def is_open(clients, client):
     return clients.state(client) == CONNECTION_OPEN
 
 
-def ask_follower(clients, client, request):
+def ask_follower(clients, client, request, reason=NOT_LEADER):
     clients.send(client, request)
     slot, kind = clients.slots[-1], clients.kinds()[-1]
     clients.slots = []
-    clients.deliver(struct.pack("<IHH", 32, SlotType.REFUSED, NOT_LEADER | kind << 8) + slot[8:32])
+    clients.deliver(struct.pack("<IHH", 32, SlotType.REFUSED, reason | kind << 8) + slot[8:32])
     return clients.take(client)
 
 
@@ -71,4 +72,17 @@ def test_a_follower_hangs_up_after_readonly_but_not_during_a_handshake(clients):
     assert b"slave" in ask_follower(clients, client, encoded(b"ROLE"))
     assert is_open(clients, client)
     assert ask_follower(clients, client, INCR * 2).count(b"-READONLY") == 2
+    assert not is_open(clients, client)
+
+
+def test_a_replica_that_stops_hangs_up_without_an_error(clients):
+    """A client would take the error for the reply to its next command, and not retry that."""
+    client = clients.connect()
+    lib.gateway_stop(clients.handle, clients.now_ns)
+    assert not is_open(clients, client) and clients.take(client) == b""
+
+
+def test_a_command_that_a_stopping_replica_refuses_gets_the_error_of_a_follower(clients):
+    client = clients.connect()
+    assert ask_follower(clients, client, INCR, DRAINING).startswith(b"-READONLY")
     assert not is_open(clients, client)
