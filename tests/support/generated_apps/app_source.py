@@ -37,7 +37,7 @@ import annotated_types
 import attrs
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
 from leftfold import Index as CompoundIndex
-from leftfold import Cancelled, PermanentError, Unbounded, effect_cancelled, migration
+from leftfold import Cancelled, Forbidden, PermanentError, Unbounded, effect_cancelled, migration
 from leftfold import actor as actor_class
 from leftfold import audience, command, effect, event, handler, index, invariant, message, on_result
 from leftfold import on_returned, on_timer, query, returned, runs, state, timer, upcast
@@ -90,6 +90,8 @@ def finish(self, written, ending, refusal):
     self.is_sound = ending != "break the invariant"
     if ending == "reject":
         raise refusal({REASON!r}, value=written)
+    if ending == "forbid":
+        raise Forbidden({REASON!r})
     if ending == "raise":
         raise ValueError(written)
     if ending == "store a wrong value":

@@ -147,12 +147,13 @@ ENDINGS = {
     "succeed": "OK",
     "break the invariant": "OK",
     "reject": "REJECTED",
+    "forbid": "FORBIDDEN",
     "raise": "FAILED",
     "store a wrong value": "FAILED",
 }
-"""With the status that each leads to."""
+"""With the status that each leads to. Where no client waits, FORBIDDEN becomes FAILED."""
 REASON = 'No "[/b]",\nthank you é'
-"""Of every rejection by a handler."""
+"""Of every rejection and refusal by a handler."""
 
 
 @frozen(slots=False)

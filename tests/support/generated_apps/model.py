@@ -36,11 +36,12 @@ class Run:
     message: Record
     status: str
     reason: str | None = None
-    """Of a rejection, if it is the handler's own."""
+    """Of a rejection or a refusal, if it is the handler's own."""
     reply_type: Type = NONE
     reply: object = None
     is_cancelled: bool = False
     """Whether it is the result `Cancelled`."""
+    has_reached_handler: bool = True
 
     @property
     def is_command(self):
@@ -156,25 +157,30 @@ class Model:
         key = [actor.python_key(call.key)] * ROUTES[call.route].is_function
         return type_, type_.of(*key, call.value, call.ending)
 
-    def is_forbidden(self, call, via, caller):
+    def reaches_handler(self, call, via, caller):
         """Imports and posts are not checked, and the app's functions have no guards."""
+        is_checked = via not in ("import", "post") and not ROUTES[call.route].is_function
+        return not is_checked or self._admits(call, caller)
+
+    def _admits(self, call, caller):
         fields = self.actors[call.actor].fields
-        if via in ("import", "post") or ROUTES[call.route].is_function:
-            return False
-        return not GUARDS[fields[call.field].allow](caller, self._values(call)[len(fields)])
+        return GUARDS[fields[call.field].allow](caller, self._values(call)[len(fields)])
 
     def run(self, call, via, caller):
         """Run a call's command and whatever it sets off. Return the command's run."""
         actor, route = self.actors[call.actor], ROUTES[call.route]
         declared, before = actor.fields[call.field], self.state
-        if self.is_forbidden(call, via, caller):
+        if not self.reaches_handler(call, via, caller):
             sent = (call.actor, call.key), self.message(call)
-            command = self._log(before, via, caller, *sent, "FORBIDDEN")
+            command = self._log(before, via, caller, *sent, "FORBIDDEN", has_reached_handler=False)
             if via == "on_leave":
                 self.tick(call, via, caller, "left")
             return command
-        status, reason = ("OK", None) if route.later else self._write(call)
-        if call.route == "catch" and call.ending in ("reject", "raise"):
+        if route.is_guarded and not self._admits(call, caller):
+            status, reason = "FORBIDDEN", None
+        else:
+            status, reason = ("OK", None) if route.later else self._write(call)
+        if call.route == "catch" and call.ending in ("reject", "forbid", "raise"):
             status, reason = "OK", None
         reply = None
         if status == "OK" and call.route != "delete":
@@ -229,6 +235,8 @@ class Model:
     def _run_later(self, call):
         actor, before, later = self.actors[call.actor], self.state, ROUTES[call.route].later
         status, reason = self._write(call)
+        if status == "FORBIDDEN":
+            status, reason = "FAILED", None
         if later == "schedule":
             self._update(call, {len(actor.fields) + 1: self.ticks(call) + 1})
         if status == "FAILED" and later != "job":
@@ -258,8 +266,9 @@ class Model:
         self._update(call, changes)
         self._log(before, via, caller, (call.actor, call.key), (type_, type_.of()), "OK")
 
-    def _log(self, before, via, caller, address, message, *outcome):
-        run = Run(len(self.history), self.version, via, caller, *address, *message, *outcome)
+    def _log(self, before, via, caller, address, message, *outcome, **details):
+        step = len(self.history)
+        run = Run(step, self.version, via, caller, *address, *message, *outcome, **details)
         self.runs.append(run)
         for name, values in self.state.items():
             for number, value in enumerate(values if values is not before.get(name) else ()):
@@ -280,7 +289,7 @@ class Model:
         actor, value = self.actors[call.actor], call.value
         declared, name = actor.fields[call.field], (call.actor, call.key)
         if ENDINGS[call.ending] != "OK":
-            return ENDINGS[call.ending], REASON if call.ending == "reject" else None
+            return ENDINGS[call.ending], REASON if call.ending in ("reject", "forbid") else None
         if call.route == "merge" and declared.type.kind in ("list", "deque"):
             value = self._values(call)[call.field] + value
         elif call.route == "merge" and declared.type.kind in (

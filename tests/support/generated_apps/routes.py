@@ -27,6 +27,8 @@ class Route:
     has_reply: bool = False
     endings: tuple = tuple(ENDINGS)
     is_function: bool = False
+    is_guarded: bool = False
+    """Whether its nested call applies the guard."""
     worker: str = ""
     """The body of its effect's function, which is async if it awaits. {result} is the result."""
     attempts: int | None = None
@@ -50,11 +52,20 @@ SUCCESSES = ("succeed", "break the invariant")
 ROUTES = {
     "put": Route("{write}\nreturn {reply}", has_reply=True),
     "merge": Route("{write}\nreturn {reply}", has_reply=True),
-    "delete": Route("{write}\ncontext.delete()", endings=("succeed", "reject", "raise")),
+    "delete": Route("{write}\ncontext.delete()", endings=("succeed", "reject", "forbid", "raise")),
     "call": Route("return context.ask(context.key, {put})", has_reply=True),
     "catch": Route("try:\n    context.ask(context.key, {put})\nexcept Exception:\n    pass"),
     "send": Route("context.send(context.key, {put})"),
     "function": Route("return context.ask(actor_key, {put})", has_reply=True, is_function=True),
+    "guarded": Route(
+        "return context.ask(actor_key, {put}, guarded=True)",
+        has_reply=True,
+        is_function=True,
+        is_guarded=True,
+    ),
+    "unguarded": Route(
+        "return context.ask(actor_key, {put}, guarded=False)", has_reply=True, is_function=True
+    ),
     "timer": Route(
         f"context.set_timer({{later}}, {AFTER % 1})\ncontext.set_timer({{tick}}, {AFTER % 2})",
         later="timer",

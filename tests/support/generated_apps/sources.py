@@ -129,7 +129,8 @@ def _http(world, call, headers=None):
 def _http_twice(world, call):
     headers = {"Idempotency-Key": f"step {len(world.model.history)}"}
     answer = _http(world, call, headers)
-    if answer.status != "FORBIDDEN":  # That is not stored, so the repeat would be a second run.
+    # A guard's refusal is not stored, so the repeat would be a second run.
+    if world.model.reaches_handler(call, "idempotency_key", USER):
         expect("answer to the repeat", _http(world, call, headers), answer)
     return answer
 

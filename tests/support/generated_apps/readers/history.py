@@ -40,7 +40,7 @@ def _logged_runs(world):
     copies = {"idempotency_key": 2, "on_leave": 0}
 
     def count(run):
-        is_sent_once = run.via == "idempotency_key" and run.status == "FORBIDDEN"
+        is_sent_once = run.via == "idempotency_key" and not run.has_reached_handler
         return 1 if is_sent_once else copies.get(run.via, 1)
 
     return [run for run in world.runs if run.is_command for _ in range(count(run))]

@@ -200,7 +200,7 @@ def _commands(world):
             run.reply_type.check(run.reply, row["reply"], SQL_MESSAGES)
         elif run.reason is not None:
             expect("reason", row["error"], run.reason)
-            if row["message"].endswith(ANSWER):
+            if run.status == "FORBIDDEN" or row["message"].endswith(ANSWER):
                 expect("reply of a plain rejection", row["reply"], None)
             else:
                 expect("class of the rejection", row["reply"]["$type"].endswith("Refusal"), True)
