@@ -37,7 +37,7 @@ def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
             modules: list[Any]
             if kind is PLACEHOLDER:
                 modules = [_target(value), _target(value).rpartition(".")[0]]
-                if not _is_own(modules[0], packages):
+                if not is_own_module(modules[0], packages):
                     continue
                 with suppress(ImportError):
                     namespace[name] = value.resolve()
@@ -51,7 +51,7 @@ def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
                 inner = getattr(sys.modules.get(str(module)), "__dict__", None)
                 if inner is not None and id(inner) not in seen:
                     seen.add(id(inner))
-                    waiting += [inner] if _is_own(str(module), packages) else []
+                    waiting += [inner] if is_own_module(str(module), packages) else []
 
 
 def import_libraries(namespace: dict[str, Any], names: Iterable[str]) -> None:
@@ -60,7 +60,7 @@ def import_libraries(namespace: dict[str, Any], names: Iterable[str]) -> None:
     packages = {_top(namespace.get("__name__"))}
     for name in names if PLACEHOLDER is not None else ():
         value: Any = namespace.get(name)
-        if type(value) is PLACEHOLDER and not _is_own(_target(value), packages):
+        if type(value) is PLACEHOLDER and not is_own_module(_target(value), packages):
             with suppress(ImportError):
                 namespace[name] = value.resolve()
 
@@ -78,7 +78,7 @@ def values_named(namespace: dict[str, Any], names: list[str], where: str) -> lis
                 getattr(sys.modules.get(str(module)), name, None)  # `lazy import package.name`
         except ImportError as error:
             target = f"{module}.{name}" if value is None else _target(value)
-            if Definitions.are_checked and _is_own(target, {_top(module)}):
+            if Definitions.are_checked and is_own_module(target, {_top(module)}):
                 raise DefinitionError(
                     f"{where} uses {name}, whose lazy import fails when the App is created: {error}; "
                     "if that is a cycle, create the App in a module that no other one imports"
@@ -103,7 +103,7 @@ def _top(module: object) -> str:
     return str(module).partition(".")[0]
 
 
-def _is_own(module: str, packages: set[str]) -> bool:
+def is_own_module(module: str, packages: set[str]) -> bool:
     """Whether a module, which need not be imported, is in one of these packages or next to them."""
     top = _top(module)
     if top == OWN or top in sys.stdlib_module_names:

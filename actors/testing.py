@@ -48,11 +48,11 @@ from .machine.interruptions import Checkpoint, EntryStart, replayed
 from .machine.jobs.waits import Waits
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
+from .machine.upgrade.predicting.access_changes import widenings_between
 from .machine.upgrade.predicting.advice import (
     advice_for,
     warn_of_broken_methods,
     warnings_in,
-    warnings_of_rollback,
 )
 from .machine.upgrade.predicting.screening import objection_to
 from .machine.warnings.hidden_state import HiddenState
@@ -400,7 +400,8 @@ class Folded:
         names = (each if isinstance(each, str) else each.__qualname__ for each in drop_actors)
         withdrawn = self.app
         self._activate(dropping_actors(body, names), "rollback")
-        _warn_of_release(warnings_of_rollback(withdrawn, self.app, self.machine.release))
+        widenings = widenings_between(withdrawn, self.app, self.machine.state)
+        _warn_of_release([*self.machine.release.warnings, *widenings])
 
     def _activate(self, body: bytes, step: str) -> None:
         old = self.machine

@@ -6,7 +6,7 @@ A source may be missing, or have changed since its import, so nothing replicated
 import ast
 import linecache
 import warnings
-from collections import ChainMap
+from collections import ChainMap, defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import lru_cache
@@ -56,19 +56,24 @@ def _source_of(function: FunctionType) -> str:
 
 
 @lru_cache(8)
-def _definitions_in(source: str) -> list[Definition]:
-    """An outer one precedes those within it."""
+def _definitions_in(source: str) -> dict[tuple[str, int], list[Definition]]:
+    """By name and line. An outer one precedes those within it."""
     try:
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(source)
     except (SyntaxError, ValueError, RecursionError):
-        return []
-    return [node for node in ast.walk(tree) if isinstance(node, Definition)]
+        return {}
+    definitions = defaultdict[tuple[str, int], list[Definition]](list)
+    for node in ast.walk(tree):
+        if isinstance(node, Definition):
+            definitions[_name_and_line(node)].append(node)
+    return definitions
 
 
-def _find(code: CodeType, definitions: list[Definition]) -> Definition | None:
-    wanted = code.co_name, code.co_firstlineno
-    found = [each for each in definitions if _name_and_line(each) == wanted]
+def _find(
+    code: CodeType, definitions: dict[tuple[str, int], list[Definition]]
+) -> Definition | None:
+    found = definitions.get((code.co_name, code.co_firstlineno), [])
     if len(found) > 1:
         found = [each for each in found if isinstance(each, ast.Lambda) and _holds(each.body, code)]
     return found[-1] if found else None

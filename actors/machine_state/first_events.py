@@ -17,6 +17,7 @@ from .creations import Name, pack_name, unpack_name
 from .retained_events import Position
 
 POSITION = Struct("<QII")
+SEARCHED_MAX = 1_000
 
 
 @define
@@ -43,6 +44,10 @@ class FirstEvents:
     def has(self, name: Name) -> bool:
         """Whether an actor is recorded."""
         return pack_name(name) in self.table
+
+    def actor_types(self) -> set[int] | None:
+        """The types of the recorded actors; None if they are too many to look at without a pause."""
+        return None if len(self.table) > SEARCHED_MAX else {name[0] for name, _ in self}
 
     def position_of(self, name: Name) -> Position | None:
         """None if the actor is missing, or has emitted no such event."""

@@ -125,7 +125,7 @@ def _new_registry(before: dict[str, Any], own: Collection[str]) -> dict[str, Any
     }
 
 
-def in_child(trial: Callable[[], str]) -> str:
+def in_child(trial: Callable[[], str], bytes_max: int = REASON_BYTES_MAX) -> str:
     """Run `trial` in a silent fork, and return why something cannot be imported, or an empty
     string. The result is also empty if the fork fails or times out: it may wait forever for another
     thread's lock."""
@@ -136,14 +136,14 @@ def in_child(trial: Callable[[], str]) -> str:
                 warnings.simplefilter("ignore", DeprecationWarning)  # About those threads.
                 parent, pid = os.getpid(), os.fork()
             if not pid:
-                _run_child(trial, writing, parent)
+                _run_child(trial, bytes_max, writing, parent)
         except OSError:
             return ""
         finally:
             os.close(writing)
         waiting = select.poll()
         waiting.register(pipe, select.POLLIN)
-        output = pipe.read(1 + REASON_BYTES_MAX) if waiting.poll(CHILD_S * 1e3) else b"."
+        output = pipe.read(1 + bytes_max) if waiting.poll(CHILD_S * 1e3) else b"."
     os.kill(pid, signal.SIGKILL)
     os.waitpid(pid, 0)
     return (
@@ -153,12 +153,12 @@ def in_child(trial: Callable[[], str]) -> str:
     )
 
 
-def _run_child(trial: Callable[[], str], pipe: int, parent: int) -> NoReturn:
+def _run_child(trial: Callable[[], str], bytes_max: int, pipe: int, parent: int) -> NoReturn:
     try:
         die_with_parent(parent)
         nowhere = os.open(os.devnull, os.O_WRONLY)
         for standard in (1, 2):
             os.dup2(nowhere, standard)
-        os.write(pipe, b"." + trial().encode(errors="replace")[:REASON_BYTES_MAX])
+        os.write(pipe, b"." + trial().encode(errors="replace")[:bytes_max])
     finally:
         os._exit(0)

@@ -1,9 +1,10 @@
-"""Analyzes the offered build before the replica serves.
+"""Analyzes the offered build and the previous one before the replica serves.
 
 The results depend on code alone, and are cached. Without this, they would be computed in or around the
 entry that activates the build, while clients wait. No verdict depends on whether it has run.
 """
 
+import json
 from contextlib import suppress
 
 from ...actors.app import App
@@ -11,11 +12,22 @@ from ...actors.errors import DefinitionError
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.converting.build_change import ids_with
 from ...actors.machine.upgrade.judges import cache_changed_classes
+from ...actors.machine.upgrade.predicting.access_changes import widenings_between
 from ...actors.machine.upgrade.predicting.declared_access import access_of
 from ...actors.machine.warnings.declaration_warnings import analyze_declarations
 from ...actors.machine.warnings.hidden_state import HiddenState
 from ...actors.protocol.build_record import BuildRecord
+from ..builds.import_effects import in_child
+from ..errors import OperatorError
 from ..replica.reporting import reporting
+
+TRIAL_BYTES_MAX = 60_000
+"""That much fits into a pipe."""
+PASSED = "\0"
+"""Marks the output of a trial that has found no obstacle."""
+
+Widenings = dict[tuple[str, str], list[str]]
+"""How a change of the build would widen access, by the `names` of the builds before and after it."""
 
 
 def analyze_app(app: App) -> None:
@@ -24,19 +36,17 @@ def analyze_app(app: App) -> None:
     _ = app.rejections
     with reporting("The analysis of the app"):
         analyze_declarations(app)
-        access_of(app)
         HiddenState.of(app)
 
 
-def analyze_release(machine: Machine, offered: BuildRecord) -> None:
+def analyze_release(machine: Machine, offered: BuildRecord) -> Widenings:
     """Compare the offered build with the active one, for the release and for its rollback."""
     active = machine.build
     if machine.load is None or active is None or offered.is_called(active.name):
-        return
+        return {}
     old = machine.app
     old.schema_json()  # Each build is described while its own modules are loaded.
-    with reporting("The analysis of the active build"):
-        access_of(old)
+    widenings = _widenings_with(machine, offered)
     try:
         with suppress(DefinitionError):  # The entry refuses the build for it.
             new = machine.load(offered)
@@ -45,3 +55,43 @@ def analyze_release(machine: Machine, offered: BuildRecord) -> None:
             cache_changed_classes(new, old)
     finally:
         machine.load(active)
+    return widenings
+
+
+def analyze_rollback(machine: Machine) -> tuple[str, Widenings]:
+    """Import the previous build in a child process. The string says why that fails, if it does. A
+    library may be gone, and rolling back would then stop all replicas."""
+    previous = BuildRecord.read(machine.state.previous_build)
+    if previous is None:
+        return "", {}
+
+    def trial() -> str:
+        try:
+            machine.check_previous_build()
+        except OperatorError as error:
+            return str(error)
+        return PASSED + json.dumps([*_widenings_with(machine, previous).items()])
+
+    obstacle, _, found = in_child(trial, TRIAL_BYTES_MAX).partition(PASSED)
+    try:
+        return obstacle, {(old, new): sentences for (old, new), sentences in json.loads(found)}
+    except ValueError:  # There is no list, or it was cut.
+        return obstacle, {}
+
+
+def _widenings_with(machine: Machine, other: BuildRecord) -> Widenings:
+    """From the active build to another, and back."""
+    active, app, state = machine.build, machine.app, machine.state
+    found: Widenings = {}
+    if machine.load is None or active is None:
+        return found
+    try:
+        with reporting("The comparison of access"), suppress(DefinitionError):
+            access_of(app)  # Each build is described while its own modules are loaded.
+            new = machine.load(other)
+            new = new.numbered(ids_with(new, app, state))
+            found[active.names, other.names] = widenings_between(app, new, state)
+            found[other.names, active.names] = widenings_between(new, app, state, is_return=True)
+    finally:
+        machine.load(active)
+    return found

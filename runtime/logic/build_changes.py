@@ -16,8 +16,6 @@ from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
 from ...shm import Counters
-from ..builds.import_effects import in_child
-from ..errors import OperatorError
 from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_slots import ActiveBuild
@@ -27,7 +25,7 @@ from ..replica.running_command import (
     RunningCommand,
 )
 from .active_build import active_build_of, may_archive
-from .build_analysis import analyze_release
+from .build_analysis import Widenings, analyze_release, analyze_rollback
 from .build_check import BuildCheck
 from .preparer import Preparer
 from .upgrade_reports import describe_withdrawn_build, report_upgrade, upgrade_warnings
@@ -72,6 +70,7 @@ class BuildChanges:
     since: int = field(default=0, init=False)
     """The entry at which the active build replaced another, or 0 if that is unknown."""
     _has_replayed: bool = field(default=False, init=False)
+    _widenings: Widenings = field(factory=Widenings, init=False)
 
     def before(self, machine: Machine, entry: slots.EntryHeader, body: memoryview) -> memoryview:
         """Return the body that the machine should apply for this entry."""
@@ -97,7 +96,7 @@ class BuildChanges:
             self.preparer.retire(former.state, former.indexes)
         build = machine.build
         has_switched = machine.app is not former.app and not is_replayed
-        warnings = upgrade_warnings(former.app, machine) if has_switched else []
+        warnings = self._warnings(former, machine) if has_switched else []
         if build is not None and (machine.state.build != former.record or machine.refused_build):
             replaced = BuildRecord.read(former.record)
             if machine.state.build != former.record:
@@ -130,11 +129,17 @@ class BuildChanges:
         self._has_replayed = True
         if self.preparer.objection(machine):
             announce(self._active_build(machine))
-        if reason := _obstacle_to_rollback(machine):
-            announce(evolve(self._active_build(machine), no_way_back=reason))
-        analyze_release(machine, self.offered)
+        obstacle, widenings = analyze_rollback(machine)
+        if obstacle:
+            announce(evolve(self._active_build(machine), no_way_back=obstacle))
+        self._widenings = widenings | analyze_release(machine, self.offered)
         if machine.build is not None and self.offered.is_called(machine.state.withdrawn_build):
             self.report({"notice": describe_withdrawn_build(machine)})
+
+    def _warnings(self, former: FormerBuild, machine: Machine) -> list[str]:
+        old, new = BuildRecord.read(former.record), machine.build
+        known = self._widenings.get((old.names, new.names)) if old and new else None
+        return upgrade_warnings(former.app, machine, known)
 
     def _active_build(self, machine: Machine) -> ActiveBuild:
         """Describe the active build, and update the metrics on the offered one."""
@@ -172,17 +177,3 @@ class BuildChanges:
             )
         elif Build.read(replaced.names).data != Build.read(build.names).data:
             self.report({"notice": f"From entry {index} on, the app reads its new data files."})
-
-
-def _obstacle_to_rollback(machine: Machine) -> str:
-    """Say why the previous build can no longer be imported here, or return "". A library may be
-    gone, and rolling back would then stop all replicas."""
-
-    def trial() -> str:
-        try:
-            machine.check_previous_build()
-        except OperatorError as error:
-            return str(error)
-        return ""
-
-    return in_child(trial) if machine.state.previous_build else ""

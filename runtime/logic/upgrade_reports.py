@@ -38,15 +38,16 @@ def report_upgrade(
             report({"warning": warning})
 
 
-def upgrade_warnings(old: App, machine: Machine) -> list[str]:
-    """What operators should know about the switch from `old` that the machine has just made."""
+def upgrade_warnings(old: App, machine: Machine, widenings: list[str] | None = None) -> list[str]:
+    """What operators should know about the switch from `old` that the machine has just made. Unless
+    its `widenings` are known, this reads the sources of both builds."""
     new, warnings = machine.app, list[str]()
     with reporting("The report of an upgrade"):
+        warnings += widenings_between(old, new, machine.state) if widenings is None else widenings
         if machine.state.withdrawn_build:
-            warnings += advice.warnings_of_rollback(old, new, machine.release)
+            warnings += machine.release.warnings
             warnings += _of_rollback(old, machine)
         else:
-            warnings += widenings_between(old, new)
             warnings += advice.warnings_in(machine.release) + advice.advice_for(new)
             warnings += (each.sentence for each in release_findings(old, new, machine.migrated))
     return warnings

@@ -5,9 +5,10 @@ from itertools import permutations, product
 
 import pytest
 from access_model.apps import BUILDS, CLASSES, METHODS, build, draw_releases
-from access_model.model import GUEST, Login, Room, World
+from access_model.model import GUEST, RELAYS, Login, Room, World
 from campaign_length import fresh_seeds, rounds
 
+from leftfold import Folded
 from leftfold.actors.machine.upgrade.predicting.access_changes import widenings, widenings_between
 from leftfold.actors.machine.upgrade.predicting.schema_check import to_freeze
 
@@ -26,7 +27,7 @@ def rights(world, past):
     world in which the retained events were emitted."""
     for cls, caller in product(CLASSES, CALLERS):
         room = Room(cls, "owen")
-        for method in METHODS:
+        for method in (*METHODS, *RELAYS):
             verdicts = {
                 "page": world.may_call(Login("", caller, may_write=True), room, method),
                 "client": world.may_run(caller, room, method),
@@ -43,10 +44,23 @@ def rights(world, past):
                 yield f"{cls}Said of {cls}", caller, kind, key
 
 
-def opened(old_rules, new_rules):
-    pairs = zip(worlds(old_rules), worlds(new_rules), strict=True)
-    gains = ({*rights(new, old)} - {*rights(old, old)} for old, new in pairs)
+def opened(first_rules, old_rules, new_rules):
+    """What the last of these releases opens. The retained events are those of the first."""
+    lines = zip(worlds(first_rules), worlds(old_rules), worlds(new_rules), strict=True)
+    gains = ({*rights(new, first)} - {*rights(old, first)} for first, old, new in lines)
     return {right[0] for gained in gains for right in gained}
+
+
+def is_named(name, report, rules):
+    """A method that applies another's guard widens with that guard, which is what a report names."""
+    cls, _, method = name.partition(".")
+    is_guarded = method in RELAYS and rules[cls].relays == "guarded"
+    names = [name, f"{cls}.{RELAYS[method]}"] if is_guarded else [name]
+    return any(each in " ".join(report) for each in names)
+
+
+def freeze(earlier, app):
+    return json.loads(json.dumps(to_freeze(earlier, app)))
 
 
 def check_releases(seeds):
@@ -54,17 +68,22 @@ def check_releases(seeds):
     for seed in seeds:
         releases = draw_releases(seed)
         apps = [build(releases, number).app for number in range(BUILDS)]
-        for old, new in permutations(range(BUILDS), 2):
-            frozen = json.loads(json.dumps(to_freeze(None, apps[old])))
+        state = Folded(apps[0]).machine.state
+        firsts = [freeze(None, app) for app in apps]
+        for first, (old, new) in product(range(BUILDS), permutations(range(BUILDS), 2)):
+            if first != old and not any(rules.is_current for rules in releases[first].values()):
+                continue  # Only those events depend on more than two builds.
+            frozen = firsts[old] if first == old else freeze(firsts[first], apps[old])
             app = apps[new].numbered(frozen["ids"])
             report = widenings(frozen, app)
-            expected = opened(releases[old], releases[new])
+            expected = opened(releases[first], releases[old], releases[new])
 
-            assert [name for name in expected if name not in " ".join(report)] == [], seed
-            assert report == widenings_between(apps[old], app), seed
+            assert all(is_named(name, report, releases[new]) for name in expected), seed
             for cls in CLASSES:
                 assert releases[old][cls] != releases[new][cls] or cls not in " ".join(report), seed
-            widened += bool(expected)
+            if first == old:
+                assert report == widenings_between(apps[old], app, state), seed
+                widened += bool(expected)
     assert widened >= len(seeds)
 
 

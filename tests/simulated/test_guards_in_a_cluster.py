@@ -1,13 +1,15 @@
 """Replicas agree on the refusals of handlers, and a page gets each event by its own guard."""
 
 import re
+from unittest import mock
 
 import pytest
 from access_model.wire import Site
-from simulated_cluster import Cluster
+from simulated_cluster import Cluster, build_of
 from simulated_cluster.builds import Loader
 
 from leftfold import Forbidden
+from leftfold.runtime.logic import upgrade_reports
 from leftfold.runtime.web.config import WebConfig
 
 APP = """
@@ -85,6 +87,26 @@ def test_the_guard_of_a_nested_query_gets_no_old_time_on_a_full_disk():
 
         with pytest.raises(Forbidden, match="disk is full"):
             cluster.query("a", exam.quote(), caller="ann")
+
+
+@pytest.mark.parametrize("restarts", [1, 2])
+def test_a_rollback_reports_its_access_without_comparing_the_builds_meanwhile(restarts):
+    source = APP.format(options="")
+    first, second = build_of(source.replace("guarded=True", "guarded=False")), build_of(source)
+    with Cluster(first, size=1) as cluster:
+        replica = cluster[1]
+        for _ in range(restarts):
+            replica.kill()
+            replica.start(second)
+            cluster.wait_until_ready()
+            cluster.run_until(lambda: replica.machine.app.written is second.app)
+
+        with mock.patch.object(upgrade_reports, "widenings_between") as compare:
+            cluster.control(replica, "upgrade", operation="back")
+            cluster.run_until(lambda: replica.machine.app.written is first.app)
+
+        compare.assert_not_called()
+        assert "Exam.peek: it no longer has the check" in " ".join(cluster.timeline)
 
 
 def serve(site, cluster):

@@ -38,7 +38,7 @@ def shared(loop):
             mock.patch.object(gc, "freeze", lambda: None),
             mock.patch.object(Machine, "collect_garbage", lambda self, generation=2: None),
             mock.patch.object(Counters, "attach", lambda path, role, **_: attach(path, role)),
-            mock.patch("leftfold.runtime.logic.build_changes.in_child", lambda trial: trial()),
+            mock.patch("leftfold.runtime.logic.build_analysis.in_child", lambda trial, _: trial()),
             mock.patch("leftfold.runtime.client.cluster_client.time", clock),
             mock.patch("leftfold.runtime.client.session.secrets", ids),
             # The simulated network takes host names as they are.

@@ -30,6 +30,11 @@ app = App(actors=[Wallet], strict_releases=True)
 """
 GUARDED, OPEN = WALLET.format('"owner"'), WALLET.format(None)
 MISTAKEN = WALLET.format('lambda: "owner"')
+IMPORTING = """
+def staff():
+    from staff_list import NAMES
+    return NAMES
+""" + WALLET.format("staff")
 OPENED = "Access widens for Wallet.balance: from the owner to anyone, since there is no guard."
 
 
@@ -78,26 +83,44 @@ def test_schema_check_and_deploy_show_the_warnings_about_declarations(run):
     assert "leftfold: W310" in run(MISTAKEN, "deploy", "systemd")
 
 
+def upgrade(directory, cwd, *arguments):
+    done = leftfold("upgrade", "--dir", directory, *arguments, cwd=cwd, variables=NO_BYTECODE)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
 @pytest.mark.sampled
 def test_upgrade_reports_a_release_before_it_and_a_rollback(tmp_path):
     directory = tmp_path / "data"
     first = write_sources(tmp_path / "first", OPEN)
     second = write_sources(tmp_path / "second", GUARDED)
 
-    def upgrade(cwd, *arguments):
-        done = leftfold("upgrade", "--dir", directory, *arguments, cwd=cwd, variables=NO_BYTECODE)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
     with replica(directory, NAME, app_directory=str(first)):
         pass
     with replica(directory, NAME, app_directory=str(second)):
-        upgrade(second, "--wait", NAME)
-        checked = upgrade(write_sources(tmp_path / "third", MISTAKEN), "--check", NAME)
-        rolled_back = upgrade(second, "--back")
+        upgrade(directory, second, "--wait", NAME)
+        checked = upgrade(directory, write_sources(tmp_path / "third", MISTAKEN), "--check", NAME)
+        rolled_back = upgrade(directory, second, "--back")
 
     assert "warning: Access may widen for Wallet.balance" in checked and "warning: W310" in checked
     assert f"warning: {OPENED}" in rolled_back
+
+
+@pytest.mark.sampled
+def test_each_build_is_judged_by_the_modules_that_its_guard_imports(tmp_path):
+    """A replica that starts after the release has never imported the build that a rollback restores."""
+    directory = tmp_path / "data"
+    first, second = (write_sources(tmp_path / name, IMPORTING) for name in ("first", "second"))
+    (first / "staff_list.py").write_text("NAMES = ['ann', 'eve']")
+    (second / "staff_list.py").write_text("NAMES = ['ann']")
+    changed = "warning: Access may widen for Wallet.balance: `staff()` has changed"
+
+    with replica(directory, NAME, app_directory=str(first)):
+        assert changed in upgrade(directory, second, "--check", NAME)
+    with replica(directory, NAME, app_directory=str(second)):
+        upgrade(directory, second, "--wait", NAME)
+    with replica(directory, NAME, app_directory=str(second)):
+        assert changed in upgrade(directory, second, "--back")
 
 
 def test_a_replica_passes_on_as_many_warnings_as_fit():

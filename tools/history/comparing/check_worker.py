@@ -33,6 +33,7 @@ from ....actors.machine.upgrade.predicting.conversion_check import (
     release_findings,
     rerun_migrations,
 )
+from ....actors.machine.upgrade.predicting.declared_access import access_of
 from ....actors.machine.upgrade.predicting.rollback_conditions import (
     full_schema,
     rollback_conditions,
@@ -155,6 +156,7 @@ def _activation(
         with open(pipe, "wb") as file:
             file.write(msgspec.msgpack.encode((machine.state.build, machine.state.ids)))
     old_schema = full_schema(machine.app)
+    access_of(machine.app)  # While its own modules are loaded.
     old_app, old_build, old_ids = machine.app, machine.build, set(machine.state.ids)
     is_withdrawn = builds.local_record.is_called(machine.state.withdrawn_build)
     conversion = Conversion() if builds.load is None else _activate(machine, builds)
@@ -176,7 +178,7 @@ def _activation(
 
 def _add_mistakes(result: Conversion, old: App, old_ids: set[str], machine: Machine) -> None:
     new, ran = machine.app, machine.migrated
-    result.warnings += widenings_between(old, new)
+    result.warnings += widenings_between(old, new, machine.state)
     for finding in (*release_findings(old, new, ran), *rerun_migrations(old_ids, new, ran)):
         (result.errors if finding.breaks else result.warnings).append(finding.sentence)
     if ran or machine.release.converted:

@@ -11,6 +11,8 @@ conversion_check.py     those that a release would skip, repeat or run out of or
 older_clients.py        what breaks clients that still have the old classes
 declared_access.py      who may call and receive what
 guard_digests.py        tells whether a guard function has changed
+handler_decisions.py    a handler's own checks of access, and its `to=`
+code_slices.py          the parts of a handler that those depend on
 access_changes.py       the ways in which a release widens access
 rollback_conditions.py  what could prevent a rollback
 """

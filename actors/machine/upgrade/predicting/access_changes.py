@@ -1,7 +1,7 @@
 """Names each way in which a release or a rollback admits someone new, or may do so.
 
-Two guard functions cannot be ranked, so every change of one is named. A change that only narrows access
-is not. What handlers decide, such as `to=` or `raise Forbidden`, is beyond this comparison.
+Two guard functions cannot be ranked, so every change of one is named, as is that of a handler's check
+or of its `to=`. A change that only narrows access is not.
 """
 
 from collections import defaultdict
@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from ....access import ANYONE, OWNER, USERS, Guard, class_guard
 from ....access.private_events import event_guard
 from ....app import App
+from ....machine_state.state import State
 from ....schema.field_compatibility import Schema
 from ....schema.routes import ActorType
 from .declared_access import (
@@ -19,6 +20,7 @@ from .declared_access import (
     Permission,
     access_of,
     calls_of,
+    handlers_of,
     name_of_call,
     name_of_event,
     rule_of,
@@ -26,6 +28,7 @@ from .declared_access import (
     with_access,
 )
 from .guard_digests import UNKNOWN
+from .handler_decisions import Decision
 
 WIDENS, MAY_WIDEN = "widens", "may widen"
 Change = tuple[str, str]
@@ -44,9 +47,16 @@ AUDIENCES = {
 CORRECTIONS = "Access widens: operators may now change values and call internal commands."
 
 
-def widenings_between(old: App, new: App) -> list[str]:
-    """As `widenings`, for two Apps that have the ids of one log."""
-    return widenings(with_access(old.shared_schema(), old), new)
+def widenings_between(old: App, new: App, state: State, *, is_return: bool = False) -> list[str]:
+    """As `widenings`, for two Apps that have the ids of this state. With `is_return`, `new` is still
+    active, so it may emit more events before `old` replaces it for a while."""
+    recorded = state.first_events.actor_types()
+    emitting = {id for id, actor in new.actor_types.items() if actor.audience.is_current}
+
+    def was_current(actor_type: int, _: int) -> bool:
+        return recorded is None or actor_type in recorded or (is_return and actor_type in emitting)
+
+    return widenings(with_access(old.shared_schema(), old, was_current), new)
 
 
 def widenings(saved: Schema, app: App) -> list[str]:
@@ -54,9 +64,10 @@ def widenings(saved: Schema, app: App) -> list[str]:
     schema records no access."""
     if (old := saved_access(saved)) is None:
         return []
-    subjects = defaultdict[Change, list[str]](list)
-    for name, change in (*_of_calls(saved, old, app), *_of_events(saved, old, app)):
-        subjects[change].append(name)
+    subjects = defaultdict[Change, set[str]](set)
+    for changes_of in _of_calls, _of_events, _of_handlers:
+        for name, change in changes_of(saved, old, app):
+            subjects[change].add(name)
     sentences = [
         f"Access {verb} for {', '.join(sorted(names))}: {what}."
         for (verb, what), names in subjects.items()
@@ -120,6 +131,66 @@ def _of_event(was: Permission, now: Permission) -> Iterator[Change]:
         yield WIDENS, "pages can follow it without a key, and so learn the actors' keys"
     if now.current and not was.current and _reach(was) == SOME_USERS:
         yield WIDENS, 'with audience="current", those who get access later can fetch it too'
+    if was.was_current and _reach(was) > _reach(now) == SOME_USERS and now.allow != OWNER:
+        yield (
+            MAY_WIDEN,
+            f'its events from when it had audience="current" reach {_audience(now)} again',
+        )
+
+
+def _of_handlers(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Change]]:
+    access = access_of(app)
+    names = zip(handlers_of(saved, app), handlers_of(app.shared_schema(), app), strict=True)
+    for (former_name, _), (name, _) in names:
+        was, now = old.handlers.get(former_name, []), access.handlers.get(name, [])
+        whats = *_lost_checks(was, now), *_new_receivers(was, now, access)
+        yield from ((name, (MAY_WIDEN, what)) for what in whats)
+
+
+def _lost_checks(was: list[Decision], now: list[Decision]) -> Iterator[str]:
+    kept = {each.code for each in now if each.check} - {UNKNOWN}
+    shown = {_shown_check(each) for each in now if each.check}
+    for check in (_shown_check(each) for each in was if each.check and each.code not in kept):
+        if check in shown:
+            yield f"the check {check} has changed, or something that it depends on"
+        else:
+            yield f"it no longer has the check {check}"
+
+
+def _shown_check(decision: Decision) -> str:
+    return f"`{decision.check}`" + f" of `{decision.through}`" * bool(decision.through)
+
+
+def _new_receivers(was: list[Decision], now: list[Decision], access: Access) -> Iterator[str]:
+    """An event that is no longer sent, or is now kept from an open audience, widens nothing."""
+    events = {each.emits for each in now}
+    renamed = {each.code for each in was if each.emits and each.emits not in events}
+    for sent in (each for each in now if each.emits and each.code not in renamed):
+        earlier = [each for each in was if each.emits == sent.emits]
+        before = [each.to for each in earlier]
+        if any(each.code == sent.code for each in earlier):
+            continue
+        if not before and (not sent.to or _is_open(sent.emits, access)):
+            continue
+        receivers = _receivers(sent.to)
+        if sent.to in before:
+            yield f"its sending of {sent.emits} to {receivers} depends on something that has changed"
+        else:
+            former = " or ".join(dict.fromkeys(map(_receivers, before)))
+            yield f"it sends {sent.emits} to {receivers}" + f", rather than to {former}" * bool(
+                former
+            )
+
+
+def _receivers(to: str) -> str:
+    return f"`{to}`" if to else "the usual audience"
+
+
+def _is_open(event: str, access: Access) -> bool:
+    """Whether all users get the event of this name, from whichever class."""
+    prefix = f"{event.rpartition('.')[2]} of "
+    reaches = [_reach(each) for name, each in access.events.items() if name.startswith(prefix)]
+    return min(reaches, default=SOME_USERS) > SOME_USERS
 
 
 def _of_rule(was: Permission, now: Permission) -> list[Change]:

@@ -6,7 +6,6 @@ from ....schema.compatibility import compare
 from ..judging.message_check import name_of_method
 from ..judging.stored_classes import changed_classes
 from ..report import ReleaseReport
-from .access_changes import widenings_between
 from .older_clients import with_rename_kept
 
 SWITCH = (
@@ -32,12 +31,6 @@ def warnings_in(report: ReleaseReport) -> list[str]:
         for drop in report.undeclared
     )
     return [*undeclared, *report.warnings]
-
-
-def warnings_of_rollback(withdrawn: App, app: App, report: ReleaseReport) -> list[str]:
-    """What an operator should know about a rollback that has taken effect. They have agreed to its
-    drops, and cannot declare anything in the old code."""
-    return [*report.warnings, *widenings_between(withdrawn, app)]
 
 
 def warn_of_broken_methods(old: App, new: App) -> None:

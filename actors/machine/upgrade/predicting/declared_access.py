@@ -1,9 +1,10 @@
-"""Who may call and receive what, as far as an App declares it. A saved schema has this under "access".
+"""Who may call and receive what, as far as an App's code shows it. A saved schema has this under "access".
 
 It is no part of `App.schema()`, whose hash names the build. access_changes.py compares two of them.
 """
 
 import ast
+from collections.abc import Callable, Iterator
 from types import FunctionType
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -19,11 +20,14 @@ from ....schema.compatibility import is_named
 from ....schema.field_compatibility import Schema
 from ....schema.routes import ActorType, Route
 from .guard_digests import digest_of
+from .handler_decisions import Decision, DecisionReader
 
 ACCESS = "access"
 UNGUARDED, NOBODY = "no guard", "no client"
 Rule = tuple[str, str]
 """The `allow` and the `code` of a `Permission`."""
+WasCurrent = Callable[[int, int], bool]
+"""Takes an actor type and an event's id, and says whether a build has had `current` for them."""
 
 
 class Permission(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -41,6 +45,9 @@ class Permission(msgspec.Struct, frozen=True, omit_defaults=True):
     needs_key: bool = False
     current: bool = False
     """Whether the event goes to its current audience, rather than a stored one."""
+    was_current: bool = False
+    """Whether that held only under an earlier build. Such events reach nobody while no function
+    applies, and return with the next one."""
 
 
 class Access(msgspec.Struct, frozen=True):
@@ -49,6 +56,8 @@ class Access(msgspec.Struct, frozen=True):
     calls: dict[str, Permission]
     events: dict[str, Permission]
     corrections: bool
+    handlers: dict[str, list[Decision]] = msgspec.field(default_factory=dict[str, list[Decision]])
+    """By the names that `handlers_of` gives, for those that decide anything."""
 
     @property
     def has_guards(self) -> bool:
@@ -61,7 +70,8 @@ _known = WeakKeyDictionary[App, Access]()
 
 
 def access_of(app: App) -> Access:
-    """It is computed only once, so call it before the App's files may change."""
+    """It is computed only once, so call it before the App's files may change, and while its modules
+    are those that `import` finds."""
     if app.written not in _known:
         _known[app.written] = _read_access(app)
     return _known[app.written]
@@ -79,12 +89,42 @@ def _read_access(app: App) -> Access:
         for actor in actors.values()
         for event, id in actor.emits.items()
     }
-    return Access(calls, events, app.corrections)
+    reader = DecisionReader(app)
+    handlers = {
+        name: decisions
+        for name, route in handlers_of(schema, app)
+        if (decisions := reader.decisions_of(route))
+    }
+    return Access(calls, events, app.corrections, handlers)
 
 
-def with_access(schema: Schema, app: App) -> Schema:
+def with_access(schema: Schema, app: App, was_current: WasCurrent) -> Schema:
     """A copy of the App's schema that also records access."""
-    return schema | {ACCESS: msgspec.to_builtins(access_of(app))}
+    access, events = access_of(app), dict[str, Permission]()
+    for actor in app.actor_types.values():
+        for id in actor.emits.values():
+            name = name_of_event(app.shared_schema(), actor.id, id)
+            event = access.events[name]
+            is_marked = not event.current and was_current(actor.id, id)
+            events[name] = msgspec.structs.replace(event, was_current=is_marked)
+    handlers = {
+        name: digested
+        for name, decisions in access.handlers.items()
+        if (digested := [decision for decision in decisions if decision.code])
+    }
+    recorded = msgspec.structs.replace(access, events=events, handlers=handlers)
+    return schema | {ACCESS: msgspec.to_builtins(recorded)}
+
+
+def current_in(saved: Schema | None) -> WasCurrent:
+    """As far as a saved schema remembers."""
+    access = saved and saved_access(saved)
+
+    def was_current(actor_type: int, id: int) -> bool:
+        event = saved and access and access.events.get(name_of_event(saved, actor_type, id))
+        return bool(event and (event.current or event.was_current))
+
+    return was_current
 
 
 def saved_access(schema: Schema) -> Access | None:
@@ -96,6 +136,15 @@ def calls_of(app: App) -> dict[int, Route]:
     """Its commands and queries, without the migrations."""
     migrations = {route.message_id for route in app.migrations.values()}
     return {id: route for id, route in (app.commands | app.queries).items() if id not in migrations}
+
+
+def handlers_of(schema: Schema, app: App) -> Iterator[tuple[str, Route]]:
+    """The App's handlers, each with the name that it has in this schema."""
+    for id, route in (calls_of(app) | app.timers).items():
+        yield name_of_call(schema, id), route
+    for (actor_type, id), route in app.results.items():
+        if (actor_type, id) not in app.shared_results:
+            yield f"the result {name_of_event(schema, actor_type, id)}", route
 
 
 def name_of_call(schema: Schema, id: int) -> str:

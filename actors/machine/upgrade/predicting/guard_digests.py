@@ -1,12 +1,15 @@
 """A digest of all the code and the constants that decide whom a guard function names.
 
-It covers the function's statements, the globals, helpers and methods that these use, at any depth, and
-the defaults of the fields that they read. It leaves out comments, formatting, the names of parameters,
-the version of Python, and the code of libraries.
+It covers the function's statements, the globals, imports, helpers and methods that these use, at any
+depth, and the defaults of the fields that they read. It leaves out comments, formatting, the names of
+parameters, the version of Python, and the code of libraries. Parts of a handler get a digest alike.
 """
 
 import ast
 import dis
+from collections import ChainMap
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from copy import deepcopy
 from enum import Enum, EnumType
 from functools import cached_property, partial
@@ -19,7 +22,7 @@ from types import (
     MethodType,
     ModuleType,
 )
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 import attrs
 from msgspec import inspect
@@ -30,7 +33,7 @@ from ....codec.records import field_names, is_record
 from ....fields.constraints import all_members
 from ....fields.constructors import class_of
 from ....fields.default_values import DefaultValue
-from ....lazy_imports import names_in
+from ....lazy_imports import is_own_module, names_in
 from ....plain.actor_class import Actor
 from ....plain.mentions import is_library, packages_of
 from ....plain.methods import function_of
@@ -38,6 +41,7 @@ from ....protocol.failure import ADDRESS
 from ....protocol.syntax import words
 from ....schema.routes import Route
 from ..inspecting.code_reading import instructions_in
+from .code_slices import names_in_order
 
 DIGEST_BYTES = 6
 UNKNOWN = "unknown"
@@ -45,14 +49,63 @@ IMPLICIT_METHODS = ("__call__", "__contains__", "__iter__")
 """A guard uses these without naming them."""
 
 
+class Excerpt(NamedTuple):
+    """Parts of a function that the actors of `cls` run."""
+
+    function: FunctionType
+    cls: type
+    nodes: list[ast.AST]
+
+
 def digest_of(function: object, cls: type, app: App) -> str:
     """`function` gets the actors of `cls`. If it cannot be described, the digest is UNKNOWN."""
-    actors = [actor.cls for actor in app.actor_types.values()]
-    reach = _Reach(app, packages_of([function, *actors]) - packages_of([Actor]), cls)
+    reach = _Reach(app, own_packages(app, function), [cls])
     try:
         return _digest([reach.text_of(function), *reach.members()])
     except Exception:  # noqa: BLE001 (any value of the app may be asked for its repr)
         return UNKNOWN
+
+
+def digest_of_excerpts(excerpts: list[Excerpt], app: App, packages: set[str]) -> str:
+    """It leaves out the names of local variables. Raises whatever the app's values raise."""
+    reach = _Reach(app, packages, [excerpt.cls for excerpt in excerpts])
+    parts: list[str] = []
+    for function, _, nodes in excerpts:
+        code = function.__code__
+        parameters = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+        assigned = {
+            each.id
+            for node in nodes
+            for each in ast.walk(node)
+            if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Store)
+        }
+        local = [name for name in names_in_order(nodes) if name in assigned - {*parameters}]
+        parts += reach.words_in(function, nodes, local)
+    return _digest([*parts, *reach.members()])
+
+
+def own_packages(app: App, *functions: object) -> set[str]:
+    """The packages of the App's classes and of these functions."""
+    actors = [actor.cls for actor in app.actor_types.values()]
+    return packages_of([*functions, *actors]) - packages_of([Actor])
+
+
+def scope_of(function: FunctionType, packages: set[str]) -> Mapping[str, object]:
+    """What the names in a function refer to. This carries out its imports of the app's own modules, as
+    its first call would, so the modules of its build must be those that `import` finds."""
+    definition, imported = definition_of(function), dict[str, object]()
+    for node in ast.walk(definition) if definition else ():
+        if isinstance(node, ast.Import | ast.ImportFrom) and _imports_own(node, packages):
+            code = compile(ast.Module([node], []), function.__code__.co_filename, "exec")
+            with suppress(ImportError):
+                exec(code, function.__globals__, imported)  # noqa: S102
+    return ChainMap(imported, cast(Any, variables_of(function)))
+
+
+def _imports_own(node: ast.Import | ast.ImportFrom, packages: set[str]) -> bool:
+    if isinstance(node, ast.Import):
+        return any(is_own_module(alias.name, packages) for alias in node.names)
+    return node.level > 0 or is_own_module(node.module or "", packages)
 
 
 def _digest(parts: list[str]) -> str:
@@ -62,9 +115,9 @@ def _digest(parts: list[str]) -> str:
 class _Reach:
     """Describes values, and collects the attributes and their possible owners on the way."""
 
-    def __init__(self, app: App, packages: set[str], actor: type) -> None:
+    def __init__(self, app: App, packages: set[str], actors: list[type]) -> None:
         self._app, self._packages = app, packages
-        self._owners: list[Any] = [actor]
+        self._owners: list[Any] = [*dict.fromkeys(actors)]
         """The classes and modules in which an attribute is looked up."""
         self._queries: dict[object, Route] = {each.message: each for each in app.queries.values()}
         self._attributes = set(IMPLICIT_METHODS)
@@ -165,28 +218,36 @@ class _Reach:
 
     def _words_of(self, function: FunctionType) -> list[str]:
         code, definition = function.__code__, definition_of(function)
-        if definition is None:
-            names = {*names_in(code), *code.co_freevars}
-            own = [_word_of(each) for each in instructions_in(code)]
-            self._attributes |= names
-        else:
-            body = _with_numbered_parameters(body_of(definition), code)
-            nodes = [node for statement in body for node in ast.walk(statement)]
-            names = {node.id for node in nodes if isinstance(node, ast.Name)}
-            own = [*words(body, imported=lambda run: map(ast.unparse, run))]
-            self._attributes |= {node.attr for node in nodes if isinstance(node, ast.Attribute)}
-        variables = variables_of(function)
-        used = [*code.co_varnames[: code.co_argcount], *sorted(names)]
-        return [*own, *(self.text_of(variables[name]) for name in used if name in variables)]
+        parameters = code.co_varnames[: code.co_argcount]
+        if definition is not None:
+            return self.words_in(function, body_of(definition), parameters)
+        names = {*names_in(code), *code.co_freevars}
+        self._attributes |= names
+        own = map(_word_of, instructions_in(code))
+        return [*own, *self._texts_of(function, [*parameters, *sorted(names)])]
+
+    def words_in(
+        self, function: FunctionType, parts: Sequence[ast.AST], anonymous: Sequence[str]
+    ) -> list[str]:
+        """Describe parts of a function, with numbers in place of the `anonymous` variables."""
+        body = _with_numbers(parts, anonymous)
+        nodes = [node for part in body for node in ast.walk(part)]
+        names = {node.id for node in nodes if isinstance(node, ast.Name)}
+        self._attributes |= {node.attr for node in nodes if isinstance(node, ast.Attribute)}
+        own = words(body, imported=lambda run: map(ast.unparse, run))
+        return [*own, *self._texts_of(function, [*anonymous, *sorted(names)])]
+
+    def _texts_of(self, function: FunctionType, names: list[str]) -> list[str]:
+        scope = scope_of(function, self._packages)
+        return [self.text_of(scope[name]) for name in names if name in scope]
 
 
-def _with_numbered_parameters(body: list[ast.stmt], code: CodeType) -> list[ast.stmt]:
-    parameters = code.co_varnames[: code.co_argcount]
-    body = deepcopy(body)
-    for node in (node for statement in body for node in ast.walk(statement)):
-        if isinstance(node, ast.Name) and node.id in parameters:
-            node.id = str(parameters.index(node.id))
-    return body
+def _with_numbers(parts: Sequence[ast.AST], names: Sequence[str]) -> list[Any]:
+    copies = [*map(deepcopy, parts)]
+    for node in (node for part in copies for node in ast.walk(part)):
+        if isinstance(node, ast.Name) and node.id in names:
+            node.id = str(names.index(node.id))
+    return copies
 
 
 def _word_of(instruction: dis.Instruction) -> str:

@@ -43,7 +43,7 @@ from .conversion_history import (
     record_conversions,
     saved_conversions,
 )
-from .declared_access import ACCESS, saved_access, with_access
+from .declared_access import ACCESS, current_in, saved_access, with_access
 from .older_clients import with_rename_kept
 from .rollback_conditions import full_schema
 from .screening import faulty_upcasters, repeated_migrations
@@ -51,7 +51,7 @@ from .screening import faulty_upcasters, repeated_migrations
 
 def to_freeze(old: Schema | None, app: App) -> Schema:
     """The App's schema in the form to save, which remembers what `old` does."""
-    schema = with_access(kept(old, full_schema(app)), app)
+    schema = with_access(kept(old, full_schema(app)), app, current_in(old))
     own = {name: described(app, route) for name, route in app.migrations.items()}
     if migrations := applied_migrations(old or {}) | own:
         schema["migrations"] = msgspec.json.decode(msgspec.json.encode(migrations))

@@ -2,12 +2,14 @@
 
 import json
 import linecache
+import sys
 
 import pytest
+from imported_modules import imports_undone
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Folded
-from leftfold.actors.machine.upgrade.predicting.access_changes import widenings
+from leftfold.actors.machine.upgrade.predicting.access_changes import widenings, widenings_between
 from leftfold.actors.machine.upgrade.predicting.schema_check import is_frozen, to_freeze
 from leftfold.testing import ReleaseWarning
 
@@ -173,6 +175,47 @@ def test_a_current_audience_widens_for_earlier_events_too(changes):
     source = SOURCE.replace(CLASS_GUARD, f'{CLASS_GUARD}, audience="current"')
 
     assert changes('"support"', '"eve"', source=source)[1].endswith("also for earlier events.")
+
+
+def test_events_that_were_current_are_named_when_they_return(release):
+    current, open_, stored = (
+        release(SOURCE.replace(CLASS_GUARD, guard), "Account, Bank")
+        for guard in (f'{CLASS_GUARD}, audience="current"', '"users"', CLASS_GUARD)
+    )
+    returned = 'Paid of Account: its events from when it had audience="current" reach those whom'
+    frozen = to_freeze(to_freeze(None, current.app), open_.app)
+    fold = Folded(current.app)
+    before = widenings_between(open_.app, stored.app, fold.machine.state)
+    account = fold.at(current.Account, "a", caller="root")
+    account.open()
+    account.pay()
+
+    assert returned in widenings(to_freeze(frozen, open_.app), stored.app)[0]
+    assert returned in widenings_between(open_.app, stored.app, fold.machine.state)[0]
+    assert before == widenings(to_freeze(None, open_.app), stored.app) == []
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "from staff_list import NAMES\n    return NAMES",
+        "import staff_list\n    return staff_list.NAMES",
+    ],
+)
+def test_the_digest_follows_an_import_in_a_guard(release, tmp_path, monkeypatch, body):
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+
+    def frozen(module):
+        (tmp_path / "staff_list.py").write_text(module)
+        with imports_undone():
+            app = release(SOURCE.replace("return [*STAFF, *names]", body), "Account, Bank").app
+            return to_freeze(None, app), app
+
+    first, _ = frozen("NAMES = ['root']\nFEE = 1")
+
+    assert widenings(first, frozen("NAMES = ['root']\nFEE = 2")[1]) == []
+    assert CHANGED in widenings(first, frozen("NAMES = ['root', 'eve']")[1])[0]
 
 
 def test_the_options_of_the_app_count_too(changes):
