@@ -4,9 +4,9 @@ They change nothing, so they need no cluster version, but replicas before 0.8.0 
 machine/requests/access_verdicts.py answers them.
 """
 
-from typing import Annotated
+from typing import Annotated, Self
 
-from attrs import field
+from attrs import evolve, field
 from msgspec import Meta
 
 from ..access import Admits
@@ -17,7 +17,11 @@ from .system_requests import system_message
 
 @system_message()
 class AccessRules:
-    """The rules of one build, as far as they do not depend on the state."""
+    """The rules of one build, as far as they do not depend on the state.
+
+    A web server of 0.8.0 judges every event by `events`, even one with its own guard. So that field
+    and `exposed` are narrower than what the build declares, and `as_declared` undoes this.
+    """
 
     calls: dict[int, Admits]
     """By the message id of each command and query."""
@@ -37,13 +41,19 @@ class AccessRules:
     event_guards: dict[int, dict[int, Admits]] = field(factory=dict[int, dict[int, Admits]])
     """By actor type and message id, the rules of the events that have their own guard."""
     exposed_with_guards: tuple[int, ...] = ()
-    """Those of them that pages may use. They are not in `exposed`, or a web server of 0.8.0 would
-    serve them by the rule of their class."""
+    """Those of them that pages may use. They are not in `exposed`."""
+    class_guards: dict[int, Admits] = field(factory=dict[int, Admits])
+    """The rules of those actor types. For them, `events` has the narrowest rule of any event."""
 
-    @property
-    def all_exposed(self) -> list[int]:
-        """The ids of all messages that pages may use."""
-        return [*self.exposed, *self.exposed_with_guards]
+    def as_declared(self) -> Self:
+        """The rules for a web server that knows the guards of events."""
+        return evolve(
+            self,
+            events=self.events | self.class_guards,
+            exposed=[*self.exposed, *self.exposed_with_guards],
+            exposed_with_guards=(),
+            class_guards={},
+        )
 
     def readers(self, actor_type: int, message_id: int) -> Admits:
         """The rule for one event of a class."""

@@ -5,6 +5,7 @@ import pytest
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import DefinitionError, Folded
+from leftfold.actors.access import Admits
 from leftfold.actors.machine.requests.web_rules import access_rules
 from leftfold.actors.system_messages.access_requests import CheckReaders
 from leftfold.actors.testing import slots_of
@@ -145,6 +146,8 @@ def announce(context: Context) -> None:
     fold.ask(module.announce())
 
     assert (past_events(fold, "ann"), past_events(fold, "eve")) == (["Noted"], [])
+    # A web server of an earlier release must go on withholding the other events of functions.
+    assert Admits.LISTED not in access_rules(module.app).events.values()
     for rule, problem in ('"owner"', "needs a key"), (TEACHERS, "must take no arguments"):
         with pytest.raises(DefinitionError, match=f"Noted, which a function emits: .*{problem}"):
             release(source.replace('lambda: ["ann"]', rule))
@@ -163,3 +166,33 @@ def test_a_web_server_of_an_earlier_release_is_not_told_to_serve_it(exams):
     sent = msgspec.to_builtins(access_rules(module.app))
 
     assert sent["exposed"] == [module.app.id_of(module.Announced)]
+
+
+@pytest.mark.parametrize(
+    ("rule", "options", "told"),
+    [
+        ('"users"', "", "users"),
+        ('"users"', 'allow="owner"', "owner"),
+        ('"owner"', 'allow="anyone"', "owner"),
+        (TEACHERS, 'allow="owner"', "listed"),
+        ('"anyone"', MEMBERS, "listed"),
+    ],
+)
+def test_a_web_server_of_an_earlier_release_is_told_the_narrowest_rule(exams, rule, options, told):
+    module = exams(rule, options)
+    actor = module.app.actor_type(module.Account)
+
+    rules = access_rules(module.app)
+
+    assert rules.events[actor.id].value == told
+    assert rules.as_declared().events[actor.id] is actor.audience.admits
+
+
+@pytest.mark.parametrize("options", ["", MEMBERS])
+def test_a_web_server_of_an_earlier_release_gets_only_readers_of_every_event(exams, options):
+    module = exams(options=options)
+    fold = noted(module)
+    fold.at(module.Account, "owen").remove("bob")
+    actor = fold.events[0].actor_type, b"owen", ["ann", "bob", "eve"]
+
+    assert fold.ask_system(CheckReaders([actor])).callers == [["ann"]]

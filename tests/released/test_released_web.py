@@ -1,5 +1,4 @@
-"""A web server of release 1acb925 knows nothing about audiences, so it must get no private
-events."""
+"""A web server of an earlier release must serve no event by a rule that it does not know."""
 
 from pathlib import Path
 
@@ -40,6 +39,7 @@ APP = "old_rumors:app"
 def test_an_old_web_server_gets_only_public_events(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """That release knows nothing about audiences."""
     unpack_code("1acb925", tmp_path / "release")
     (tmp_path / "old_rumors.py").write_text(SOURCE)
     monkeypatch.syspath_prepend(tmp_path)
@@ -67,3 +67,82 @@ def test_an_old_web_server_gets_only_public_events(
 
     assert b"old news" in received
     assert b"secret" not in received
+
+
+EXAMS = """
+from leftfold import Actor, App, Guest, command, event
+
+@event({for_users})
+class Graded:
+    text: str
+
+@event({for_teachers})
+class Noted:
+    text: str
+
+class Course(Actor[str]):
+    @command
+    def grade(self) -> None:
+        self.context.emit(Graded("for users"))
+
+class Exam(Actor[str]):
+    teachers: list[str] = ["ann", "bob"]
+
+    @command
+    def note_and_remove(self, teacher: str) -> None:
+        self.context.emit(Noted("for teachers"))
+        self.teachers.remove(teacher)
+        self.context.emit(Noted("goodbye"), to=["ann", "bob"])
+
+app = App(actors=[Course, Exam], web={listed})
+
+def who(token):
+    return token or Guest()
+"""
+
+
+def subscribe(page, token, app, actor, event):
+    """Ask for the past events of a class, and return the type of the response."""
+    page.hello(token)
+    ids = {"actor": app.actor_type(actor).id, "message": app.id_of(event)}
+    page.send_json(type="subscribe", number=1, last=9, **ids)
+    return page.text()["type"]
+
+
+def read_until(page, text):
+    received = b""
+    while text not in received:
+        received += page.bytes()
+    return received
+
+
+@pytest.mark.sampled
+def test_an_old_web_server_with_its_own_list_keeps_to_the_guards_of_events(tmp_path, monkeypatch):
+    """Release 1a4afdb knows only the guards of classes."""
+    unpack_code("1a4afdb", tmp_path / "release")
+    guards = {"for_users": 'allow="users"', "for_teachers": "allow=lambda exam: exam.teachers"}
+    (tmp_path / "guarded_exams.py").write_text(EXAMS.format(listed="[]", **guards))
+    own = EXAMS.format(listed="[Graded, Noted]", for_users="", for_teachers="")
+    (tmp_path / "listed_exams.py").write_text(own)
+    monkeypatch.syspath_prepend(tmp_path)
+    from guarded_exams import Course, Exam, Graded, Noted, app
+
+    with (
+        replica(tmp_path / "data", "guarded_exams:app", app_directory=str(tmp_path)) as running,
+        BlockingClient("127.0.0.1", running.port) as client,
+    ):
+        client.at(Course, "algebra").grade()
+        client.at(Exam, "algebra").note_and_remove("bob")
+        monkeypatch.setenv("PYTHONPATH", str(tmp_path / "release"))
+        arguments = tmp_path, f"127.0.0.1:{running.port}", "--caller", "listed_exams:who"
+        with web_server(*arguments, app="listed_exams:app", cwd=tmp_path) as server:
+            assert str(tmp_path / "release") in Path(f"/proc/{server.process.pid}/maps").read_text()
+            with plain_browser(server) as guest, plain_browser(server) as user:
+                assert subscribe(guest, "", app, Course, Graded) == "failed"
+                subscribe(user, "eve", app, Course, Graded)
+                read_until(user, b"for users")
+            with plain_browser(server) as teacher, plain_browser(server) as removed:
+                subscribe(teacher, "ann", app, Exam, Noted)
+                subscribe(removed, "bob", app, Exam, Noted)
+                assert b"for teachers" in read_until(teacher, b"goodbye")
+                assert b"for teachers" not in read_until(removed, b"goodbye")

@@ -33,7 +33,7 @@ from ..execution import Executor
 from ..recording.old_time import OLD_TIME
 from ..recording.read_log import ContextReads, noting_reads
 from ..withdrawn_methods import stamp_of
-from .web_rules import access_rules, build_checksum
+from .web_rules import access_rules, build_checksum, narrowest_rule
 
 NAMES_MAX = 2_000
 """No further sender is tried once an @audience method has returned this many names for the others."""
@@ -71,7 +71,14 @@ class AccessRequests:
         events = request.events or [0] * len(request.actors)
         for (id, _, _), event in zip(request.actors, events, strict=False):
             actor = self.app.actor_types.get(id)
-            if actor is not None and not actor.audience_of(event).is_function:
+            if actor is None:
+                continue
+            rule = (
+                actor.audience_of(event).admits
+                if request.events
+                else narrowest_rule(actor, self.app)
+            )
+            if rule not in (Admits.LISTED, Admits.CURRENT):
                 return requests.AdmittedReaders([], is_outdated=True)
         callers: list[list[str]] = []
         undecided: list[int] = []
@@ -143,11 +150,10 @@ class AccessRequests:
         return {caller: caller in named for caller in callers}
 
     def _readers_of_all(self, actor_type: int, key: bytes, callers: list[str]) -> list[str]:
-        """A web server that does not name the event may ask about any that stores no callers."""
+        """A web server that does not name the event may ask about any of them."""
         actor = self.app.actor_types.get(actor_type)
-        for event, rule in actor.event_audiences.items() if actor else ():
-            if rule.is_current:
-                callers = _admitted(self.judge_readers(actor_type, key, callers, event))
+        for event in actor.event_audiences if actor else ():
+            callers = _admitted(self.judge_readers(actor_type, key, callers, event))
         return callers
 
     def _named_at_once(
