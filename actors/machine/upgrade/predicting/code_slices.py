@@ -53,7 +53,7 @@ class Slicer:
 
     def with_setters(self, site: ast.AST, parts: list[ast.AST]) -> list[ast.AST]:
         """The parts, and whatever gives their variables a value before `site`."""
-        found, waiting, seen = list[ast.AST](), deque(parts), set(EVERYWHERE)
+        found, waiting, seen = list[ast.AST](), deque(parts), set[str](EVERYWHERE)
         while waiting:
             found.append(waiting.popleft())
             names = [name for name in names_in_order(found[-1:]) if name not in seen]

@@ -118,13 +118,10 @@ def with_access(schema: Schema, app: App, was_current: WasCurrent) -> Schema:
 
 def current_in(saved: Schema | None) -> WasCurrent:
     """As far as a saved schema remembers."""
-    access = saved and saved_access(saved)
-
-    def was_current(actor_type: int, id: int) -> bool:
-        event = saved and access and access.events.get(name_of_event(saved, actor_type, id))
-        return bool(event and (event.current or event.was_current))
-
-    return was_current
+    if saved is None or (access := saved_access(saved)) is None:
+        return lambda *_: False
+    names = {name for name, event in access.events.items() if event.current or event.was_current}
+    return lambda actor_type, id: name_of_event(saved, actor_type, id) in names
 
 
 def saved_access(schema: Schema) -> Access | None:

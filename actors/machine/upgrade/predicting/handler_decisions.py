@@ -22,7 +22,7 @@ from ....app import App
 from ....plain.mentions import is_library
 from ....protocol.client_errors import Forbidden
 from ....schema.routes import Route
-from .code_slices import Slicer, names_in_order, variables_in
+from .code_slices import Slicer, variables_in
 from .guard_digests import UNKNOWN, Excerpt, digest_of_excerpts, own_packages, scope_of
 
 TRAILS_MAX = 1_000
@@ -188,8 +188,9 @@ class DecisionReader:
         if ast.unparse(called.value) == "self" and code.cls in fitting:
             return [code.cls]
         sources = code.slicer.with_setters(called, [called.value])
-        named = [code.scope.get(name) for name in names_in_order(sources)]
-        if classes := [cls for cls in fitting if any(cls is value for value in named)]:
+        values = map(code.scope.get, variables_in(sources))
+        named = {value for value in values if isinstance(value, type)}
+        if classes := [cls for cls in fitting if cls in named]:
             return classes
         is_context = ast.unparse(called.value).endswith("context")
         return [] if is_context or called.attr in BUILTIN_METHODS else fitting
