@@ -19,7 +19,7 @@ from .... import _native
 from ....access.function_source import definition_of
 from ....access.private_events import UsualAudience
 from ....app import App
-from ....plain.mentions import is_library
+from ....plain.mentions import OWN, is_library
 from ....protocol.client_errors import Forbidden
 from ....schema.routes import Route
 from .code_slices import Slicer, variables_in
@@ -89,7 +89,9 @@ class DecisionReader:
     """Reads the handlers of one App."""
 
     def __init__(self, app: App) -> None:
-        self._app, self._packages = app, own_packages(app)
+        self._app = app
+        self._packages = {name for name in own_packages(app) if name.partition(".")[0] != OWN}
+        """Without leftfold's own actors, whose code is not part of an app's releases."""
         self._routes: dict[object, Route] = {
             route.message: route for route in (app.commands | app.queries).values()
         }
