@@ -365,13 +365,13 @@ MUTANTS = (
     Mutant(
         "a read is confirmed by an earlier round",
         "core.py",
-        "_PendingRead(context, self.log.last, self._round + 1)",
-        "_PendingRead(context, self.log.last, self._round)",
+        "_PendingRead(context, index, self._round + 1)",
+        "_PendingRead(context, index, self._round)",
     ),
     Mutant(
         "a read sees only what is committed when it is asked",
         "core.py",
-        "_PendingRead(context, self.log.last, self._round + 1)",
+        "_PendingRead(context, index, self._round + 1)",
         "_PendingRead(context, self._applied, self._round + 1)",
     ),
     Mutant(
