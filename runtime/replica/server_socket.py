@@ -20,14 +20,24 @@ def bindable_host(host: str) -> str:
 
 
 def server_socket(host: str, port: int) -> socket.socket:
-    """Listen on one address of the host, for a name preferably its IPv4 one. Raises OSError."""
+    """Listen on a `bound_socket`. Raises OSError."""
+    listener = bound_socket(host, port)
+    try:
+        listener.listen(BACKLOG)
+    except OSError:
+        listener.close()
+        raise
+    return listener
+
+
+def bound_socket(host: str, port: int) -> socket.socket:
+    """Bind to one address of the host, for a name preferably its IPv4 one. Raises OSError."""
     name = bindable_host(host) or None
     found = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     family, *_, address = min(found, key=lambda entry: entry[0] != socket.AF_INET)
     listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         bind(listener, address)
-        listener.listen(BACKLOG)
     except OSError:
         listener.close()
         raise

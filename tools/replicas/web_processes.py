@@ -18,7 +18,7 @@ from attrs import define, field
 
 from ...runtime.replica.server_socket import refuse_connections
 from ...runtime.web.config import WebConfig
-from ...runtime.web.http.ports import BACKLOG, explaining_failure, sockets_of
+from ...runtime.web.http.ports import explaining_failure, sockets_of
 from .sidecar import Sidecar
 from .sidecar_code import SidecarCode
 from .web_sidecar import RESTART_S
@@ -42,10 +42,10 @@ class WebProcesses:
         and `ready` again when one is back. Raises OperatorError if one fails at its first start."""
         config = self.config
         with ExitStack() as cleanup:
-            main = await self._listen("--port", config.port, config.listening_fds, cleanup)
+            main = await self._bind("--port", config.port, config.listening_fds, cleanup)
             api: list[socket.socket] = []
             if config.http_port is not None:
-                api = await self._listen("--http", config.http_port, config.http_fds, cleanup)
+                api = await self._bind("--http", config.http_port, config.http_fds, cleanup)
             sidecars = [self._sidecar(number + 1, main, api) for number in range(self.count)]
             try:
                 for sidecar in sidecars:
@@ -60,14 +60,13 @@ class WebProcesses:
             finally:
                 self._stop(sidecars, [*main, *api])
 
-    async def _listen(
+    async def _bind(
         self, option: str, port: int, inherited_fds: tuple[int, ...], cleanup: ExitStack
     ) -> list[socket.socket]:
+        """The first web server makes them listen. Until then, a proxy is refused and turns elsewhere."""
         with explaining_failure(self.config.host, port, option):
             sockets = await sockets_of(self.config.host, port, inherited_fds)
-            for bound in sockets:
-                cleanup.enter_context(bound).listen(BACKLOG)
-        return sockets
+        return [cleanup.enter_context(bound) for bound in sockets]
 
     def _sidecar(self, number: int, main: list[socket.socket], api: list[socket.socket]) -> Sidecar:
         main_fds = tuple(bound.fileno() for bound in main)

@@ -14,7 +14,7 @@ from attrs import define, field
 
 from ...errors import OperatorError
 from ...replica.host_address import address_text
-from ...replica.server_socket import ANY_HOST, refuse_connections, server_socket
+from ...replica.server_socket import ANY_HOST, bound_socket, refuse_connections
 from ..config import WebConfig
 from ..load.overload import BacklogWatch
 from .http_connection import HttpConnection, HttpServer
@@ -90,9 +90,9 @@ async def sockets_of(host: str, port: int, inherited_fds: tuple[int, ...]) -> li
 
 
 async def _bind(host: str, port: int) -> list[socket.socket]:
-    """Return a socket for each usable address of the host."""
+    """Return a socket for each usable address of the host. None of them listens yet."""
     if host == ANY_HOST:
-        return [server_socket(host, port)]
+        return [bound_socket(host, port)]
     loop = asyncio.get_running_loop()
     server = await loop.create_server(asyncio.Protocol, host, port, start_serving=False)
     with closing(server):

@@ -1,5 +1,6 @@
 """`leftfold web --processes`: several web servers on one port, alone and beside a replica."""
 
+import asyncio
 import contextlib
 import http.client
 import json
@@ -14,7 +15,9 @@ from processes.command import leftfold, start
 from processes.replica import DEADLINE_S, replica, wait_until
 from processes.web_server import web_server
 
+from leftfold.runtime.web.http.ports import sockets_of
 from leftfold.tools.cli import call
+from leftfold.tools.replicas.local_cluster import free_ports
 from leftfold.tools.replicas.servers import listening_servers
 
 pytestmark = pytest.mark.campaign
@@ -35,6 +38,13 @@ import os, sys
 def who(token):
     print("checked by", os.getpid(), file=sys.stderr, flush=True)
     return f"first {os.getpid()}"
+"""
+SLOW_IMPORT = """
+import pathlib, sys, time
+
+while "--like-parent" in sys.argv and not pathlib.Path("go on").exists():
+    pathlib.Path("importing").touch()
+    time.sleep(0.01)
 """
 
 
@@ -151,6 +161,34 @@ def test_a_replica_is_ready_while_one_listens_and_a_new_parent_keeps_the_code():
     finally:
         process.kill()
         process.wait(DEADLINE_S)
+
+
+@pytest.mark.sampled
+def test_a_proxy_is_refused_rather_than_kept_waiting_until_one_serves():
+    Path("login.py").write_text(SLOW_IMPORT + LOGIN)
+    port, no_replica = free_ports("127.0.0.1", 2)
+    arguments = ["web", "mirror:app", f"--connect=127.0.0.1:{no_replica}", "--processes=2"]
+    arguments += [f"--port={port}", "--caller=login:who"]
+    out = Path("out")
+    with open(os.devnull) as nothing, out.open("w") as file:
+        process = start(arguments, (nothing, file, file), Path.cwd())
+    try:
+        wait_until(Path("importing").exists, "a web server is starting", out.read_text)
+        assert refuses(port)
+
+        Path("go on").touch()
+        wait_until(lambda: "Ready on" in out.read_text(), "all are ready", out.read_text)
+        assert not refuses(port)
+    finally:
+        process.kill()
+        process.wait(DEADLINE_S)
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "::"])
+def test_the_sockets_of_a_port_do_not_listen_yet(host):
+    (bound,) = asyncio.run(sockets_of(host, 0, ()))
+    with bound:
+        assert not bound.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
 
 
 @pytest.mark.sampled
