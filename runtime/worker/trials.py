@@ -12,7 +12,7 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from multiprocessing.connection import Connection
 from typing import Any
@@ -43,6 +43,8 @@ class Trials:
     """The worker's side."""
 
     start: Start | None = None
+    classes: Collection[str] = ()
+    """The names of the effect classes that the worker runs."""
     running: str = field(default="", init=False)
     """The key of the suspect that is being tried."""
     obstacle: str = field(default="", init=False)
@@ -112,7 +114,9 @@ class Trials:
 
     async def _use_process(self) -> None:
         async with asyncio.timeout(START_S_MAX):
-            await self._answer()
+            classes = await self._answer()
+        if missing := ", ".join(name for name in self.classes if name not in classes):
+            raise OperatorError(f"the code on disk no longer runs {missing}")
         self._is_ready = True
         while self.running or self._is_wanted():
             await asyncio.sleep(POLL_S)
@@ -120,7 +124,7 @@ class Trials:
     def _is_wanted(self) -> bool:
         return self._process.poll() is None and time.monotonic() < self._used_s + IDLE_S
 
-    async def _answer(self) -> bool:
+    async def _answer(self) -> Any:
         """The pipe does not show the end of the process, since a function's children may inherit it."""
         while True:
             code = self._process.poll()
@@ -133,10 +137,12 @@ class Trials:
             await asyncio.sleep(POLL_S)
 
 
-async def serve_trials(descriptor: int, run: Callable[[PendingEffect], Awaitable[bool]]) -> None:
+async def serve_trials(
+    descriptor: int, classes: Collection[str], run: Callable[[PendingEffect], Awaitable[bool]]
+) -> None:
     """The side of the second process, which the worker ends. `run` makes one attempt."""
     with Connection(descriptor) as pipe, suppress(EOFError):
-        pipe.send(True)
+        pipe.send(classes)
         while True:
             while not pipe.poll():
                 await asyncio.sleep(POLL_S)

@@ -104,7 +104,8 @@ def work(
     if webhook_secrets is not None:
         arguments.append(f"--webhook-secrets={webhook_secrets}")
     loaded_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
-    trials = Trials(partial(_start_for_trials, arguments, folder, loaded_bytes))
+    names = [effects[id].__name__ for id in functions]
+    trials = Trials(partial(_start_for_trials, arguments, folder, loaded_bytes), names)
     with service:
         cluster = service.cluster
         worker = Worker(loaded, functions, cluster, concurrency, concurrency_per_host, trials)
@@ -112,9 +113,8 @@ def work(
         if trials_fd is not None:
             service.run(run, "The process for suspects has ended.", dict)
             return 0
-        names = ", ".join(effects[id].__name__ for id in functions)
         remainder = f" Other workers have to run {others}." if others else ""
-        service.report("info", f"Running {names} for {connect}.{remainder}")
+        service.report("info", f"Running {', '.join(names)} for {connect}.{remainder}")
         service.run(run, "Effects finished: {finished}.", lambda: {"finished": worker.finished})
     return 0
 
@@ -150,7 +150,9 @@ async def _run(
     )
     async with watchdog.watching(), resources:
         if trials_fd is not None:
-            await worker.run(partial(serve_trials, trials_fd, worker.run_leased))
+            await worker.run(
+                partial(serve_trials, trials_fd, worker.trials.classes, worker.run_leased)
+            )
             return
         reminder = asyncio.create_task(warn_of_missing_functions(worker))
         resources.callback(reminder.cancel)

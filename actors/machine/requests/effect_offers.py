@@ -128,7 +128,8 @@ class Offers:
         suspects: list[tuple[int, ReadyGroup]] = []
         for turn in turns:
             keys, count_max = list[str](), min(most, turn.most)
-            for key in islice(turn.keys, KEYS_MAX):
+            # Each suspect is decoded for every query, so all queues share one limit.
+            for key in islice(turn.keys, count_max + max(0, KEYS_MAX - len(suspects))):
                 if key in timers.effects.retried:
                     effect = timers.effect_with(key)
                     if effect.last_error in self.signs:

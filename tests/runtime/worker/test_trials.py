@@ -79,6 +79,13 @@ def test_an_ordinary_error_is_no_death_since_repeated_deaths_noted(rules):
     assert row.last_error.endswith("in a row") == is_noted
 
 
+def run_nothing(descriptor):
+    """A second process that has no function, and never answers."""
+    with Connection(os.dup(descriptor)) as pipe:
+        pipe.send([])
+    return subprocess.Popen(["sleep", "600"], pass_fds=[descriptor])
+
+
 def lack_memory(descriptor):
     raise OperatorError("it needs more memory")
 
@@ -89,6 +96,7 @@ def lack_memory(descriptor):
         (None, "cannot start another process"),
         (lack_memory, "(it needs more memory)"),
         (lambda descriptor: subprocess.Popen(["false"]), "(exit code 1)"),
+        (run_nothing, "no longer runs Resize"),
     ],
 )
 def test_without_a_second_process_suspects_run_one_at_a_time_and_delay_no_other(start, cause):
@@ -109,7 +117,9 @@ def test_without_a_second_process_suspects_run_one_at_a_time_and_delay_no_other(
     for key in [album.upload("huge"), album.upload("vast")] * 2:
         fold.ask_system(requests.LeaseEffect(key))
         fold.advance(seconds=60)
-    worker = Worker(fold.app, {fold.app.id_of(Resize): resize}, cluster, 9, trials=Trials(start))
+    worker = Worker(
+        fold.app, {fold.app.id_of(Resize): resize}, cluster, 9, trials=Trials(start, ["Resize"])
+    )
     asyncio.run(main())
 
     assert begun == ["huge", "small"]
@@ -118,9 +128,7 @@ def test_without_a_second_process_suspects_run_one_at_a_time_and_delay_no_other(
 
 def test_a_second_process_that_stops_answering_is_killed(monkeypatch):
     def start(descriptor):
-        with Connection(os.dup(descriptor)) as pipe:
-            pipe.send(True)
-        processes.append(subprocess.Popen(["sleep", "600"], pass_fds=[descriptor]))
+        processes.append(run_nothing(descriptor))
         return processes[-1]
 
     async def main():
