@@ -3,9 +3,10 @@
 import os
 import subprocess
 import sys
+from itertools import islice
 
 import pytest
-from access_model.histories import SEEDS_PER_APP, run_history
+from access_model.histories import run_history
 from access_model.judge import Disagreement
 from access_model.planted import PLANTED
 from campaign_length import as_option, fresh_seeds, rounds
@@ -55,7 +56,7 @@ def is_noticed(bug, seed):
 @pytest.mark.long
 @pytest.mark.parametrize("bug", PLANTED.values(), ids=PLANTED)
 def test_a_history_fails_with_a_planted_bug_and_passes_without(bug):
-    seeds = range(0, 100 * SEEDS_PER_APP, SEEDS_PER_APP)
+    seeds = islice(bug.seeds(), 100)
     seed = next((seed for seed in seeds if is_noticed(bug, seed)), None)
 
     assert seed is not None

@@ -1,11 +1,12 @@
 """Bugs to plant in the product, which the histories must find without a case written for them.
 
-A bug names the steps that tend to reveal it. Every history may draw those, but its own favor them, so
-that a few seeds suffice.
+A bug names the steps that tend to reveal it, and the apps in which they can. Every seed may draw those,
+but choosing them lets a few seeds suffice.
 """
 
 from collections.abc import Callable
 from contextlib import contextmanager
+from itertools import count
 from math import inf
 from typing import NamedTuple
 from unittest import mock
@@ -45,7 +46,9 @@ from leftfold.runtime.web.pages.browser_protocol import ABSENT, PRESENT
 from leftfold.runtime.web.pages.presence import Presence
 from leftfold.runtime.web.process import WebServer
 
-from . import steps
+from . import apps, steps
+from .histories import SEEDS_PER_APP
+from .model import FUNCTIONS, OPEN_RULES
 
 PLANTED = {}
 
@@ -54,11 +57,20 @@ class Bug(NamedTuple):
     plant: Callable
     """Returns a context manager."""
     steps: tuple = ()
+    shows_in: Callable = lambda old, new: True
+    """Takes the rules of a class in the first two builds."""
+
+    def seeds(self):
+        """One for each suitable app."""
+        for number in count():
+            old, new, *_ = apps.draw_releases(number)
+            if any(self.shows_in(old[cls], new[cls]) for cls in apps.CLASSES):
+                yield number * SEEDS_PER_APP
 
 
-def planted(*revealing_steps):
+def planted(*revealing_steps, **options):
     def add(plant):
-        PLANTED[plant.__name__] = Bug(plant, revealing_steps)
+        PLANTED[plant.__name__] = Bug(plant, revealing_steps, **options)
         return plant
 
     return add
@@ -73,6 +85,39 @@ def wrapped(cls, name, wrapper):
 async def _trust_the_guest(connection):
     if connection.address != connection.session:
         connection._leave_alias()
+
+
+# Kinds of apps
+
+
+def _is_for_guests(old, _):
+    return "say" in old.exposed and old.for_method("say") == "anyone"
+
+
+def _is_for_owners(old, _):
+    return "say" in old.exposed and old.for_method("say") == "owner"
+
+
+def _has_current_audience(old, _):
+    return "Said" in old.exposed and old.is_current
+
+
+def _has_guarded_presence(old, _):
+    return "leave" in old.exposed and old.leaves and old.for_method("leave") in FUNCTIONS
+
+
+def _withdraws_and_opens(old, new, method="say"):
+    is_opened = old.for_method(method) in FUNCTIONS and new.for_method(method) in OPEN_RULES
+    return is_opened and method in old.exposed - new.exposed
+
+
+def _withdraws_and_opens_presence(old, new):
+    return old.leaves and _withdraws_and_opens(old, new, "leave")
+
+
+def _launches_events(old, new):
+    is_changed = old.for_events != new.for_events and old.for_events in FUNCTIONS
+    return is_changed and "Said" in new.exposed - old.exposed
 
 
 # Bugs of version 0.7.0
@@ -139,7 +184,7 @@ def guests_take_all_timers():
     return mock.patch.object(UserReserve, "applies_to", lambda self, principal: False)
 
 
-@planted(steps.fill_timers)
+@planted(steps.release, shows_in=_is_for_guests)
 def guests_leave_with_any_command():
     def screen(original, *arguments):
         refusal = original(*arguments)
@@ -148,7 +193,7 @@ def guests_leave_with_any_command():
     return wrapped(Gate, "screen", screen)
 
 
-@planted(steps.release, steps.roll_back)
+@planted(steps.release, shows_in=_withdraws_and_opens)
 def withdrawn_method_stays_open_for_a_moment():
     return mock.patch.object(access_verdicts, "stamp_of", return_value=0)
 
@@ -158,17 +203,17 @@ def withdrawn_will_runs():
     return mock.patch.object(machine, "cancel_withdrawn_wills")
 
 
-@planted(steps.release)
+@planted(steps.release, shows_in=_withdraws_and_opens)
 def own_list_outlives_a_guard():
     return mock.patch.object(own_list, "_has_lost_guard", return_value=False)
 
 
-@planted(steps.remove_present_user, steps.withdraw_presence_and_reuse_key)
+@planted(steps.remove_present_user, shows_in=_has_guarded_presence)
 def admission_outlives_its_actor():
     return mock.patch.object(Wills, "forget_admissions_to")
 
 
-@planted(steps.expose_events_and_roll_back, steps.release, steps.roll_back)
+@planted(steps.expose_events_and_roll_back, shows_in=_launches_events)
 def events_outrun_their_policy():
     return mock.patch.object(WebServer, "_pause_events")
 
@@ -233,7 +278,11 @@ def withdrawn_open_will_runs():
 
 @planted(steps.change_shift_on_full_disk)
 def guard_gets_an_old_time_on_a_full_disk():
-    return mock.patch.object(OldTime, "judge", lambda self, guard: guard())
+    def hide(original, old_time, *arguments, **options):
+        original(old_time, *arguments, **options)
+        old_time.is_for_guards_only = False
+
+    return wrapped(OldTime, "hide", hide)
 
 
 @planted()
@@ -252,7 +301,7 @@ def removed_member_hears_the_others():
     return mock.patch.object(access_verdicts, "_hears_others", return_value=True)
 
 
-@planted(steps.withdraw_presence_and_reuse_key)
+@planted(steps.withdraw_presence_and_reuse_key, shows_in=_withdraws_and_opens_presence)
 def admitted_will_survives_its_withdrawal():
     def cancel_unadmitted(wills, message_ids):
         for will_owner in [*wills.by_owner.values()]:
@@ -320,7 +369,7 @@ def read_role_may_write():
     return wrapped(Policy, "may_call", may_call)
 
 
-@planted()
+@planted(shows_in=_is_for_owners)
 def guest_is_left_to_the_replica():
     def verdict(original, policy, principal, rule):
         return Verdict.UP_TO_REPLICA if rule is Admits.OWNER else original(policy, principal, rule)
@@ -336,7 +385,7 @@ def subscription_needs_no_key():
     return wrapped(Policy, "check_subscription", check)
 
 
-@planted(steps.release)
+@planted(steps.release, shows_in=_withdraws_and_opens)
 def own_app_keeps_its_rules():
     return wrapped(Policy, "of", lambda of, exposure, default, *_, **__: of(exposure, default))
 
@@ -371,7 +420,7 @@ def admitted_readers_are_remembered():
     return wrapped(AccessRequests, "judge_readers", judge_readers)
 
 
-@planted(steps.reuse_key)
+@planted(steps.reuse_key, shows_in=_has_current_audience)
 def new_actor_inherits_the_events_of_its_key():
     return mock.patch.object(FirstEvents, "remove")
 
@@ -384,7 +433,7 @@ def shared_answer_checks_one_caller():
     return mock.patch.object(TrackedQueries, "_named_at_once", all_others)
 
 
-@planted(steps.remove_present_user)
+@planted(steps.release, shows_in=_has_guarded_presence)
 def every_will_may_leave():
     return mock.patch.object(WebRequests, "_is_admitted", lambda *_: True)
 
@@ -418,17 +467,17 @@ def quota_shows_which_actors_exist():
 # Bugs that withhold too much
 
 
-@planted(steps.remove_present_user)
+@planted(steps.remove_present_user, shows_in=_has_guarded_presence)
 def removed_user_cannot_leave():
     return mock.patch.object(WebRequests, "_is_admitted", lambda *_: False)
 
 
-@planted(steps.remove_present_user)
+@planted(steps.remove_present_user, shows_in=_has_guarded_presence)
 def ended_presence_forgets_its_admission():
     return mock.patch.object(Wills, "has_admitted", lambda *_: False)
 
 
-@planted(steps.remove_present_user)
+@planted(steps.remove_present_user, shows_in=_has_guarded_presence)
 def ended_presence_waits_for_its_page():
     def will_for(original, presence, kind, command, owner, page):
         return original(presence, PRESENT if kind == ABSENT else kind, command, owner, page)
@@ -459,7 +508,7 @@ def users_share_idempotency_keys():
     return mock.patch.object(Principal, "key_space", b"")
 
 
-@planted()
+@planted(steps.release, shows_in=_withdraws_and_opens)
 def refusal_hides_a_stored_reply():
     return mock.patch.object(HttpCall, "_recall", mock.AsyncMock(return_value=None))
 
