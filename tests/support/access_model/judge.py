@@ -13,6 +13,7 @@ from attrs import Factory, define, evolve, field
 from simulated_cluster import SECOND
 
 from .model import (
+    FEED_LAG_S,
     RELAYS,
     RELEASE_S,
     Event,
@@ -55,6 +56,8 @@ class Request:
     """Whether founders.py judges a refusal for the actor quota."""
     is_over_limit: bool = field(default=False, repr=False)
     """Whether its status was 429."""
+    completed_s: float = field(default=-inf, repr=False)
+    """When the back end got its reply."""
     is_refused_by_handler: bool = field(default=False, repr=False)
     """Whether an attempt over HTTP certainly was."""
 
@@ -348,8 +351,16 @@ class Judge:
         ran = self.log.ran[text]
         self.seen[f"{ran.event.kind} event"] += 1
         worlds = self.worlds_since(max(subscription.sent_s, ran.time_s))
+        if self._may_be_new(subscription, text):
+            worlds.append(ran.world)
         is_allowed = any(_delivers(world, subscription, ran.event) for world in worlds)
         require(is_allowed, "a forbidden event was delivered", (text, ran.event, subscription))
+
+    def _may_be_new(self, subscription, text):
+        """Exception: an event that is on its way to the web server is new to those who subscribe there."""
+        if subscription.is_direct or self.log.ran[text].event.kind != "listed":
+            return False
+        return subscription.sent_s < self.commands[text].completed_s + FEED_LAG_S
 
     def told_of_gap(self, subscription):
         """A gap ends with the last event that no rule in force can judge."""

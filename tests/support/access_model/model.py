@@ -26,6 +26,8 @@ RECHECK_S = 0.4
 """A revoked login ends its open connections within this time, plus that of the check itself."""
 RELEASE_S = 0.3
 """A web server that reaches the cluster knows of a release, or of a shortage, within this time."""
+FEED_LAG_S = 0.001
+"""An event reaches the web server at most this long after its command's reply reaches the back end."""
 READ_LAG_S = 0.1
 """A read sees a time that is at most this old."""
 STALL_S = 0.2

@@ -93,6 +93,7 @@ class Stage:
         command = getattr(getattr(self.cluster.build, cls), method)(**fields)
         with self.judge.changing_to(after(self.judge.world, request)):
             self.cluster.complete(self._back_end.ask(key, command))
+        request.completed_s = self.cluster.now_s
 
     def set_clock(self, method, **fields):
         """Let the back end change the number of timers, and the web server learn of it."""
