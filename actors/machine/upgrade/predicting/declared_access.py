@@ -119,7 +119,7 @@ def with_access(schema: Schema, app: App, was_current: WasCurrent) -> Schema:
 def current_in(saved: Schema | None) -> WasCurrent:
     """As far as a saved schema remembers."""
     if saved is None or (access := saved_access(saved)) is None:
-        return lambda *_: False
+        return lambda _actor_type, _id: False
     names = {name for name, event in access.events.items() if event.current or event.was_current}
     return lambda actor_type, id: name_of_event(saved, actor_type, id) in names
 
