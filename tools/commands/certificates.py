@@ -6,6 +6,10 @@ a replica to both clients and peers.
     DIRECTORY/ca.pem, ca.key        the CA's public certificate, and its private key
     DIRECTORY/NAME.pem, NAME.key    the certificate of the replica NAME, and its key
     DIRECTORY/replicas/NAME/        if it exists: copies of these two, for a container to mount
+    DIRECTORY/routes/               if it exists: routes.pem and routes.key, for the app's own routes
+
+The routes' certificate cannot stand in for a replica's. It names no host, so whoever dials a replica
+refuses it. It is only for servers, so a replica refuses a peer that dials with it.
 
 An existing CA is reused, so the same command renews certificates. Each file is replaced atomically,
 and a running replica picks up the new ones (runtime/gateway/tls_renewal.py).
@@ -27,7 +31,10 @@ from ..terminal.option_ranges import between
 AUTHORITY_DAYS = 3650
 REPLICAS = "replicas"
 SHARED_NAME = "replica.invalid"
-"""In every certificate, for proxies that expect one name from all their servers. No host has it."""
+"""In every replica's certificate, for proxies that expect one name from all servers. No host has it."""
+ROUTES = "routes"
+ROUTES_NAME = "routes.invalid"
+"""The only name in the certificate of the app's own routes."""
 CONFIG = """
 [req]
 distinguished_name = subject
@@ -38,10 +45,10 @@ CN = {subject}
 basicConstraints = critical, CA:TRUE, pathlen:0
 keyUsage = critical, keyCertSign, cRLSign
 subjectKeyIdentifier = hash
-[replica]
+[issued]
 basicConstraints = critical, CA:FALSE
 keyUsage = critical, digitalSignature
-extendedKeyUsage = serverAuth, clientAuth
+extendedKeyUsage = {purposes}
 subjectKeyIdentifier = hash
 authorityKeyIdentifier = keyid
 subjectAltName = {names}
@@ -54,6 +61,7 @@ def certificates(
     *,
     name: tuple[str, ...],
     days: Annotated[int, between(1, AUTHORITY_DAYS)] = 365,
+    routes: bool = False,
     json: bool = False,
 ) -> None:
     """Create a private certificate authority and certificates for the replicas, or renew them.
@@ -71,10 +79,15 @@ def certificates(
         replica.
     days
         How many days the certificates are valid.
+    routes
+        Also create a certificate for the app's own routes, in DIRECTORY/routes. Once that folder
+        exists, every run renews it.
     json
         Print the names of the files as one JSON object.
     """
     replicas = [_hosts(text) for text in name]
+    routes_folder = directory / ROUTES
+    has_routes = routes or routes_folder.is_dir()
     try:
         directory.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=directory, prefix=".new-") as scratch:
@@ -82,16 +95,24 @@ def certificates(
                 _make_authority(Path(scratch))
                 _move(Path(scratch), directory, "ca")
             for hosts in replicas:
-                _issue(Path(scratch), directory, hosts, days)
+                names = [*hosts, SHARED_NAME]
+                _issue(Path(scratch), directory, names, "serverAuth, clientAuth", days)
                 _move(Path(scratch), directory, hosts[0])
+            if has_routes:
+                routes_folder.mkdir(exist_ok=True)
+                _issue(Path(scratch), directory, [ROUTES_NAME], "serverAuth", days)
+                _move(Path(scratch), routes_folder, ROUTES)
     except OSError as error:
         raise OperatorError(f"Cannot write to {directory}: {error.strerror}.") from None
     issued = {hosts[0]: _options(directory, hosts[0]) for hosts in replicas}
     if json:
-        print(json_module.dumps({"authority": str(directory / "ca.pem"), "replicas": issued}))
+        fields = {"authority": str(directory / "ca.pem"), "replicas": issued}
+        print(json_module.dumps(fields | ({"routes": str(routes_folder)} if has_routes else {})))
         return
     for host, options in issued.items():
         print(f"{host}: {' '.join(f'--{name} {file}' for name, file in options.items())}")
+    if has_routes:
+        print(f"The app's own routes need the files in {routes_folder}, and then a restart.")
     print(
         f"Clients and leftfold's own commands need {directory / 'ca.pem'}. Keep ca.key secret, "
         "and do not copy it to the replicas' machines."
@@ -122,23 +143,26 @@ def _make_authority(scratch: Path) -> None:
     _make_key(scratch)
     _openssl(
         *("req", "-x509", "-new", "-sha256", "-days", str(AUTHORITY_DAYS)),
-        *("-config", _config(scratch, "leftfold", "DNS:unused"), "-extensions", "authority"),
+        *(
+            "-config",
+            _config(scratch, "leftfold", "DNS:unused", "unused"),
+            "-extensions",
+            "authority",
+        ),
         *("-key", scratch / "key", "-out", scratch / "pem"),
     )
 
 
-def _issue(scratch: Path, directory: Path, hosts: list[str], days: int) -> None:
-    names = ", ".join(
-        f"{'IP' if is_numeric(host) else 'DNS'}:{host}" for host in (*hosts, SHARED_NAME)
-    )
-    config = _config(scratch, hosts[0][:64], names)
+def _issue(scratch: Path, directory: Path, hosts: list[str], purposes: str, days: int) -> None:
+    names = ", ".join(f"{'IP' if is_numeric(host) else 'DNS'}:{host}" for host in hosts)
+    config = _config(scratch, hosts[0][:64], names, purposes)
     _make_key(scratch)
     _openssl("req", "-new", "-config", config, "-key", scratch / "key", "-out", scratch / "request")
     _openssl(
         *("x509", "-req", "-sha256", "-days", str(days), "-in", scratch / "request"),
         *("-CA", directory / "ca.pem", "-CAkey", directory / "ca.key"),
         *("-set_serial", str(secrets.randbits(127) + 1)),
-        *("-extfile", config, "-extensions", "replica", "-out", scratch / "pem"),
+        *("-extfile", config, "-extensions", "issued", "-out", scratch / "pem"),
     )
 
 
@@ -151,9 +175,9 @@ def _make_key(scratch: Path) -> None:
     )
 
 
-def _config(scratch: Path, subject: str, names: str) -> Path:
+def _config(scratch: Path, subject: str, names: str, purposes: str) -> Path:
     path = scratch / "config"
-    path.write_text(CONFIG.format(subject=subject, names=names))
+    path.write_text(CONFIG.format(subject=subject, names=names, purposes=purposes))
     return path
 
 

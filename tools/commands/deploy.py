@@ -37,7 +37,7 @@ from ..replicas.own_routes import own_routes
 from ..replicas.run_settings import SHARED, check_server_settings, configured
 from ..replicas.temporary_directory import sibling_directory
 from ..terminal.option_ranges import Processes, between
-from .certificates import REPLICAS, certificates
+from .certificates import REPLICAS, ROUTES, certificates
 from .run import run
 from .web import web as web_command
 
@@ -311,6 +311,12 @@ def _print_next_steps(
     )
     if deployment.runs_routes:
         print("The app's libraries must include uvicorn, which runs its routes.")
+        if platform == "systemd":
+            user = f"{deployment.name}-routes"
+            print(
+                f"The routes run as the user {user}: on each machine, {to}/certificates/{ROUTES} "
+                f"becomes /etc/{user}, owned by that user."
+            )
     if NGINX_FILE in files:
         name = deployment.name
         print(
@@ -371,8 +377,11 @@ def _write(folder: Path, files: dict[str, str], deployment: Deployment, platform
 def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
     secrets_dir, hosts = folder / "certificates", deployment.all_hosts
     with contextlib.redirect_stdout(io.StringIO()):
-        certificates(secrets_dir, name=hosts)
+        # Under Kubernetes, the ingress reaches the routes without TLS.
+        routes_use_tls = deployment.runs_routes and platform != "kubernetes"
+        certificates(secrets_dir, name=hosts, routes=routes_use_tls)
     secrets_dir.chmod(0o700)
+    (secrets_dir / "ca.pem").chmod(0o644)  # The worker and the routes may run as other users.
     tokens = {role: secrets.token_hex(24) for role in ROLES}
     for role, secret in tokens.items():
         _write_secret(secrets_dir / ("token" if role == "client" else f"{role}.token"), secret)
@@ -380,9 +389,8 @@ def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
     if deployment.worker and platform != "kubernetes":
         token_files.append(secrets_dir / "worker.env")
         _write_secret(token_files[-1], f"LEFTFOLD_TOKEN={tokens['worker']}")
-        (secrets_dir / "ca.pem").chmod(0o644)  # The worker may run as another user.
     if deployment.runs_routes:
-        _write_routes_variables(folder, deployment, platform, tokens["gateway"])
+        _write_routes_secrets(folder, deployment, platform, tokens["gateway"])
     # A container only sees a replaced file if the folder is mounted, not the file.
     token_file = secrets_dir / ("access/tokens" if platform == "compose" else "tokens")
     token_file.parent.mkdir(exist_ok=True)
@@ -417,17 +425,17 @@ def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
                     os.chown(path, IMAGE_USER, IMAGE_USER)
 
 
-def _write_routes_variables(
-    folder: Path, deployment: Deployment, platform: str, token: str
-) -> None:
+def _write_routes_secrets(folder: Path, deployment: Deployment, platform: str, token: str) -> None:
     token_line = f"LEFTFOLD_TOKEN={token}"
     if platform == "compose":
         _write_secret(folder / "certificates/routes.env", token_line)
+        mounted = folder / "certificates" / ROUTES
+        if os.geteuid() == 0:
+            for path in (mounted, *mounted.iterdir()):
+                os.chown(path, IMAGE_USER, IMAGE_USER)
     elif platform == "systemd":
         for host in deployment.hosts:
-            files = f"/etc/{deployment.name}/{host}"
-            tls_lines = f"UVICORN_SSL_CERTFILE={files}.pem\nUVICORN_SSL_KEYFILE={files}.key"
-            _write_secret(folder / host / "routes.env", f"{token_line}\n{tls_lines}")
+            _write_secret(folder / host / "routes.env", token_line)
 
 
 def _link_certificate(folder: Path, host: str) -> None:

@@ -55,7 +55,6 @@ def _routes(deployment: Deployment, host: str) -> str:
     return deployment.fill(
         "compose-routes.yaml",
         number=str(number + 1),
-        host=host,
         arguments=json.dumps(uvicorn_arguments(deployment)),
         published_port=str(ROUTES_PORT + number),
         **routes_values(deployment),

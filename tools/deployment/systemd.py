@@ -2,12 +2,14 @@
 
 import shlex
 
+from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
 from .files import Deployment
 from .nginx import nginx_files
 from .routes import ROUTES_PORT, routes_values, uvicorn_arguments
 from .services import WEB
 
+USER_LENGTH_MAX = 31
 JOINING = """\
 # To replace a lost replica with an empty one (`leftfold members` shows the lost one's id):
 # join = {addresses}
@@ -31,6 +33,11 @@ def systemd_files(deployment: Deployment) -> dict[str, str]:
         )
         files[f"{name}-worker.service"] = unit
     if deployment.runs_routes:
+        if len(f"{name}-routes") > USER_LENGTH_MAX:
+            raise OperatorError(
+                f"The routes' user, {name}-routes, would have more than {USER_LENGTH_MAX} "
+                "characters: give a shorter --name."
+            )
         arguments = shlex.join(uvicorn_arguments(deployment))
         unit = deployment.fill("routes.service", arguments=arguments, **routes_values(deployment))
         files[f"{name}-routes.service"] = unit

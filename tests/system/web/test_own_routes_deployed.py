@@ -46,8 +46,9 @@ class Machine(ExitStack):
 
     def start_service(self):
         actual = {"/opt/vault/venv": sys.prefix, "/etc/vault": self.etc}
+        actual["/etc/vault-routes"] = self.etc.parent / "certificates/routes"
         unit = localized(self.read("vault-routes.service"), actual | {"--host=": f"--host={HOST}"})
-        secrets = localized(self.read(self.etc / "routes.env"), {"/etc/vault": self.etc})
+        secrets = (self.etc / "routes.env").read_text()
         assignments = " ".join([*re.findall(r"^Environment=(.*)", unit, re.MULTILINE), secrets])
         variables = dict(each.split("=", 1) for each in assignments.split())
         variables |= {"STATE_DIRECTORY": str(self.etc), "PAYMENTS_SECRET": SECRET}

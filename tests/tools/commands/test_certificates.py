@@ -8,7 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from leftfold.runtime.gateway.tls import StreamBroken, TlsFiles, TlsStream, client_context
+from leftfold.runtime.gateway.tls import (
+    StreamBroken,
+    TlsFiles,
+    TlsStream,
+    client_context,
+    peer_contexts,
+)
 from leftfold.runtime.gateway.tls_renewal import DAY_S, Certificates
 from leftfold.tools.cli import call
 
@@ -17,8 +23,12 @@ def handshake(files: TlsFiles, host: str) -> frozenset[str] | None:
     """Handshake with the checks of Python 3.13, and return the hosts that the certificate names."""
     context = ssl.create_default_context(cafile=str(files.authority))
     context.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
-    server = TlsStream(client_context(files), accepted=True)
-    client = TlsStream(context, accepted=False, host=host)
+    return connect(context, client_context(files), host)
+
+
+def connect(dial: ssl.SSLContext, accept: ssl.SSLContext, host: str) -> frozenset[str] | None:
+    server = TlsStream(accept, accepted=True)
+    client = TlsStream(dial, accepted=False, host=host)
     while not (server.ready and client.ready):
         server.receive(client.outgoing())
         client.receive(server.outgoing())
@@ -46,13 +56,56 @@ def test_certificates_for_a_cluster_are_made_and_renewed(
     with pytest.raises(StreamBroken, match="Hostname mismatch"):
         handshake(files["bank-1"], "bank-2")
     assert {path.stat().st_mode & 0o77 for path in directory.glob("*.key")} == {0}
-    assert not [*directory.glob(".new-*")]
+    assert not [*directory.glob(".new-*")] and not (directory / "routes").exists()
 
     authority, first_end_s = (directory / "ca.pem").read_bytes(), end_s(files["bank-1"])
     assert call([*arguments[:4], "--days", "30"]) == 0
     assert "--tls-key" in capsys.readouterr().out
     assert (directory / "ca.pem").read_bytes() == authority
     assert first_end_s - end_s(files["bank-1"]) == pytest.approx(335 * DAY_S, abs=600)
+
+
+def with_routes(directory: Path) -> tuple[TlsFiles, TlsFiles]:
+    """The files of the replica bank-1, and those of the routes."""
+    assert call(["certificates", str(directory), "--name", "bank-1,127.0.0.1", "--routes"]) == 0
+    replica, routes = (
+        TlsFiles(directory / f"{name}.pem", directory / f"{name}.key", directory / "ca.pem")
+        for name in ("bank-1", "routes/routes")
+    )
+    return replica, routes
+
+
+@pytest.mark.campaign
+def test_no_replica_accepts_the_routes_as_a_peer(tmp_path: Path) -> None:
+    replica, routes = map(peer_contexts, with_routes(tmp_path))
+
+    assert connect(replica.dial, replica.accept, "bank-1")
+    with pytest.raises(StreamBroken, match=r"not accepted: .* purpose"):
+        connect(routes.dial, replica.accept, "bank-1")
+    with pytest.raises(StreamBroken, match="Hostname mismatch"):
+        connect(replica.dial, routes.accept, "bank-1")
+
+
+@pytest.mark.campaign
+def test_no_client_accepts_the_routes_as_a_replica(tmp_path: Path) -> None:
+    replica, routes = with_routes(tmp_path)
+
+    assert handshake(routes, "routes.invalid") == {"routes.invalid"}
+    for host in ("bank-1", "127.0.0.1", "replica.invalid"):
+        assert handshake(replica, host)
+        with pytest.raises(StreamBroken, match="mismatch"):
+            handshake(routes, host)
+
+
+@pytest.mark.campaign
+def test_renewing_the_replicas_certificates_renews_that_of_the_routes(tmp_path: Path) -> None:
+    _, routes = with_routes(tmp_path)
+    first_end_s = end_s(routes)
+
+    assert call(["certificates", str(tmp_path), "--name", "bank-1", "--days", "400"]) == 0
+
+    assert end_s(routes) - first_end_s == pytest.approx(35 * DAY_S, abs=600)
+    assert routes.key.stat().st_mode & 0o77 == 0
 
 
 @pytest.mark.parametrize("name", ["a b", "bank-1,", "../x", "ca"])

@@ -48,6 +48,43 @@ def test_systemd_finds_nothing_wrong_with_the_unit(name, capsys) -> None:
     assert name not in checked("systemd-analyze", "verify", f"./{name}")
 
 
+def test_the_routes_have_their_own_user_and_see_no_secret_of_the_replica(capsys) -> None:
+    Path("leftfold.toml").write_text(ROUTES)
+    assert call(["deploy", "systemd", "bank:app", "--json"]) == 0
+    unit = json.loads(capsys.readouterr().out)["files"]["bank-routes.service"]
+
+    assert {
+        "User=bank-routes",
+        "InaccessiblePaths=-/var/lib/bank",
+        "TemporaryFileSystem=/etc/bank:ro",
+        "BindReadOnlyPaths=/etc/bank/leftfold.toml /etc/bank/ca.pem",
+    } <= set(unit.splitlines())
+    assert call(["deploy", "systemd", "bank:app", "--name", "b" * 24]) == 0
+    assert call(["deploy", "systemd", "bank:app", "--name", "b" * 25]) == 1
+    assert "shorter --name" in capsys.readouterr().err
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs GNU sed")
+def test_a_restore_under_kubernetes_stops_the_routes_and_brings_all_pods_back(capsys) -> None:
+    Path("leftfold.toml").write_text(ROUTES)
+    assert call(["deploy", "kubernetes", "bank:app", "--worker", "--json"]) == 0
+    manifests = Path("kubernetes.yaml")
+    manifests.write_text(json.loads(capsys.readouterr().out)["files"][manifests.name])
+    runbook = PAGE["containers"].read_text().rpartition("### A restore")[2]
+    stop, start = re.findall(r"^sed .* kubernetes.yaml$", runbook, re.MULTILINE)
+
+    def pods_after(command: str) -> dict[str, int]:
+        checked("sh", "-c", command)
+        objects = yaml.safe_load_all(manifests.read_text())
+        scaled = [one for one in objects if one["kind"] in ("Deployment", "StatefulSet")]
+        return {one["metadata"]["name"]: one["spec"]["replicas"] for one in scaled}
+
+    assert "kubectl delete deployment bank-worker bank-routes " in runbook
+    for _attempt in range(2):
+        assert pods_after(stop) == {"bank": 3, "bank-worker": 0, "bank-routes": 0}
+    assert pods_after(start) == {"bank": 3, "bank-worker": 1, "bank-routes": 2}
+
+
 @pytest.mark.parametrize("platform", ["systemd", "kubernetes"])
 def test_the_metrics_are_served_from_the_replicas_directory(platform, capsys) -> None:
     assert call(["deploy", platform, "bank:app", "--json"]) == 0

@@ -206,6 +206,16 @@ def test_a_server_with_another_authoritys_certificate_gets_no_request():
 
 @pytest.mark.campaign
 @pytest.mark.sampled
+def test_the_routes_certificate_cannot_pass_for_a_web_servers():
+    Path("leftfold.toml").write_text(ROUTES)
+    with Site() as site:
+        site.serve(0, "d/certificates/routes/routes")
+
+        assert site.post() == 502 and site.requests == []
+
+
+@pytest.mark.campaign
+@pytest.mark.sampled
 def test_no_post_is_lost_to_a_container_that_is_starting():
     """Docker accepts connections to a published port, and closes them if the container refuses."""
 
@@ -228,10 +238,12 @@ def test_no_post_is_lost_to_a_container_that_is_starting():
 def routes_unit(port: int) -> Iterator[None]:
     """Do what systemd does with the unit on the first machine."""
     actual = {"/opt/bank/venv": sys.prefix, "/etc/bank": "d/bank-1", "9000": port}
+    actual["/etc/bank-routes"] = "d/certificates/routes"
     unit = localized(Path("d/bank-routes.service").read_text(), actual)
     settings = dict(re.findall(r"^(\w+)=(.*)", unit, re.MULTILINE))
-    lines = Path(settings["EnvironmentFile"]).read_text().replace("/etc/bank", "d/bank-1").split()
-    variables = dict(line.split("=") for line in lines)
+    lines = re.findall(r"^Environment=(.*)", unit, re.MULTILINE)
+    lines.append(Path(settings["EnvironmentFile"]).read_text())
+    variables = dict(each.split("=") for each in " ".join(lines).split())
     command = shlex.split(settings["ExecStart"].replace("--host=", "--host=127.0.0.1"))
     with subprocess.Popen(command, env=os.environ | variables) as process:
         try:
@@ -275,6 +287,21 @@ def test_containers_of_routes_are_where_the_proxy_looks_and_have_their_token(cap
     assert len(upstreams) == 6 and upstreams <= {port.rpartition(":")[0] for port in published}
     token = Path("d/certificates/gateway.token").read_text()
     assert Path("d", services["routes-3"]["env_file"]).read_text() == f"LEFTFOLD_TOKEN={token}"
+    routes = services["routes-3"]
+    mounts = dict(volume.split(":")[:2] for volume in routes["volumes"])
+    assert {*mounts} == {
+        "routes",
+        "./leftfold.toml",
+        "./certificates/ca.pem",
+        "./certificates/routes",
+    }
+    own_files = {
+        f"{mounts['./certificates/routes']}/{file.name}": f"{file.stat().st_uid}:{file.stat().st_gid}"
+        for file in Path("d/certificates/routes").iterdir()
+    }
+    assert own_files == {
+        routes["environment"][f"UVICORN_SSL_{kind}FILE"]: routes["user"] for kind in ("CERT", "KEY")
+    }
 
     files = generated(capsys, "kubernetes", "bank:app")["files"]
     secrets = yaml.safe_load(files["kustomization.yaml"])["secretGenerator"]

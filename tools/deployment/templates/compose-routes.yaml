@@ -5,10 +5,10 @@
     environment:
       LEFTFOLD_CONFIG: /etc/leftfold/leftfold.toml
       LEFTFOLD_CONNECT: "@connect"
-      LEFTFOLD_TLS_AUTHORITY: /etc/leftfold/tls/ca.pem
+      LEFTFOLD_TLS_AUTHORITY: /etc/leftfold/ca.pem
       STATE_DIRECTORY: /data
-      UVICORN_SSL_CERTFILE: /etc/leftfold/tls/@host.pem
-      UVICORN_SSL_KEYFILE: /etc/leftfold/tls/@host.key
+      UVICORN_SSL_CERTFILE: /etc/leftfold/tls/routes.pem
+      UVICORN_SSL_KEYFILE: /etc/leftfold/tls/routes.key
     # Its token. Add the secrets that the routes need.
     env_file: certificates/routes.env
     ports: ["127.0.0.1:@published_port:@port"]
@@ -22,4 +22,5 @@
     volumes:
       - routes:/data
       - ./leftfold.toml:/etc/leftfold/leftfold.toml:ro,z
-      - ./certificates/replicas/@host:/etc/leftfold/tls:ro,z
+      - ./certificates/ca.pem:/etc/leftfold/ca.pem:ro,z
+      - ./certificates/routes:/etc/leftfold/tls:ro,z
