@@ -37,6 +37,7 @@ far.py           distant zones and regions, against etcd
 grown.py         pauses with half a million accounts: releases, timers, deletions and snapshots
 
 The servers around a cluster:
+deployed.py      commands through nginx, with TLS and a JWT login, against Starlette
 web_rates.py     commands and queries over HTTP, against Starlette, FastAPI and Redis
 browsers.py      what a browser costs
 clicks.py        from a click to the other players, against Colyseus and Socket.IO

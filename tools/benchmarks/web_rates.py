@@ -7,7 +7,6 @@ that also syncs before it replies. The fronts take turns. It needs wrk.
 """
 
 import shutil
-import socket
 import statistics
 import sys
 import tempfile
@@ -27,6 +26,7 @@ from ..replicas.web_sidecar import web_sidecar
 from ..terminal.console import stdout_console
 from .load.tally_users import COMMAND, QUERY, http_rate, page_rate
 from .measure.cpu_time import tree_cpu_ns
+from .measure.local_deployment import wait_for_port
 from .measure.report import Directory, Flag, machine, program
 from .rivals import redis_server
 from .rivals.bank_interface import server
@@ -78,11 +78,7 @@ def _start_rival(stack: ExitStack, factory: str, store_port: int) -> int:
     command += ["--factory", f"{__package__}.rivals.asgi_fronts:{factory}", "--port", str(port)]
     command += ["--no-access-log"]
     running = stack.enter_context(server(tied_to_parent(command), Path.cwd() / f"{factory}.log"))
-
-    async def connect() -> None:
-        socket.create_connection(("127.0.0.1", port)).close()
-
-    uvloop.run(running.once_ready(connect, OSError))
+    wait_for_port(running, "127.0.0.1", port)
     return port
 
 

@@ -19,6 +19,7 @@ notes_app.py     the app of the benchmark of distant replicas
 ping_app.py      the app of the benchmark of effects
 tenants_app.py   the app whose tenants share workers    provider.py  what its effects call
 tally_app.py     the app of the benchmark of HTTP    tally_users.py  its users
+jwt_login.py     their login in the deployment       token_issuer.py  their identity provider
 fix_app.py       the app of the FIX benchmark
 failover_worker.py  the faults of the benchmark of failovers    failover_page.js  its page
 grown_worker.py  the app and the steps of the benchmark of pauses

@@ -1,4 +1,4 @@
-"""The app of benchmarks/web_rates.py: each user has a counter, which only that user may use."""
+"""The app of the benchmarks of HTTP: each user has a counter, which only that user may use."""
 
 from leftfold import Actor, App, command, query
 

@@ -6,10 +6,13 @@ import re
 import secrets
 import subprocess
 import tempfile
-from contextlib import ExitStack
+from collections.abc import Generator, Iterable
+from contextlib import ExitStack, contextmanager
 from functools import partial
+from pathlib import Path
 
 import msgspec
+from attrs import define, field
 from picows import (
     WSFrame,
     WSListener,
@@ -24,39 +27,79 @@ from ....runtime.protocol import client_frames as frames
 from ....runtime.web.pages.browser_protocol import PATH, VERSION
 
 WRK_SCRIPT = """
-local requests, sent = {}, 0
+local requests, sent, per_dot = {}, 0, nil
 
 function init(arguments)
-  local users, method, path, body = unpack(arguments)
-  for user = 1, tonumber(users) do
-    local headers = {Authorization = "Bearer " .. user, ["Content-Type"] = body and "application/json"}
+  local dot, tokens, method, path, body = unpack(arguments)
+  per_dot = tonumber(dot)
+  for token in io.lines(tokens) do
+    local user = #requests + 1
+    local headers = {Authorization = "Bearer " .. token, ["Content-Type"] = body and "application/json"}
     requests[user] = wrk.format(method, path:format(user), headers, body)
   end
 end
 
 function request()
   sent = sent + 1
+  if sent % per_dot == 0 then
+    io.write(".")
+    io.flush()
+  end
   return requests[math.max(sent - 2, 0) % #requests + 1] -- wrk discards the first.
 end
 """
+REQUESTS_PER_DOT = 32
+"""The script shows its progress with dots."""
 COMMAND = ("POST", "/ask/Tally/%d/add", '{"by":1}')
 QUERY = ("GET", "/query/Tally/%d/value")
 ADD_ONE = msgspec.msgpack.encode({"by": 1})
 
 
+@define
+class HttpLoad:
+    """A run of wrk."""
+
+    output: Path
+    rate: float = field(default=0.0, init=False)
+    """The requests a second of the whole run, once that has ended."""
+
+    def count(self) -> int:
+        """It grows by the number of requests, in steps of REQUESTS_PER_DOT."""
+        return self.output.stat().st_size * REQUESTS_PER_DOT
+
+
+@contextmanager
+def http_load(
+    url: str, request: tuple[str, ...], tokens: Iterable[str], connections: int, seconds: int
+) -> Generator[HttpLoad]:
+    """Start wrk, and wait for its end after the block. Raises OperatorError if a request fails.
+
+    The users take turns. The first token is that of the user "1".
+    """
+    with tempfile.TemporaryDirectory() as folder:
+        script, users, output = (Path(folder, name) for name in ("load.lua", "tokens", "output"))
+        script.write_text(WRK_SCRIPT)
+        users.write_text("\n".join(tokens))
+        options = ["-t1", f"-c{connections}", f"-d{seconds}s", "-s", str(script)]
+        command = ["wrk", *options, url, "--", str(REQUESTS_PER_DOT), str(users), *request]
+        load = HttpLoad(output)
+        with output.open("w") as file, subprocess.Popen(command, stdout=file):
+            yield load
+        report = output.read_text()
+    rate = re.search(r"Requests/sec: +([\d.]+)", report)
+    if rate is None or "Non-2xx" in report:
+        raise OperatorError(f"Some requests have failed:\n{report.replace('..', '')}")
+    load.rate = float(rate[1])
+
+
 def http_rate(
     port: int, request: tuple[str, ...], users: int, connections: int, seconds: int
 ) -> float:
-    """The successful requests a second that wrk gets. The users take turns."""
-    with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
-        print(WRK_SCRIPT, file=script, flush=True)
-        options = ["-t1", f"-c{connections}", f"-d{seconds}s", "-s", script.name]
-        command = ["wrk", *options, f"http://127.0.0.1:{port}", "--", str(users), *request]
-        output = subprocess.check_output(command, text=True)
-    rate = re.search(r"Requests/sec: +([\d.]+)", output)
-    if rate is None or "Non-2xx" in output:
-        raise OperatorError(f"Some requests have failed:\n{output}")
-    return float(rate[1])
+    """The requests a second of a whole `http_load`, in which each user's token is its name."""
+    tokens = map(str, range(1, users + 1))
+    with http_load(f"http://127.0.0.1:{port}", request, tokens, connections, seconds) as load:
+        pass
+    return load.rate
 
 
 class Page(WSListener):

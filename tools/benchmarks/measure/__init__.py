@@ -7,4 +7,5 @@ ring_latency.py     how long one message takes through a ring or a queue
 slow_disk.py, .c    makes the syncs of servers take longer
 slow_network.py     delays and limits the traffic between servers
 distant_cluster.py  three replicas on such a network
+local_deployment.py the generated files and nginx, on loopback
 """

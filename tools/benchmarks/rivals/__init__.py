@@ -7,6 +7,7 @@ etcd.py  pysyncobj.py             three nodes each
 redis_server.py                   a Redis that syncs before each answer
 task_queues.py                    Celery and Dramatiq on that Redis
 asgi_fronts.py                    an HTTP API on Starlette and on FastAPI
+starlette_service.py              its command with TLS and a JWT login
 nats_server.py                    a NATS server
 click_servers.js                  rooms in Colyseus and in Socket.IO
 quickfix.py                       compiles and runs quickfix_acceptor.cpp
