@@ -5,14 +5,22 @@ import json
 import re
 import shlex
 import shutil
-import sys
 from pathlib import Path
 
 import pytest
+from documentation.bank_machines import (
+    HOSTS,
+    install,
+    on_each,
+    operate,
+    print_logs,
+    start_proxy,
+    write_files_for_a_site,
+)
 from documentation.deployed_bank import RECEIPTS, bank_with_receipts, manual
 from documentation.manual import assert_same
-from faults.machines import INSTALLATION, machines
-from faults.systemd import boot_systemd, cgroup_for_machines
+from faults.machines import machines
+from faults.systemd import cgroup_for_machines
 from processes.replica import wait_until
 from processes.turns import CLUSTER_TURNS
 
@@ -20,46 +28,8 @@ from leftfold.tools.cli import call
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
-HOSTS = "bank-1", "bank-2", "bank-3"
-OPERATOR = manual("Check the cluster")[0]
 BACKUP = "leftfold backup /var/lib/bank/data /mnt/backups --keep all"
 BALANCE = "curl -sS --cacert /public-ca.pem https://bank.example/query/Account/alice/balance"
-TEST_PYTHON = f"[Service]\nProtectHome=tmpfs\nBindReadOnlyPaths={' '.join(INSTALLATION)}"
-"""The Python and the leftfold of this test may be in /home or /tmp, which the units hide."""
-
-
-def install(world, cgroup, name):
-    files = ["bank.py", *Path().glob("deploy/*.service"), f"deploy/{name}"]
-    mounts = {f"/copied/{Path(file).name}": Path(file).resolve() for file in files}
-    machine = boot_systemd(world, cgroup, name, mounts | INSTALLATION)
-    lines = [line.replace("bank-1", name) for line in manual("Install them") if "venv" not in line]
-    machine.shell(f"mkdir -p /opt/bank /mnt/backups; ln -s {sys.prefix} /opt/bank/venv")
-    machine.shell(f"echo '{TEST_PYTHON}' >/etc/systemd/system/service.d/python.conf")
-    machine.shell("\n".join(["cd /copied", *lines]))
-    return machine
-
-
-def start_proxy(world):
-    assert call(["certificates", "public", "--name", "bank.example"]) == 0
-    Path("bank.conf").write_text("\n".join(manual("The web server", language="nginx")))
-    Path("nginx.conf").write_text(
-        "user root root; error_log /log; events {} http { include /bank.conf; }"
-    )
-    files = {
-        "/bank.conf": "bank.conf",
-        "/nginx.conf": "nginx.conf",
-        "/etc/ssl/bank.pem": "public/bank.example.pem",
-        "/etc/ssl/bank.key": "public/bank.example.key",
-        "/etc/ssl/bank-ca.pem": "deploy/certificates/ca.pem",
-        "/public-ca.pem": "public/ca.pem",
-    }
-    proxy = world.boot("bank.example", {at: Path(file).resolve() for at, file in files.items()}, {})
-    proxy.shell("mkdir -p /run /var/log/nginx /var/lib/nginx; nginx -c /nginx.conf >/log 2>&1")
-    return proxy
-
-
-def operate(machine, *lines):
-    return machine.shell("\n".join([OPERATOR, *lines]))
 
 
 def deposit(machine, cents):
@@ -74,8 +44,7 @@ def test_an_effect_runs_and_the_proxy_is_answered_even_after_a_machine_is_lost(
     monkeypatch.chdir(tmp_path)
     with cgroup_for_machines() as cgroup, machines(tmp_path) as world:
         Path("bank.py").write_text(bank_with_receipts())
-        Path("leftfold.toml").write_text('[web]\norigin = ["https://bank.example"]')
-        assert call(shlex.split(manual("Write the files")[0])[1:]) == 0
+        write_files_for_a_site()
         replicas = [install(world, cgroup, name) for name in HOSTS]
 
         def receipts():
@@ -103,8 +72,7 @@ def test_an_effect_runs_and_the_proxy_is_answered_even_after_a_machine_is_lost(
             stop = "systemctl stop bank-worker; systemctl show --property Result bank-worker"
             assert replicas[0].shell(stop) == "Result=success\n"
         finally:
-            for machine in replicas:
-                print(machine.shell("systemctl status 'bank*' || true; cat /var/services.log"))
+            print_logs(replicas)
 
 
 def assert_sample(machine, heading):
@@ -130,13 +98,7 @@ def replicas(tmp_path, monkeypatch):
             deposit(installed[0], 100)
             yield installed
         finally:
-            for machine in installed:
-                print(machine.shell("systemctl status 'bank*' || true; cat /var/services.log"))
-
-
-def on_each(replicas, *lines):
-    for machine in replicas:
-        operate(machine, *lines)
+            print_logs(installed)
 
 
 def test_the_runbook_of_a_release_and_its_rollback(replicas):

@@ -61,10 +61,18 @@ def cgroup_for_machines() -> Generator[Path]:
         wait_until(is_removed, f"{folder} is empty")
 
 
-def boot_systemd(world: Machines, cgroup: Path, name: str, readable: Mapping[str, Path]) -> Machine:
+def boot_systemd(
+    world: Machines,
+    cgroup: Path,
+    name: str,
+    readable: Mapping[str, Path],
+    writable: Mapping[str, Path],
+) -> Machine:
     """Start a machine, and wait until systemctl works. Its services write to /var/services.log."""
     (cgroup / name).mkdir()
-    machine = world.boot(name, readable, {"/cgroup": cgroup / name}, ("sh", "-ec", BOOT))
+    machine = world.boot(
+        name, readable, {**writable, "/cgroup": cgroup / name}, ("sh", "-ec", BOOT)
+    )
     state = "systemctl is-system-running || true"
     wait_until(lambda: machine.shell(state).strip() == "running", f"systemd runs on {name}")
     return machine

@@ -19,9 +19,9 @@ from jwt.algorithms import RSAAlgorithm
 class IdentityProvider(ThreadingHTTPServer):
     """It has one key at a time."""
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Keys)
-        self.url = f"http://127.0.0.1:{self.server_port}"
+    def __init__(self, host: str = "127.0.0.1") -> None:
+        super().__init__((host, 0), _Keys)
+        self.url = f"http://{host}:{self.server_port}"
         self.status = HTTPStatus.OK
         self.asked, self.may_answer = threading.Event(), threading.Event()
         self.may_answer.set()
@@ -56,9 +56,9 @@ class _Keys(BaseHTTPRequestHandler):
 
 
 @contextlib.contextmanager
-def identity_provider(login: Path) -> Iterator[IdentityProvider]:
-    """Run one, and make it the issuer in this file."""
-    with IdentityProvider() as provider:
+def identity_provider(login: Path, host: str = "127.0.0.1") -> Iterator[IdentityProvider]:
+    """Run one, and make it the issuer in this file. `host` is for a test in a network of its own."""
+    with IdentityProvider(host) as provider:
         source = login.read_text()
         assert "https://login.example" in source
         login.write_text(source.replace("https://login.example", provider.url))
