@@ -123,8 +123,11 @@ def start_fronts(stack: ExitStack, project: Path, machines: int) -> dict[str, Fr
 
 
 def measure(front: Front, tokens: list[str], connections: int, seconds: int) -> dict[str, float]:
-    """A value for each of COLUMNS. Raises OperatorError if a request fails."""
-    with http_load(front.url, COMMAND, tokens, connections, CONNECT_S + seconds + 1) as load:
+    """A value for each of COLUMNS. Raises OperatorError if requests fail."""
+    load_s = CONNECT_S + seconds + 1
+    # When all connect at once, a connection's first request may outlast nginx's connect timeout.
+    failures_max = connections
+    with http_load(front.url, COMMAND, tokens, connections, load_s, failures_max) as load:
         time.sleep(CONNECT_S)
         began_s, count_before, before_ns = time.monotonic(), load.count(), front.cpu_ns()
         time.sleep(seconds)

@@ -70,9 +70,14 @@ class HttpLoad:
 
 @contextmanager
 def http_load(
-    url: str, request: tuple[str, ...], tokens: Iterable[str], connections: int, seconds: int
+    url: str,
+    request: tuple[str, ...],
+    tokens: Iterable[str],
+    connections: int,
+    seconds: int,
+    failures_max: int = 0,
 ) -> Generator[HttpLoad]:
-    """Start wrk, and wait for its end after the block. Raises OperatorError if a request fails.
+    """Start wrk, and wait for its end after the block. Raises OperatorError if too many fail.
 
     The users take turns. The first token is that of the user "1".
     """
@@ -87,7 +92,8 @@ def http_load(
             yield load
         report = output.read_text()
     rate = re.search(r"Requests/sec: +([\d.]+)", report)
-    if rate is None or "Non-2xx" in report:
+    failures = re.search(r"Non-2xx or 3xx responses: (\d+)", report)
+    if rate is None or (failures and int(failures[1]) > failures_max):
         raise OperatorError(f"Some requests have failed:\n{report.replace('..', '')}")
     load.rate = float(rate[1])
 

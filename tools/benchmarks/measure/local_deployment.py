@@ -50,7 +50,7 @@ class LocalDeployment:
 
     project: Path
     hosts: tuple[str, ...]
-    ports: Mapping[str, str]
+    ports: dict[str, str]
     """The free port that stands for each of PORTS."""
 
     @classmethod
