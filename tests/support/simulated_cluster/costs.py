@@ -13,14 +13,20 @@ from . import interpreter
 
 def spend(duration_ns):
     """Take exactly this long."""
-    if interpreter.logic is not None:
-        interpreter.logic.spend(duration_ns)
+    if (logic := _running_logic()) is not None:
+        logic.spend(duration_ns)
 
 
 def work(method, key):
     """Take as long as `cluster.costs` says for this method of this actor."""
-    if interpreter.logic is not None:
-        spend(interpreter.logic.replica.cluster.costs.of(method, key))
+    if (logic := _running_logic()) is not None:
+        spend(logic.replica.cluster.costs.of(method, key))
+
+
+def _running_logic():
+    """The reports of changed access describe every attribute that a guard names. As an attribute,
+    this would lead them through the whole simulated cluster."""
+    return vars(interpreter)["logic"]
 
 
 @frozen
