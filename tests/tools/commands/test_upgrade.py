@@ -117,6 +117,23 @@ def test_different_replies_are_reported_by_command_and_by_actor(
     assert "It leaves 1 actor in a different state:" in output
 
 
+@pytest.mark.sampled
+@pytest.mark.parametrize("login", ["def who(token): ...", "raise KeyError('SECRET')"])
+def test_the_caller_function_is_tried_but_is_no_part_of_the_build(
+    log: WrittenLog, tmp_path: Path, login: str
+) -> None:
+    project = write_sources(tmp_path / "project", FIRST.replace("[Till]", "[Till], web=[Sell]"))
+    build = check(log, project, code=0)["new_build"]
+    (project / "login.py").write_text(login)
+    (project / "leftfold.toml").write_text('[web]\ncaller = "login:who"')
+
+    report = check(log, project, code=0)
+
+    assert report["new_build"] == build
+    failures = [each for each in report["warnings"] if "web server would not start" in each]
+    assert ["SECRET" in each for each in failures] == ([True] if "raise" in login else [])
+
+
 def test_check_names_the_directory_that_it_picked(
     sources: dict[str, Path],
     tmp_path: Path,

@@ -10,6 +10,7 @@ from importlib import import_module
 from pathlib import Path
 
 from ....actors import App
+from ....runtime.builds.import_effects import in_child
 from ....runtime.builds.load_app import load_function
 from ....runtime.errors import OperatorError
 from ....runtime.missing_packages import how_to_install, require_package
@@ -68,12 +69,19 @@ def _check_web_server(app: App, settings: dict[str, Setting]) -> list[str]:
         package = str(error.name)
         raise OperatorError(f"The web server needs {package}: {how_to_install(package)}.") from None
     web_schema(app)
-    try:
-        if caller := settings["caller"].value:
-            load_function(caller, "--caller")
-    except OperatorError as error:
-        return [f"The web server would not start in this environment. {error}"]
+    caller = settings["caller"].value
+    # Imported here, the caller function's module would count as part of the build.
+    if caller and (reason := in_child(lambda: _obstacle_to_loading(caller))):
+        return [f"The web server would not start in this environment. {reason}"]
     return []
+
+
+def _obstacle_to_loading(caller: str) -> str:
+    try:
+        load_function(caller, "--caller")
+    except OperatorError as error:
+        return str(error)
+    return ""
 
 
 def _require_files(settings: dict[str, Setting]) -> None:
