@@ -1,5 +1,6 @@
 """The project of docs/guides/own-routes.md works under `leftfold dev`, and refuses what it should."""
 
+import asyncio
 import importlib
 import os
 import subprocess
@@ -17,7 +18,7 @@ from documentation.routes_guide import PASSWORD, SECRET, Visitor, deliver, save_
 from imported_modules import imports_undone
 from processes.replica import DEADLINE_S, wait_until
 
-from leftfold import Folded, Forbidden, NoSuchActor, Rejected
+from leftfold import BadRequest, Folded, Forbidden, NoSuchActor, Rejected, Unknown
 from leftfold.tools.replicas.local_cluster import free_ports
 
 SERVES = "routes:service serves /auth/, /files/, /hooks/."
@@ -222,3 +223,36 @@ def test_the_actors_limit_guesses_end_sessions_and_get_no_warning(tmp_path, monk
         fold.advance(vault.SESSION_LASTS)
         with pytest.raises(NoSuchActor):
             fold.at(vault.Session, "s", caller=vault.SERVICE).whose()
+
+
+@pytest.mark.campaign
+def test_a_new_route_tells_refusals_from_unknown_outcomes(tmp_path, monkeypatch):
+    save_project(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setenv("PAYMENTS_SECRET", SECRET)
+    errors = {
+        "forbidden": Forbidden("Not yours."),
+        "missing": NoSuchActor("There is no such vault."),
+        "invalid": BadRequest("The key is too long."),
+        "unknown": Unknown(1),
+    }
+
+    def fail(name: str):
+        raise errors[name]
+
+    async def visit(service):
+        transport = httpx.ASGITransport(service)
+        async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as http:
+            return {name: await http.get(f"/fail/{name}") for name in errors}
+
+    with imports_undone():
+        service = importlib.import_module("routes").service
+        service.get("/fail/{name}")(fail)
+        responses = asyncio.run(visit(service))
+
+    assert {name: (got.status_code, got.json()["detail"]) for name, got in responses.items()} == {
+        "forbidden": (403, "Not yours."),
+        "missing": (404, "There is no such vault."),
+        "invalid": (400, "The key is too long."),
+        "unknown": (500, "This may or may not have worked."),
+    }
