@@ -245,7 +245,8 @@ def _with_web_options(
         public = public.adding("origin", [f"https://{site.lower()}"])
     if processes:
         public = evolve(public, settings={**public.settings, "processes": processes})
-    TrustedProxies(public.trusted_proxies)  # It refuses what is no address or network.
+    TrustedProxies(proxies, "--proxy")  # It refuses what is no address or network.
+    TrustedProxies(web.trusted_proxies)
     return tuple(public if service is web else service for service in services)
 
 

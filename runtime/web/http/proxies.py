@@ -18,9 +18,9 @@ ENTRY_LENGTH_MAX = 64
 class TrustedProxies:
     """The addresses and networks of `--trusted-proxy`."""
 
-    def __init__(self, networks: Iterable[str] = ()) -> None:
-        """Raises OperatorError."""
-        self._networks = [_network_of(text) for text in networks]
+    def __init__(self, networks: Iterable[str] = (), option: str = "--trusted-proxy") -> None:
+        """Raises OperatorError, which names the option."""
+        self._networks = [_network_of(text, option) for text in networks]
         self._look_up = lru_cache(CACHED_ADDRESSES_MAX)(self._classify)
 
     def includes(self, peer: str) -> bool:
@@ -60,15 +60,15 @@ def _address_in(entry: str) -> IPv4Address | IPv6Address:
     return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
 
 
-def _network_of(text: str) -> IPv4Network | IPv6Network:
+def _network_of(text: str, option: str) -> IPv4Network | IPv6Network:
     try:
         network = ip_network(text, strict=False)
     except ValueError:
         raise OperatorError(
-            f"--trusted-proxy takes an IP address or a network, such as 127.0.0.1 or 10.0.0.0/24, not {text!r}."
+            f"{option} takes an IP address or a network, such as 127.0.0.1 or 10.0.0.0/24, not {text!r}."
         ) from None
     if not network.prefixlen:
         raise OperatorError(
-            f"With --trusted-proxy {text}, any visitor could forge an address: name only your proxies."
+            f"With {option} {text}, any visitor could forge an address: name only your proxies."
         )
     return network

@@ -248,7 +248,7 @@ def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> Non
         ("systemd bank:app --host ca", "choose another for the replica"),
         ("systemd bank:app --backup here", "absolute path"),
         ("systemd bank:app --web --site https://bank.example", "is not a host name"),
-        ("systemd bank:app --web --proxy nginx", "an IP address or a network"),
+        ("systemd bank:app --web --proxy nginx", "--proxy takes an IP address or a network"),
         ("systemd bank:app --site bank.example", "add --web"),
         ("compose bank:app --host a", "--name"),
         ("kubernetes bank:app --backup /mnt", "No volume"),
