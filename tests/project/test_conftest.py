@@ -29,9 +29,9 @@ def test_every_listed_test_exists() -> None:
     assert all((ROOT / path).exists() for path in commit_sample.INTERPRETER_TESTS)
 
 
-def test_each_commit_draws_its_own_twentieth_of_the_sampled_tests() -> None:
+def test_each_commit_draws_its_own_fortieth_of_the_sampled_tests() -> None:
     def sample(commit: str) -> set[int]:
-        return {test for test in range(1_000) if commit_sample.is_drawn(commit, f"test_{test}")}
+        return {test for test in range(2_000) if commit_sample.is_drawn(commit, f"test_{test}")}
 
     assert sample("a") == sample("a")
     assert 30 < len(sample("a")) < 70

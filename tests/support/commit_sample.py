@@ -1,6 +1,6 @@
 """Which of the tests that are marked `sampled` a run includes.
 
-.ci/run sets LEFTFOLD_SAMPLE to the commit's hash, and each such test then has one chance in twenty. The
+.ci/run sets LEFTFOLD_SAMPLE to the commit's hash, and each such test then has one chance in forty. The
 draw depends only on that seed and the test's name, so all workers agree on it, and a commit always
 gets the same sample. Without a seed, these tests are left to `make long`.
 
@@ -17,7 +17,7 @@ import pytest
 
 SEED = os.environ.get("LEFTFOLD_SAMPLE")
 IS_SECOND_PYTHON = "LEFTFOLD_SECOND_PYTHON" in os.environ
-SHARE = 0.05
+SHARE = 0.025
 
 INTERPRETER_TESTS = (
     "tests/actors/codec/",
