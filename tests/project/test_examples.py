@@ -92,6 +92,7 @@ NOT_RUN = {
     r"inspection: The median of": "sample output, which is made of timings",
     r"latency: ": "the same",
     r"debugging: A replica does not stop": "sample output of a replica with a breakpoint",
+    r"deploy: (chmod|.*bank-routes)": "they need root; other tests run the unit's command",
     r"(README|tests): make test": "it is this suite",
     r"tests: make (sanitize|fuzz)": "each compiles all of the C; .ci/run runs the first",
     r"tests: make long": "it runs this suite's slowest tests, for an hour or more",

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from leftfold.runtime.replica import memory_neighbors, memory_use, out_of_memory
+from leftfold.runtime.replica import cgroups, memory_neighbors, memory_use, out_of_memory
 from leftfold.runtime.replica.config import MIB
 from leftfold.runtime.replica.memory_neighbors import Neighbors
 from leftfold.runtime.replica.memory_use import GIB, MemoryGauge
@@ -20,7 +20,7 @@ SECOND_NS = 1_000_000_000
 @pytest.fixture
 def group(tmp_path, monkeypatch) -> Path:
     """A service's cgroup of 1 GiB, which this process seems to be in."""
-    for module in (memory_use, out_of_memory, doctor):
+    for module in (cgroups, memory_use, out_of_memory):
         monkeypatch.setattr(module, "CGROUPS", tmp_path)
         monkeypatch.setattr(module, "own_membership", lambda: "0::/bank.service")
     (group := tmp_path / "bank.service").mkdir()
