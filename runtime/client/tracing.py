@@ -26,8 +26,10 @@ REJECTED = "leftfold.rejected"
 def is_on() -> bool:
     """Whether this process has a tracer provider."""
     trace: Any = sys.modules.get("opentelemetry.trace")
-    absent = trace and (trace.ProxyTracerProvider, trace.NoOpTracerProvider)
-    return bool(trace) and not isinstance(trace.get_tracer_provider(), absent)
+    if trace is None:
+        return False
+    absent = trace.ProxyTracerProvider, trace.NoOpTracerProvider
+    return not isinstance(trace.get_tracer_provider(), absent)
 
 
 def start(

@@ -1,11 +1,14 @@
-"""What a protocol gives the gate (gate.py), and the verdicts that it gets back."""
+"""What a protocol gives the gate (gate.py), and the verdicts that it gets back.
+
+The records of each call are Structs, since C constructs those.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from enum import Enum, auto
 from typing import ClassVar, Generic, TypeVar
 
-from attrs import define
+from msgspec import Struct
 
 from ....actors.schema.routes import Route
 from .actor_quota import Findings
@@ -25,8 +28,7 @@ class Purpose(Enum):
     CANCEL_WILL = auto()
 
 
-@define
-class Call:
+class Call(Struct):
     """One use of a method of the app."""
 
     purpose: Purpose
@@ -37,8 +39,7 @@ class Call:
     """How many commands of its session have no confirmed reply, including this one."""
 
 
-@define
-class Permit:
+class Permit(Struct):
     """A call may be sent now, with this stamp (actors/machine/withdrawn_methods.py)."""
 
     route: Route

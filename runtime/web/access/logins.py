@@ -235,9 +235,10 @@ def _principal_of(result: object) -> Principal | None:
         raise InvalidResult(
             f"it returned {type(name).__name__}; return a name, (name, expiry), Guest() or None"
         )
-    if len(str(name).encode()) > CALLER_BYTES_MAX:
+    caller = str(name)
+    if len(caller.encode()) > CALLER_BYTES_MAX:
         raise InvalidResult(f"it returned a name of more than {CALLER_BYTES_MAX} bytes")
-    return Principal(str(name), expires_s)
+    return Principal(caller, expires_s)
 
 
 @define(eq=False, repr=False)

@@ -172,10 +172,11 @@ class Policy:
         rules = self.commands if is_command else self.queries
         if id not in rules:
             return self._unexposed("command" if is_command else "query", id)
-        if self.may_call(principal, id) is not Verdict.REFUSED:
-            return None
         if is_command and not principal.may_write:
             return Refusal(Status.FORBIDDEN, READ_ONLY)
+        # Only a replica can refuse a user who is logged in.
+        if principal.caller or self.may_call(principal, id) is not Verdict.REFUSED:
+            return None
         if rules[id] is Admits.UNDECLARED:
             name = self.exposure.name_of(id)
             reason = f'{name} needs a caller who is logged in, unless it has allow="anyone"'

@@ -65,8 +65,7 @@ class TurnedAway(Exception):
     """This attempt was not executed, because the cluster is overloaded."""
 
 
-@define(eq=False)
-class Call:
+class Call(msgspec.Struct, eq=False):
     """A request without an answer."""
 
     number: int

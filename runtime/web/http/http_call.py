@@ -185,9 +185,9 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
     def _route(self) -> Route:
         exposure, verb, names = self._parts.gate.exposure, self._verb, self._names
         actor, message = names[0], names[-1]
-        if (actor, message) not in exposure.routes:
+        if (route := exposure.routes.get((actor, message))) is None:
             actor, message = exposure.current_names(unquote(actor), unquote(message))
-        route = exposure.routes.get((actor, message))
+            route = exposure.routes.get((actor, message))
         listed = exposure.commands if self._is_command else exposure.queries
         if (
             route is None

@@ -9,7 +9,6 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 import msgspec
-from attrs import define
 from multidict import CIMultiDict
 
 from ....actors.limit_warnings import REQUEST_REMEDY
@@ -23,8 +22,7 @@ WITHOUT_BODY = frozenset((HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED))
 COOKIE_ESCAPE = re.compile(r"\\(?P<octal>[0-3][0-7]{2})|\\(?P<character>.)")
 
 
-@define(eq=False, repr=False)
-class Request:
+class Request(msgspec.Struct, eq=False):
     """A request that has arrived in full. Its path and query string are still percent-encoded."""
 
     connection: "HttpConnection"
@@ -43,6 +41,10 @@ class Request:
     """Why it could not be read. Such a request reaches no route."""
     awaits_continue: bool = False
     """Whether it has arrived without the "100 Continue" that it asked for."""
+
+    def __repr__(self) -> str:
+        """Any part of it may hold a credential."""
+        return "<Request>"
 
     def header_list(self, name: str) -> str:
         """A header whose value is a list, which a client may spread over several lines."""
@@ -72,8 +74,7 @@ def _unescaped(escape: re.Match[str]) -> str:
     return escape["character"] or chr(int(escape["octal"], 8))
 
 
-@define(eq=False)
-class Response:
+class Response(msgspec.Struct, eq=False):
     """A response. It may be sent more than once."""
 
     status: HTTPStatus

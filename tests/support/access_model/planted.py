@@ -363,10 +363,10 @@ def only_the_first_session_is_checked():
 
 @planted()
 def read_role_may_write():
-    def may_call(original, policy, principal, id):
-        return original(policy, evolve(principal, may_write=True), id)
+    def check_call(original, policy, principal, id, *, is_command):
+        return original(policy, evolve(principal, may_write=True), id, is_command=is_command)
 
-    return wrapped(Policy, "may_call", may_call)
+    return wrapped(Policy, "check_call", check_call)
 
 
 @planted(shows_in=_is_for_owners)
