@@ -244,6 +244,8 @@ class ClusterLink:
                 forwarded.append((kind, frame))
                 continue
             match kind:
+                case SlotType.EVENT:  # It comes first, since it is the most frequent.
+                    forwarded.append((kind, frame))
                 case SlotType.WELCOME | SlotType.ERROR | SlotType.ROSTER:
                     (decoded,) = frames.Decoder().receive(frame)
                     if isinstance(decoded, frames.Error):

@@ -191,11 +191,12 @@ class EventStream:
             self.catch_up.end = self.end
         origin, audience = (event.key, sender_in(event.audience)), without_sender(event.audience)
         self._events.append((event.position, event.message_id, origin, frame, audience))
-        self._bytes += len(frame) + len(audience)
+        size_bytes = len(frame) + len(audience)
+        self._bytes += size_bytes
         self._touched.add((event.message_id, event.key))
         self._touched.add((event.message_id, None))
         self._unannounced += 1
-        self._unannounced_bytes += len(frame) + len(audience)
+        self._unannounced_bytes += size_bytes
         if (
             self._unannounced * SPARE_SHARE >= self.kept_max
             or self._unannounced_bytes * SPARE_SHARE >= self.kept_bytes_max

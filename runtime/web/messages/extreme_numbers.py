@@ -25,6 +25,7 @@ from ....actors.table import Table
 
 EXPONENT_MAX = 100
 """A Decimal has at most about this many digits on each side of its point."""
+FRACTIONAL = float, Decimal
 PLAIN = frozenset((int, str, bytes, bool, type(None)))
 KEY_QUALIFIERS = ("Required", "NotRequired", "ReadOnly")
 
@@ -53,10 +54,10 @@ def extreme_number(message: object) -> str | None:
 def _find(value: Any, hint: Any = None) -> tuple[str, float | Decimal] | None:
     """The first extreme number in a value, and the names of the fields that lead to it. Only the
     hint can tell that a dict is a TypedDict."""
-    cls = cast(type[Any], type(value))
+    cls = cast("type[Any]", type(value))
     if cls in PLAIN or issubclass(cls, Flag):  # A flag is a collection that contains itself.
         return None
-    if isinstance(value, float | Decimal):
+    if isinstance(value, FRACTIONAL):
         return ("", value) if _is_extreme(value) else None
     if is_record(cls) or hasattr(cls, "_field_defaults"):  # A NamedTuple.
         for name, declared in _checked_fields(cls).items():

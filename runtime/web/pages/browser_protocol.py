@@ -291,7 +291,8 @@ def frames_of(
     message: bytes, own_session: bytes, bytes_max: int, key_bytes_max: int
 ) -> list[Frame]:
     """The requests in a binary message. Raises Violation."""
-    requests, at = list[Frame](), 0
+    requests: list[Frame] = []
+    at = 0
     while at < len(message):
         length, kind, tag = HEADER.unpack_from(message[at : at + HEADER.size].ljust(HEADER.size))
         frame = message[at : at + length]

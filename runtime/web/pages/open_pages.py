@@ -211,7 +211,9 @@ class OpenPages:
             status, id, body = Status.ANSWER_FORGOTTEN, 0, UNREADABLE
         version = exposure.app.versions.get(id, 0)
         frame = reply_frame(kind, number, position, status, id, version, body)
-        return frame + rejection_frame(exposure.rejection(status, outcome.body))
+        if status:
+            frame += rejection_frame(exposure.rejection(status, outcome.body))
+        return frame
 
 
 def _take_over(held: dict[K, "BrowserConnection"], key: K, page: "BrowserConnection") -> None:
