@@ -456,7 +456,8 @@ class Cursor:
         self._is_idle = is_at_end and self._wake is not None
 
     def _skip_other_topics(self) -> None:
-        self.serial = max(self.serial, self.stream.announced)
+        if self.serial < self.stream.announced:  # noqa: PLR1730 (`max` is slower, for each reader)
+            self.serial = self.stream.announced
 
     def close(self) -> None:
         """Stop watching."""

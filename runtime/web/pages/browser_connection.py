@@ -412,7 +412,8 @@ class BrowserConnection:
             self.socket.uncork()
 
     def _send_pending(self) -> None:
-        self._send_out()
+        if self._out:  # Most pages that get an event have nothing else.
+            self._send_out()
         if self.socket.draining is not None:
             if not self._reads_slowly and self.events.has_more:
                 self._reads_slowly = True
