@@ -30,7 +30,9 @@ class IdentityProvider(ThreadingHTTPServer):
 
     def rotate(self) -> None:
         """Replace the key."""
-        self.key = rsa.generate_private_key(65537, 2048)
+        private_key = rsa.generate_private_key(65537, 2048)
+        self.key = jwt.PyJWK(RSAAlgorithm.to_jwk(private_key, as_dict=True))
+        self.public_key = RSAAlgorithm.to_jwk(private_key.public_key(), as_dict=True)
         self.key_number += 1
 
     def token(self, **claims: Any) -> str:
@@ -46,10 +48,10 @@ class _Keys(BaseHTTPRequestHandler):
         provider = self.server
         provider.asked.set()
         provider.may_answer.wait()
-        key = RSAAlgorithm.to_jwk(provider.key.public_key(), as_dict=True)
+        key = provider.public_key | {"kid": str(provider.key_number)}
         self.send_response(provider.status)
         self.end_headers()
-        self.wfile.write(json.dumps({"keys": [key | {"kid": str(provider.key_number)}]}).encode())
+        self.wfile.write(json.dumps({"keys": [key]}).encode())
 
     def log_message(self, format: str, *args: Any) -> None:
         pass

@@ -36,11 +36,12 @@ def test_it_accepts_audiences_numbers_and_a_clock_that_is_off(provider, who):
 
 
 def test_it_says_why_it_refuses_a_token(provider, who, caplog):
+    shared_secret = jwt.PyJWK({"kty": "oct", "k": "s" * 44})
     wrong = {
         "Audience": provider.token(aud="shop"),
         "Issuer": provider.token(iss="elsewhere"),
         "Expired": provider.token(exp=time.time() - 60),
-        "Algorithm": jwt.encode({"sub": "ann"}, "s" * 32, headers={"kid": "1"}),
+        "Algorithm": jwt.encode({"sub": "ann"}, shared_secret, headers={"kid": "1"}),
         "Decode": "<html>",
     }
     for reason, token in wrong.items():

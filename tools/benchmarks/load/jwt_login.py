@@ -20,7 +20,7 @@ def who(token: str) -> tuple[str | int, float] | None:
     try:
         claims = jwt.decode(
             token,
-            KEYS.get_signing_key_from_jwt(token).key,
+            KEYS.get_signing_key_from_jwt(token),
             algorithms=["RS256"],
             audience=AUDIENCE,
             issuer=ISSUER,

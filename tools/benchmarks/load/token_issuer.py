@@ -24,7 +24,9 @@ class TokenIssuer(ThreadingHTTPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _KeySet)
         self.url = f"http://127.0.0.1:{self.server_port}"
-        self.key = rsa.generate_private_key(65537, 2048)
+        private_key = rsa.generate_private_key(65537, 2048)
+        self.key = jwt.PyJWK(RSAAlgorithm.to_jwk(private_key, as_dict=True))
+        self.public_key = RSAAlgorithm.to_jwk(private_key.public_key(), as_dict=True)
 
     def token_of(self, user: str) -> str:
         """A token that outlasts the benchmark."""
@@ -35,10 +37,10 @@ class TokenIssuer(ThreadingHTTPServer):
 class _KeySet(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         assert isinstance(self.server, TokenIssuer)
-        key = RSAAlgorithm.to_jwk(self.server.key.public_key(), as_dict=True)
+        key = self.server.public_key | {"kid": KEY_ID}
         self.send_response_only(HTTPStatus.OK)
         self.end_headers()
-        self.wfile.write(json.dumps({"keys": [key | {"kid": KEY_ID}]}).encode())
+        self.wfile.write(json.dumps({"keys": [key]}).encode())
 
 
 @contextmanager
