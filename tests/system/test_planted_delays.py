@@ -6,11 +6,11 @@ import json
 import os
 import signal
 import time
-from pathlib import Path
 
 import pytest
 from delayed import DELAY_S, Cart
 from processes.command import leftfold
+from processes.pauses import pause
 from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, Client
@@ -58,9 +58,8 @@ async def stall(running, client, process):
     if process != "journal":
         kinds["query_latency_ns"] = client.query, Cart.preview()
     pid = running.status()["pids"][process]
-    os.kill(pid, signal.SIGSTOP)
+    pause(pid)
     try:
-        wait_until(lambda: ") T " in Path(f"/proc/{pid}/stat").read_text(), "it has stopped")
         before, tasks = take_reading(running.directory), {name: [] for name in kinds}
         for name in sorted([*kinds] * REQUESTS, reverse=True):
             written = writes()

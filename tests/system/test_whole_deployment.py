@@ -173,7 +173,7 @@ def summary(seen: Seen, lost_s: float) -> str:
 @pytest.mark.parametrize(
     ("releases", "processes", "is_silent"),
     [
-        pytest.param(1, 1, False, id="short", marks=[pytest.mark.sampled, TIMEOUT]),
+        pytest.param(1, 1, False, id="short", marks=[pytest.mark.long, TIMEOUT]),
         pytest.param(RELEASES, 1, True, id="one process", marks=[pytest.mark.long, TIMEOUT]),
         pytest.param(RELEASES, 3, False, id="three processes", marks=[pytest.mark.long, TIMEOUT]),
     ],

@@ -13,6 +13,7 @@ from unittest import mock
 
 import pytest
 from apps.charging import Buy, Charge, Charged, Order, app
+from processes.replica import wait_until
 from services.external_services import FoldedCluster, until
 
 from leftfold import runs
@@ -160,23 +161,30 @@ def test_sigterm_ends_it_in_bounded_time(work):
     assert worker.returncode == 0 and b"without waiting for the calls that hang" in errors
 
 
-def test_the_thread_that_keeps_a_core_busy_is_found():
+def test_the_thread_that_keeps_a_core_busy_is_found(monkeypatch):
     def compute():
         while not is_done.is_set():
-            if time.thread_time() > 0.02:
-                has_computed.set()
+            used.seconds = time.thread_time()
+
+    def let_it_compute(seconds):
+        """On a busy machine, a thread may get no core at all during a sleep."""
+        goal_s = used.seconds + seconds
+        wait_until(lambda: used.seconds > goal_s, "it has computed")
 
     def wait():
         is_done.wait()
 
-    is_done, has_computed = threading.Event(), threading.Event()
+    is_done, used = threading.Event(), types.SimpleNamespace(seconds=0)
+    monkeypatch.setattr(places, "time", types.SimpleNamespace(sleep=let_it_compute))
     threads = [threading.Thread(target=function) for function in (wait, compute, wait)]
     for thread in threads:
         thread.start()
-    has_computed.wait()
-    with mock.patch.object(threading, "enumerate", lambda: threads):
-        found = places.busiest_thread([compute])
-    is_done.set()
+    try:
+        let_it_compute(0)
+        with mock.patch.object(threading, "enumerate", lambda: threads):
+            found = places.busiest_thread([compute])
+    finally:
+        is_done.set()
 
     assert found == threads[1].ident
 

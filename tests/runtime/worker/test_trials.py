@@ -18,7 +18,7 @@ from leftfold.runtime.worker.process import Worker
 from leftfold.runtime.worker.trials import TrialDied, Trials
 
 
-@effect(lease_s=3)
+@effect(lease_s=30)
 class Resize(Effect[str]):
     image: str
 
@@ -45,7 +45,7 @@ def test_the_cluster_names_the_effects_whose_workers_keep_dying():
         assert ready()[1] == []
         for key in (huge, small, slow):
             fold.ask_system(requests.LeaseEffect(key))
-        fold.advance(seconds=3)
+        fold.advance(seconds=30)
         fold.ask_system(requests.FailEffect(slow, attempt, "no result within the lease"))
         fold.advance(seconds=60)
     assert ready() == [[slow], [huge, small]]

@@ -151,7 +151,7 @@ PACKED = gzip.compress(b"text")
 )
 def test_a_status_is_the_result_whatever_follows_it(answer, closes, result, monkeypatch):
     if not closes and result.body == b"part":
-        monkeypatch.setattr(webhook, "BODY_END_S", 0.3)
+        monkeypatch.setattr(webhook, "BODY_END_S", 0)
     mock = Mock(b"HTTP/1.1 " + answer, closes=closes)
 
     assert exchange(mock) == result and len(mock.requests) == 1

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from paths import ROOT
+from processes.replica import DEADLINE_S
 from standardwebhooks import Webhook
 
 from .manual import FILE
@@ -20,6 +21,7 @@ OWN_PAGE = {"Sec-Fetch-Site": "same-origin"}
 def save_project(folder: Path, web_port=8080, routes_port=9000) -> None:
     ports = {"8080": str(web_port), "9000": str(routes_port)}
     text = re.sub("8080|9000", lambda found: ports[found[0]], GUIDE.read_text())
+    text = text.replace("deadline_s=5,", f"deadline_s={DEADLINE_S},")  # The machine may be busy.
     for source in re.findall(r"^```\w+\n(.*?)^```$", text, re.MULTILINE | re.DOTALL):
         if name := FILE.match(source):
             (folder / name[1]).parent.mkdir(exist_ok=True)

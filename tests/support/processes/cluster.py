@@ -25,6 +25,7 @@ from leftfold.shm import Counters, ShmError
 from leftfold.tools.replicas.admin_client import AdminClient
 from leftfold.tools.replicas.local_cluster import free_ports
 from processes.fork_server import HASH_SEED
+from processes.pauses import wait_until_paused
 from processes.replica import DEADLINE_S, RunningReplica, read_metric, wait_until
 from processes.turns import CLUSTER_TURNS
 
@@ -149,6 +150,7 @@ class Cluster:
         """Stop all five processes with SIGSTOP."""
         self.paused.add(id)
         self._signal(id, signal.SIGSTOP)
+        wait_until_paused(*self.replicas[id].status()["pids"].values())
 
     def resume(self, id: int) -> None:
         """Resume all five processes with SIGCONT."""

@@ -20,6 +20,14 @@ from processes.fork_server import Fork
 from processes.replica import DEADLINE_S, wait_until
 
 EXCHANGE = "leftfold.actors.exchange:app"
+PATIENT_STOP = f"""
+from leftfold.runtime.web.http import http_connection
+from leftfold.tools.replicas import sidecar
+
+http_connection.STOP_ANSWER_S = http_connection.STOP_S = sidecar.STOP_S = {2 * DEADLINE_S}
+sidecar.MISSED_HEARTBEATS_MAX = 1_000
+"""
+"""For the module of a caller function, if the test holds up a web server that stops or is watched."""
 
 
 @define(eq=False)

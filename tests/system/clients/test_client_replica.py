@@ -1,9 +1,7 @@
 """A client of a real replica learns whether each command was applied, even when processes are
 killed or stopped."""
 
-import os
 import random
-import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -11,7 +9,8 @@ from pathlib import Path
 import pytest
 from counting import Add, Read, Total
 from processes.cluster_load import load, progress
-from processes.replica import APPS, RunningReplica, replica, wait_until
+from processes.pauses import paused
+from processes.replica import APPS, replica, wait_until
 
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.client.errors import NotApplied, TimedOut, Unknown
@@ -28,12 +27,6 @@ with BlockingClient.connect(sys.argv[1], session=session) as client:
     for reply in client.ask_many(("a", Add(number)) for number in itertools.count(1)):
         pass
 """
-
-
-def signal_all(running: RunningReplica, signal_: signal.Signals) -> None:
-    """Send a signal to all five processes."""
-    for pid in running.status()["pids"].values():
-        os.kill(pid, signal_)
 
 
 @pytest.mark.sampled
@@ -88,16 +81,13 @@ def test_an_unknown_outcome_is_resolved_when_the_replica_resumes(
         BlockingClient.connect(f"127.0.0.1:{running.port}") as client,
     ):
         assert client.ask("a", Add(1)) == Total(1, 1)
-        signal_all(running, signal.SIGSTOP)
-        try:
+        with paused(*running.status()["pids"].values()):
             with pytest.raises(Unknown) as unknown:
                 client.ask("a", Add(10), deadline_s=0.3)
             with pytest.raises(TimedOut):
                 client.query("a", Read(), deadline_s=0.1)
             with pytest.raises(Unknown):
                 client.resolve(unknown.value, deadline_s=0.1)
-        finally:
-            signal_all(running, signal.SIGCONT)
         assert client.resolve(unknown.value) == Total(11, 2)
         assert client.ask("a", Add(100)) == Total(111, 3)
 

@@ -23,6 +23,7 @@ from pathlib import Path
 import attrs
 import pytest
 from counting import Add, Read
+from processes.pauses import pause
 from processes.replica import (
     DEADLINE_S,
     RUNNER,
@@ -148,7 +149,7 @@ def test_the_ports_stay_reserved_while_the_gateway_is_replaced(directory: Path) 
     """The kernel may give a port that can be bound to any outgoing connection."""
     with replica(directory, "leftfold.actors.cache:app", port=0, resp_port=0) as running:
         before = running.status()
-        running.process.send_signal(signal.SIGSTOP)
+        pause(running.process.pid)
         running.kill("gateway")
         wait_until(lambda: not is_leftfold(before["pids"]["gateway"]), "the gateway is gone")
         for port in (before["port"], before["resp_port"]):

@@ -18,6 +18,7 @@ import attrs
 import pytest
 from campaign_length import SHORT, rounds
 from faults.disks import cut_power, failing_calls, loop_disk, mounted
+from processes.pauses import pause
 from processes.replica import RunningReplica, replica, shm_leftovers, wait_until
 from processes.wire_clients import (
     ADD,
@@ -80,8 +81,7 @@ def make_progress(clients: Sequence[CheckingClient], answers: int) -> None:
 
 def halt(running: RunningReplica) -> None:
     """Stop all five processes with SIGSTOP, the supervisor first."""
-    for process in ALL_PROCESSES:
-        os.kill(running.pid(process), signal.SIGSTOP)
+    pause(*map(running.pid, ALL_PROCESSES))
 
 
 # Full rings

@@ -20,6 +20,7 @@ from typing import Any
 import attrs
 import msgspec
 import pytest
+from processes.pauses import pause
 from processes.replica import (
     APPS,
     DEADLINE_S,
@@ -231,7 +232,7 @@ def test_a_second_request_for_a_snapshot_is_rejected_while_the_first_one_runs(
     ):
         client.ask(1, ADD, amount=1)
         logic = running.pid("logic")
-        os.kill(logic, signal.SIGSTOP)
+        pause(logic)
         try:
             first = control(operator, slots.CONTROL_SNAPSHOT, 1)
             second = control(operator, slots.CONTROL_SNAPSHOT, 2)
@@ -317,7 +318,7 @@ def blocked_child(running: RunningReplica) -> int:
     """Pause the journal and start a snapshot, so that its child process blocks. Return the child's
     pid."""
     with connected(running) as operator:
-        os.kill(running.pid("journal"), signal.SIGSTOP)
+        pause(running.pid("journal"))
         assert control(operator, slots.CONTROL_SNAPSHOT).status == Status.OK
     (child,) = wait_until(lambda: processes_of(running.directory, "snapshot"), "logic has a child")
 
@@ -411,7 +412,7 @@ def test_a_second_signal_cancels_the_shutdown_snapshot(
             keep(client, request, 40_000)
         before = take_snapshot(running)
         keep(client, 41, 4_000)
-        os.kill(running.pid("journal"), signal.SIGSTOP)
+        pause(running.pid("journal"))
         client.close()
         running.process.send_signal(signal.SIGTERM)
         running.wait_for("snapshotting")

@@ -3,7 +3,6 @@
 import contextlib
 import json
 import shutil
-import signal
 import subprocess
 import time
 from pathlib import Path
@@ -15,6 +14,7 @@ from fix_engines.acceptors import DESK, RunningAcceptor, acceptor
 from fix_engines.quickfix import PASSWORD, Initiator, build_initiator, needs_quickfix
 from paths import APPS, SUPPORT
 from processes.cluster import Cluster
+from processes.pauses import pause
 from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient
@@ -58,7 +58,7 @@ def test_quickfix_trades_with_the_settings_of_the_guide_and_fails_over(program, 
         initiator.send(300)
         initiator.wait_for("report", 50)
 
-        servers[0].process.send_signal(signal.SIGSTOP)  # So some orders are certain to be lost.
+        pause(servers[0].process.pid)  # So some orders are certain to be lost.
         initiator.send(50)
         initiator.wait_for("order", 350)
         servers[0].kill()

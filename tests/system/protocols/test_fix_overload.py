@@ -11,6 +11,7 @@ from fix_engines.acceptors import acceptor
 from fix_engines.peers import SocketPeer
 from fix_slow import Member
 from processes.command import leftfold
+from processes.pauses import pause
 from processes.replica import replica, wait_until
 
 from leftfold import BlockingClient, Overloaded
@@ -54,7 +55,7 @@ def test_the_orders_that_a_dead_acceptor_has_passed_on_run_before_its_members_le
         for member in members:
             assert member.log_on()[35] == "A"
         # Stopped, it gets all orders at once, and passes them on before it is throttled.
-        server.process.send_signal(signal.SIGSTOP)
+        pause(server.process.pid)
         for member in members:
             member.write(b"".join(member.message("D", f"11={id}|") for id in range(count)))
         server.process.send_signal(signal.SIGCONT)

@@ -12,6 +12,7 @@ from browsers.chromium import Browser, Page, browser
 from campaign_length import rounds
 from echoing import Count
 from processes.cluster import cluster
+from processes.pauses import pause
 from processes.replica import RunningReplica, replica
 from processes.web_server import RunningWebServer, web_server
 
@@ -147,7 +148,7 @@ def test_a_reload_resumes_the_session_and_a_duplicated_tab_does_not(
     page = open_page(chromium, server)
     page.run("click(1)")
     session = page.run("JSON.parse(Object.values(sessionStorage)[0]).id")
-    os.kill(echo.pid("gateway"), signal.SIGSTOP)
+    pause(echo.pid("gateway"))
     page.run("click(2); click(3); new Promise(done => setTimeout(done))")
     page.reload()
     os.kill(echo.pid("gateway"), signal.SIGCONT)
@@ -221,7 +222,7 @@ def test_a_new_web_server_repeats_no_event(chromium: Browser, pages: Path, tmp_p
             page.run("click(1)")
             page.wait("seen.length === 1")
             server.kill()
-        os.kill(running.pid("gateway"), signal.SIGSTOP)
+        pause(running.pid("gateway"))
         with web_server(*options, app=ECHOING, port=server.port):
             page.wait("states.at(-1)[1].includes('no connection to the cluster')")
             page.run("window.news = []; echo.on('Counted', ({ click }) => news.push(click)); null")
@@ -326,7 +327,7 @@ def test_a_page_notices_a_lost_network_and_catches_up(
     page = open_page(chromium, server)
     before = page.run("echo.query('ClicksOf').then(({ clicks }) => clicks.length, () => 0)")
     page.run("click(1)")
-    os.kill(server.process.pid, signal.SIGSTOP)  # The connection goes silent but stays open.
+    pause(server.process.pid)  # The connection goes silent but stays open.
     page.run("click(2); click(3); new Promise(done => setTimeout(done))")
     page.wait("states.at(-1)[0] === 'reconnecting'")
     os.kill(server.process.pid, signal.SIGCONT)
@@ -353,7 +354,7 @@ def test_a_page_continues_with_a_new_cluster_and_reports_unknown_outcomes(
             )
             page.run("click(1)")
             page.wait("told.length")
-            os.kill(running.pid("gateway"), signal.SIGSTOP)
+            pause(running.pid("gateway"))
             page.run("window.last = click(2).catch(error => error.name); null")
             running.end()
             page.wait("states.at(-1)[0] !== 'live'")

@@ -15,6 +15,7 @@ import pytest
 from browsers.chromium import Browser, Page, browser
 from paths import APPS
 from processes.command import leftfold
+from processes.pauses import pause
 from processes.replica import DEADLINE_S, RunningReplica, replica, wait_until
 from processes.web_server import RunningWebServer, plain_browser, web_server
 from whispers import CountOf, Say
@@ -239,7 +240,7 @@ def test_a_waiting_command_never_runs_as_the_next_user(
         page,
         "window.user = 'first'; await reaches(window.app = connect({ token: () => user }), 'live')",
     )
-    os.kill(running.pid("gateway"), signal.SIGSTOP)
+    pause(running.pid("gateway"))
     try:
         page.run("app.Room('left over').ask('Leave'); new Promise(done => setTimeout(done))")
         page.reload()

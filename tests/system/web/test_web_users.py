@@ -11,6 +11,7 @@ from uuid import UUID
 
 import pytest
 from browsers.chromium import browser, stopped
+from processes.pauses import pause
 from processes.replica import DEADLINE_S, replica, wait_until
 from processes.web_server import plain_browser, web_server
 
@@ -149,7 +150,7 @@ def test_a_page_recovers_from_an_outage_of_its_token_service(page):
 )
 def test_a_reload_resends_commands_however_often_the_page_connects(page, running, before):
     run(page, f"{before}; await app.Locker('dee').ask('put', {{ text: 'first' }})")
-    os.kill(running.pid("gateway"), signal.SIGSTOP)
+    pause(running.pid("gateway"))
     try:
         page.run(
             "app.Locker('dee').ask('put', { text: 'last' }); new Promise(go => setTimeout(go))"

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from processes.command import start
 from processes.replica import DEADLINE_S, wait_until
+from processes.web_server import PATIENT_STOP
 
 from leftfold.runtime.supervisor.sd_notify import Notifier
 from leftfold.tools.replicas import servers as servers_module
@@ -73,7 +74,7 @@ def running(*options: object):
 
 @pytest.mark.campaign
 def test_the_web_server_serves_from_the_ready_signal_to_its_last_request(systemd):
-    Path("login.py").write_text(SLOW_LOGIN)
+    Path("login.py").write_text(PATIENT_STOP + SLOW_LOGIN)
     (port,) = free_ports("127.0.0.1", 1)
     with running("--web", port, "--caller", "login:who") as process:
         expect(systemd, b"READY=1")

@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 from processes.command import leftfold, start
+from processes.pauses import paused
 from processes.replica import DEADLINE_S, replica, wait_until
-from processes.web_server import web_server
+from processes.web_server import PATIENT_STOP, web_server
 
 from leftfold.runtime.web.http.ports import sockets_of
 from leftfold.tools.cli import call
@@ -76,17 +77,6 @@ def answer(link: http.client.HTTPConnection) -> str | int:
         return json.loads(response.read()) if response.status == 200 else response.status
 
 
-@contextlib.contextmanager
-def paused(*pids: int):
-    for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for pid in pids:
-            os.kill(pid, signal.SIGCONT)
-
-
 def refuses(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) != 0
@@ -94,7 +84,9 @@ def refuses(port: int) -> bool:
 
 def test_each_serves_with_the_first_code_and_options_until_the_last_request(tmp_path):
     options = "--processes=2", "--http=0", "--caller=login:who", "--token=secret"
+    Path("login.py").write_text(PATIENT_STOP + LOGIN)
     with (
+        contextlib.ExitStack() as cleanup,
         replica(tmp_path / "data", "mirror:app", app_directory=str(tmp_path)) as one,
         web_server(
             tmp_path, f"127.0.0.1:{one.port}", *options, app="mirror:app", cwd=tmp_path
@@ -106,7 +98,7 @@ def test_each_serves_with_the_first_code_and_options_until_the_last_request(tmp_
             assert answer(send(web.port)) == answer(send(web.http_port)) == f"first {second}"
             assert answer(send(web.port, "wrong")) == 401
 
-            Path("login.py").write_text(LOGIN.replace("first", "later"))
+            Path("login.py").write_text(PATIENT_STOP + LOGIN.replace("first", "later"))
             os.kill(second, signal.SIGKILL)
             wait_until(lambda: second not in children(web.process.pid), "it is gone")
             name = answer(send(web.port))  # It waits in the backlog.
@@ -114,7 +106,7 @@ def test_each_serves_with_the_first_code_and_options_until_the_last_request(tmp_
             assert name == f"first {third}"
 
         with paused(first, third):
-            links = [send(web.port) for _ in range(10)]
+            links = [cleanup.enter_context(contextlib.closing(send(web.port))) for _ in range(10)]
             web.process.terminate()
             wait_until(lambda: is_stopping(first) and is_stopping(third), "both have the signal")
             assert refuses(web.port)
@@ -146,8 +138,9 @@ def test_a_replica_is_ready_while_one_listens_and_a_new_parent_keeps_the_code():
         (parent,) = (pid for pid in children(process.pid) if len(children(pid)) == 2)
         assert listening_servers(data) == {"web": True}
 
-        for pid in children(parent):
-            os.kill(pid, signal.SIGKILL)
+        with paused(parent):  # Otherwise it could replace one before the other has ended.
+            for pid in children(parent):
+                os.kill(pid, signal.SIGKILL)
         printed("None of its processes is running")
         printed("(?s)For browsers on.*For browsers on")
         assert listening_servers(data) == {"web": True}

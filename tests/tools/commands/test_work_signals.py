@@ -15,7 +15,7 @@ APP = """
 import multiprocessing, os, time
 from leftfold import Actor, App, Effect, command, effect, runs
 
-@effect(lease_s=600, heartbeat_timeout_s=3)
+@effect(lease_s=600, heartbeat_timeout_s=300)
 class Call(Effect[None]):
     name: str
 
@@ -56,11 +56,37 @@ async def hang_in_the_loop():
 def run(call, key):
     return globals()[call.name]()
 """
+PATIENT = """
+import asyncio
+from leftfold.actors.system_messages.system_requests import RenewLeases
+from leftfold.runtime.client.service_client import ServiceClient
+from leftfold.runtime.worker import held_leases
+
+ask, hand_back, renewed = ServiceClient.ask, held_leases.HeldLeases.hand_back, []
+
+async def ask_and_note(cluster, request):
+    reply = await ask(cluster, request)
+    if isinstance(request, RenewLeases) and reply.changed:
+        renewed.append(len(request.attempts))
+    return reply
+
+async def hand_back_after_a_renewal(leases, cluster):
+    renewed.clear()
+    while not renewed:
+        await asyncio.sleep(0.01)
+    print(f"renewed {renewed[0]} leases")
+    await hand_back(leases, cluster)
+
+ServiceClient.ask, held_leases.HeldLeases.hand_back = ask_and_note, hand_back_after_a_renewal
+held_leases.CONNECT_S = held_leases.CONFIRM_S = 600
+"""
+"""Shows that a worker renews its leases until it hands them back, however slow the machine is."""
 
 
 @pytest.fixture
 def site(tmp_path, request):
     (tmp_path / "callers.py").write_text(APP)
+    (tmp_path / "patient.py").write_text(PATIENT)
     with replica(tmp_path / "data", "callers:app", app_directory=str(tmp_path)) as running:
         connect = "--connect", f"127.0.0.1:{running.port}"
         log = tmp_path / "worker.log"
@@ -76,7 +102,7 @@ def site(tmp_path, request):
             return json.loads(command.leftfold("effects", *connect, "--json").stdout)["effects"]
 
         options = getattr(request, "param", ())
-        with leftfold(log, "work", "callers:app", *connect, *options, cwd=tmp_path) as worker:
+        with leftfold(log, "work", "callers:app", *options, *connect, cwd=tmp_path) as worker:
             yield SimpleNamespace(worker=worker, call=call, wait_for=wait_for, effects=effects)
 
 
@@ -107,14 +133,15 @@ def test_only_ctrl_c_interrupts_a_worker_that_is_stopping(site, tmp_path, signal
     assert f"Effects finished: {finished}." in site.worker.log.read_text()
 
 
-@pytest.mark.parametrize("site", [("--grace-s", "4")], indirect=True)
+@pytest.mark.parametrize("site", [("callers", "patient", "--grace-s", "1")], indirect=True)
 def test_a_worker_with_a_blocked_loop_renews_its_leases_and_then_hands_them_back(site):
     for times, name in enumerate(["hang", "hang_in_the_loop"], 1):
         site.call(name)
         site.wait_for("hanging", times)
+    site.wait_for("Make blocking calls in a `def` function")
     site.worker.process.terminate()
 
     assert site.worker.process.wait(DEADLINE_S) == 0
     endings = [(row["attempts"], row["last_error"]) for row in site.effects()]
     assert endings == [(1, "its worker was stopped before the attempt ended")] * 2
-    assert "Make blocking calls in a `def` function" in site.worker.log.read_text()
+    assert "renewed 2 leases" in site.worker.log.read_text()

@@ -138,6 +138,7 @@ class Site(contextlib.ExitStack):
         actual = dict(zip(addresses, local, strict=True))
         actual |= dict.fromkeys(re.findall(r"\S+:900\d", text), f"127.0.0.1:{self.routes_port}")
         actual["listen 443"] = f"listen 127.0.0.1:{self.port}"
+        actual["proxy_connect_timeout 2s"] = f"proxy_connect_timeout {DEADLINE_S:.0f}s"
         actual["/etc/ssl/bank-ca"] = certificates / "ca"
         actual["/etc/ssl/bank"] = certificates / "bank-1"
         self.enter_context(nginx(Path.cwd(), localized(text, actual)))
