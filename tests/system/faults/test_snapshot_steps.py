@@ -22,7 +22,6 @@ import msgspec
 import pytest
 from faults.disks import cut_power, loop_disk, mounted
 from paths import APPS
-from processes.pauses import pause
 from processes.replica import RunningReplica, replica, shm_leftovers, wait_until
 from processes.wire_clients import FrameConnection, connected
 from test_replica_snapshots import COUNT, KEEP, control, keep, newest, processes_of, take_snapshot
@@ -176,7 +175,8 @@ def _cut_power(
         loop_disk(image, disk, DISK_BYTES),
         held(disk / "replica") as (running, client, kept, release),
     ):
-        pause(*map(running.pid, ALL_PROCESSES))
+        for process in ALL_PROCESSES:
+            os.kill(running.pid(process), signal.SIGSTOP)
         cut_power(image, tmp_path / "copy")
         release()
         running.end()

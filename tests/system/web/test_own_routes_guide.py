@@ -245,10 +245,13 @@ def test_a_new_route_tells_refusals_from_unknown_outcomes(tmp_path, monkeypatch)
         async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as http:
             return {name: await http.get(f"/fail/{name}") for name in errors}
 
-    with imports_undone():
+    try:
         service = importlib.import_module("routes").service
-        service.get("/fail/{name}")(fail)
-        responses = asyncio.run(visit(service))
+    finally:  # `imports_undone` would also unload parts of pydantic, which other tests use.
+        for name in "routes", "login", "vault":
+            sys.modules.pop(name, None)
+    service.get("/fail/{name}")(fail)
+    responses = asyncio.run(visit(service))
 
     assert {name: (got.status_code, got.json()["detail"]) for name, got in responses.items()} == {
         "forbidden": (403, "Not yours."),
