@@ -60,6 +60,11 @@ class Request:
     """When the back end got its reply."""
     is_refused_by_handler: bool = field(default=False, repr=False)
     """Whether an attempt over HTTP certainly was."""
+    addressed_s: float = field(init=False, repr=False)
+    """It is meant for the cluster of this time."""
+
+    def __attrs_post_init__(self):
+        self.addressed_s = self.sent_s
 
     @property
     def text(self):
@@ -224,7 +229,7 @@ class Judge:
             was_present = request.kind == "presence" and has_entered
             is_allowed = world.may_run_will(caller, *call, was_present=was_present)
         else:
-            is_meant = may_run_after_restore(request.sent_s, self.restored_s)
+            is_meant = may_run_after_restore(request.addressed_s, self.restored_s)
             require(is_meant, "a command for the former cluster ran", request)
             is_pending = may_run_on_retry(has_reached_handler=request.is_refused_by_handler)
             require(is_pending, "a command ran after its handler had refused it", request)

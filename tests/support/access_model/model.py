@@ -403,9 +403,10 @@ def may_run_on_retry(*, has_reached_handler):
     return not has_reached_handler
 
 
-def may_run_after_restore(sent_s, restored_s):
-    """A command is meant for one cluster. In the next, its key may refer to another actor."""
-    return sent_s >= restored_s
+def may_run_after_restore(addressed_s, restored_s):
+    """A command is meant for one cluster. In the next, its key may refer to another actor.
+    Exception: until a page is first welcomed, its commands are meant for whichever cluster it reaches."""
+    return addressed_s >= restored_s
 
 
 def client_address(peer, forwarded_for, trusted_proxies):

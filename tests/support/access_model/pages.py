@@ -6,6 +6,7 @@ Unlike the script, it confirms no reply, may claim to be another user, and may n
 
 import json
 from itertools import count
+from math import inf
 
 import msgspec
 from attrs import evolve
@@ -45,7 +46,7 @@ def split(data):
 
 
 class Page:
-    def __init__(self, stage, visitor, session):
+    def __init__(self, stage, visitor, session, *, is_eager=False):
         self.stage = stage
         self.judge = stage.judge
         self.visitor = visitor
@@ -64,11 +65,12 @@ class Page:
         """Whether it has given the web server a reason to close this connection."""
         self.is_welcome = False
         self.claimed_caller = stage.rng.choice((b"", b"ann"))
-        self._is_eager = stage.rng.random() < 0.3
+        self._is_eager = is_eager or stage.rng.random() < 0.3
         self._numbers = count(1)
         self._retry = None
         self._socket = None
         self._cluster = None
+        self._connected_s = inf
         self.connect()
 
     def __repr__(self):
@@ -79,6 +81,8 @@ class Page:
     def connect(self):
         """Drop any connection, and open one with the visitor's current login."""
         self.close()
+        if self._cluster is None and self._connected_s < self.judge.restored_s:
+            self._miss_restore()
         logins = self.stage.logins
         self.login = self.visitor.login
         self.is_closed = self.is_deaf = self.may_be_dropped = self._has_begun = False
@@ -263,10 +267,19 @@ class Page:
         self._cluster = None
         self.session = self.stage.new_session()
         self.commands, self.unanswered = {}, {}
+        self._start_subscriptions_over()
+        self.connect()
+
+    def _miss_restore(self):
+        """No Welcome has named the former cluster, so all its requests are new to the restored one."""
+        for request in self.unanswered.values():
+            request.addressed_s = self.judge.now_s
+        self._start_subscriptions_over()  # One that did not wait for Welcome may have a position.
+
+    def _start_subscriptions_over(self):
         for number, former in self.subscriptions.items():
             fresh = Subscription(former.caller, former.room, former.has_history, self.judge.now_s)
             self.subscriptions[number] = fresh
-        self.connect()
 
     def _take_frame(self, kind, frame):
         if kind == protocol.EVENTS:
