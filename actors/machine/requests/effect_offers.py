@@ -26,10 +26,20 @@ NO_LIMIT = KEYS_MAX * OFFERED_MAX
 
 def first_offer(state: State, id: int, full: Collection[str] = ()) -> str | None:
     """The key of the effect of this class that a worker would lease first, if there is one."""
-    if not state.timers.throttles.blocks(id, state.time_ns):
-        for _, group in _open_groups(state, id, full):
-            return next(iter(group[next(_open_queues(group, full))]))
+    if state.timers.throttles.blocks(id, state.time_ns):
+        return None
+    if (queue := _only_queue(state, id)) is not None and "" not in full:
+        return next(iter(queue))
+    for _, group in _open_groups(state, id, full):
+        return next(iter(group[next(_open_queues(group, full))]))
     return None
+
+
+def _only_queue(state: State, id: int) -> Queue | None:
+    """The queue of a class whose ready effects have no group, so that there are no turns to take."""
+    groups = state.timers.effects.ready[id]
+    group = groups.ahead.get("")
+    return group[""] if group is not None and group.effects == groups.effects else None
 
 
 def _open_groups(state: State, id: int, full: Collection[str]) -> Iterator[tuple[str, Group]]:
@@ -92,7 +102,12 @@ class Offers:
     def _turns(self, request: ReadyEffects) -> list[_Turn]:
         ready, full = self.state.timers.effects.ready, set(request.full_hosts or ())
         ids = [id for id in request.message_ids if id in ready and ready[id].effects]
+        if not ids:
+            return []
         allowances = {id: self._allowance(id) for id in ids}
+        if len(ids) == 1 and "" not in full and (queue := _only_queue(self.state, ids[0])):
+            most = min(allowances[ids[0]], KEYS_MAX, len(queue))
+            return [_Turn(ids[0], "", "", queue, most)] if most else []
         classes = [islice(self._turns_of(id, full), allowances[id]) for id in allowances]
         chosen = [*islice(round_robin(classes), OFFERED_MAX)]
         sharing = Counter(turn.message_id for turn in chosen)
