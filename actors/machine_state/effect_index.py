@@ -18,7 +18,7 @@ from .effect_groups import RECEIVER_MARK, group_in, queue_of, scope_of
 from .effect_turns import Groups, Queue, Turns
 from .pending_effects import FINISHED, READY, PendingEffect
 
-REGROUPED_MAX = 500
+REGROUPED_MAX = 200
 """The effects that one slice moves, in a few milliseconds."""
 
 

@@ -10,8 +10,8 @@ attempt in the next second, and twice as many in each further one. It ends with 
 attempts were not all used.
 """
 
+from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Mapping
-from heapq import heappop, heappush
 
 from attrs import define, evolve, field, frozen
 
@@ -29,7 +29,8 @@ PAUSE_MAX_NS = 300 * SECOND_NS
 PAUSES_MAX = 100_000
 """For each class. Beyond that, only the effect that has failed waits."""
 STEP_NS = SECOND_NS
-STEPS_PER_ENTRY_MAX = 500
+STEPS_PER_ENTRY_MAX = 100
+"""These take a few milliseconds, on top of the entry's timers."""
 
 
 @frozen
@@ -66,7 +67,8 @@ class Throttles:
     _steps: list[tuple[int, int, str]] = field(
         factory=list[tuple[int, int, str]], init=False, eq=False, repr=False
     )
-    """A heap with the end, the class and the name of each pause's step. Some may be outdated."""
+    """The end, the class and the name of each pause's step, sorted. A heap would keep those of the
+    pauses that have ended early, and one entry might have to discard them all."""
 
     def blocks(self, id: int, now_ns: int) -> bool:
         """Whether no attempt of this class may start."""
@@ -121,14 +123,16 @@ class Throttles:
 
     def begin_step(self, pause: Pause) -> None:
         """Keep a step until its end. Those of a snapshot must come in its order."""
+        if former := self._find(pause.message_id, pause.name):
+            self._forget_step(former)
         self._keep(pause)
-        heappush(self._steps, (pause.until_ns, pause.message_id, pause.name))
+        insort(self._steps, (pause.until_ns, pause.message_id, pause.name))
 
     def end(self, pauses: Iterable[Pause]) -> None:
         """Remove these pauses."""
         for pause in pauses:
             id = pause.message_id
-            del self.pauses[id][pause.name]
+            self._forget_step(self.pauses[id].pop(pause.name))
             if not self.pauses[id]:
                 del self.pauses[id]
             self._index.set_limit(id, pause.name, None)
@@ -163,7 +167,7 @@ class Throttles:
     def clear(self) -> None:
         """Forget all rates and pauses."""
         self.not_before_ns = {}
-        self.end([*self.all_pauses()])
+        self.end([self.pauses[id][name] for _, id, name in reversed(self._steps)])
 
     def all_pauses(self) -> Iterator[Pause]:
         """The pauses, in the same order on every replica."""
@@ -178,11 +182,11 @@ class Throttles:
         self.pauses.setdefault(pause.message_id, Table())[pause.name] = pause
         self._index.set_limit(pause.message_id, pause.name, pause.left)
 
+    def _forget_step(self, pause: Pause) -> None:
+        del self._steps[bisect_left(self._steps, (pause.until_ns, pause.message_id, pause.name))]
+
     def _first_to_end(self) -> Pause | None:
-        while self._steps:
-            until_ns, id, name = self._steps[0]
-            pause = self._find(id, name)
-            if pause is not None and pause.until_ns == until_ns:
-                return pause
-            heappop(self._steps)
-        return None
+        if not self._steps:
+            return None
+        _, id, name = self._steps[0]
+        return self.pauses[id][name]

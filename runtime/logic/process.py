@@ -34,6 +34,7 @@ from ...actors.errors import ActorsError
 from ...actors.machine.machine import Machine
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.recording.activities import Activity
+from ...actors.machine_state.effect_index import REGROUPED_MAX
 from ...actors.machine_state.state import State
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.comparison import Group
@@ -95,6 +96,8 @@ COLLECT_EVERY_BYTES = 1024 * 1024
 short: at most a millisecond per 10,000 new objects."""
 JOB_STEP_BYTES = 64
 """For that purpose, a step of a job counts as a small command."""
+REGROUPING_BYTES = JOB_STEP_BYTES * REGROUPED_MAX
+"""So does an effect that moves to another group, which may be a new one."""
 COLLECT_EVERY_NS = 25_000_000
 """A small request can leave any amount of garbage, but needs time to make it. So the youngest
 generation is also collected this often, while there is work."""
@@ -205,7 +208,9 @@ class Logic:
         if self.builds.preparer.has_work:
             self.machine.stopwatch.enter(Activity.RELEASE)
         done += self.builds.preparer.work(self.machine)
-        done += self.machine.state.timers.regroup_effects()
+        if self.machine.state.timers.regroup_effects():
+            self._collect(REGROUPING_BYTES)
+            done += 1
         self.machine.stopwatch.enter(Activity.IDLE)
         return done
 

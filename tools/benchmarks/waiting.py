@@ -4,8 +4,9 @@
 
 One client sends one small batch at a time. For each step, the benchmark reports its longest wait, and the
 most CPU time that the logic process has used during one wait. Other programs on the machine distort the
-second figure far less. The release changes the field that divides the queue. It restarts the only
-replica, so it is measured from when that serves again.
+second figure far less, but it includes any time for which a virtual machine's host holds the core back
+without saying so. The release changes the field that divides the queue. It restarts the only replica, so
+it is measured from when that serves again.
 """
 
 import subprocess
@@ -42,8 +43,8 @@ APP: Any = tenants_app  # Type checkers take its `leftfold` for another package.
 HOST = "127.0.0.1"
 BATCH = 200
 """The effects that one batch starts, leases or finishes."""
-PAUSE_NS_PER_GROUP = 300_000
-"""Enough time to pause all groups, so that their pauses end together."""
+PAUSE_NS_PER_GROUP = 700_000
+"""Enough time to pause all groups and take a snapshot, so that their pauses end together."""
 PROBE_S = 0.002
 PATIENCE_S = 900
 TITLES = {

@@ -119,6 +119,18 @@ def test_a_few_small_commands_lead_to_collections(rings, slow_clock):
     assert len(CYCLES) == 100
 
 
+def test_regrouping_effects_leads_to_collections_while_no_request_arrives(rings, monkeypatch):
+    """Otherwise the next collection would have to scan all the new groups."""
+    monkeypatch.setattr(process, "COLLECT_EVERY_NS", 1 << 62)
+    run(rings, padded(SEARCH))
+    assert alive() == 1
+    rings.logic.machine.state.timers.effects.misfiled[1] = ["a group"] * 20_000
+    while rings.logic.work():
+        pass
+
+    assert alive() == 0
+
+
 @pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("fork", ["snapshot", "digest"])
 def test_a_fork_freezes_no_garbage(rings, monkeypatch, fork):

@@ -379,7 +379,9 @@ def test_random_histories_agree_in_python_and_after_any_snapshot(seed):
                 fold.advance(seconds=rng.random())
             case _:
                 lease(fold, key)
-        index = fold.machine.state.timers.effects
+        index, throttles = fold.machine.state.timers.effects, fold.machine.state.timers.throttles
+        steps = [(each.until_ns, each.message_id, each.name) for each in throttles.all_pauses()]
+        assert throttles._steps == sorted(steps), "none is left over for a later entry to discard"
         for groups in *index.ready.values(), *index.held.values():
             assert groups.effects == sum(groups[name].effects for name in groups)
             for group in map(groups.__getitem__, groups):
