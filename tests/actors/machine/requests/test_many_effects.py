@@ -2,7 +2,7 @@
 
 import gc
 import time
-from collections import defaultdict
+from collections import Counter
 
 import pytest
 from apps.neighbors import Mail, Team, app
@@ -18,12 +18,26 @@ SECOND = 10**9
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1_800)
 @pytest.mark.filterwarnings("ignore:.*W[25]0")
 def test_no_step_takes_long():
+    """CPU time includes the stalls of a virtual machine, but those do not hit the same step twice."""
+    first = long_steps()
+    second = long_steps() if first else {}
+
+    assert {step: (first[step], second[step]) for step in first.keys() & second.keys()} == {}
+
+
+def long_steps():
+    """The milliseconds of each step that takes too long, by its name and number."""
+
     def timed(name, function, *arguments):
         began_s = time.thread_time()
         result = function(*arguments)
-        longest_ms[name] = max(longest_ms[name], (time.thread_time() - began_s) * 1e3)
+        took_ms = (time.thread_time() - began_s) * 1e3
+        counts[name] += 1
+        if took_ms >= PAUSE_MAX_MS:
+            found_ms[name, counts[name]] = took_ms
         fold.log.clear()
         return result
 
@@ -35,7 +49,7 @@ def test_no_step_takes_long():
         ask(requests.ListEffects())
         return ask(requests.ReadyEffects([id], 100, full, with_suspects=True)).groups
 
-    fold, longest_ms = Folded(app, strict=False), defaultdict(float)
+    fold, counts, found_ms = Folded(app, strict=False), Counter(), {}
     id, timers = fold.app.id_of(Mail), fold.machine.state.timers
     full = [f"{id}/team={number}" for number in range(400)]
     gc.disable()  # As in the logic process, which collects between entries.
@@ -58,6 +72,4 @@ def test_no_step_takes_long():
         assert len(look()) == 1
     finally:
         gc.enable()
-
-    print({name: round(milliseconds, 1) for name, milliseconds in longest_ms.items()})
-    assert max(longest_ms.values()) < PAUSE_MAX_MS
+    return found_ms
