@@ -104,7 +104,8 @@ def test_a_wrong_setting_of_the_web_server_is_named(setting, capsys):
 
 
 class Recorder(BaseHTTPRequestHandler):
-    """Stands in for a web server. It crashes on /crash, after it has read the request."""
+    """Stands in for a web server. It crashes on /crash, after it has read the request, and never
+    answers /files/slow."""
 
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
@@ -112,7 +113,10 @@ class Recorder(BaseHTTPRequestHandler):
     def do_GET(self):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.requests.append((self.path, self.client_address, self.headers))
-        self.close_connection = self.path == "/crash"
+        self.close_connection = self.path in ("/crash", "/files/slow")
+        if self.path == "/files/slow":
+            with contextlib.suppress(OSError):
+                self.rfile.read()  # Until nginx hangs up.
         if not self.close_connection:
             self.send_response(200)
             self.send_header("Content-Length", "0")
@@ -127,7 +131,7 @@ class Recorder(BaseHTTPRequestHandler):
 class Site(contextlib.ExitStack):
     """nginx with the generated file. No server runs until a test starts it."""
 
-    def __init__(self, platform: str = "systemd"):
+    def __init__(self, platform: str = "systemd", changes: dict[str, str] | None = None):
         super().__init__()
         assert call(["deploy", platform, "bank:app", "--web", "--site=bank.example", "--to=d"]) == 0
         self.port, self.routes_port, *self.ports = free_ports("127.0.0.1", 5)
@@ -141,13 +145,16 @@ class Site(contextlib.ExitStack):
         actual["proxy_connect_timeout 2s"] = f"proxy_connect_timeout {DEADLINE_S:.0f}s"
         actual["/etc/ssl/bank-ca"] = certificates / "ca"
         actual["/etc/ssl/bank"] = certificates / "bank-1"
-        self.enter_context(nginx(Path.cwd(), localized(text, actual)))
+        self.enter_context(nginx(Path.cwd(), localized(text, actual | (changes or {}))))
         self.tls = ssl.create_default_context(cafile=certificates / "ca.pem")
 
     def serve(self, number: int, certificate: str = "d/certificates/bank-2") -> None:
+        self.listen(self.ports[number], certificate)
+
+    def listen(self, port: int, certificate: str) -> None:
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(f"{certificate}.pem", f"{certificate}.key")
-        server = ThreadingHTTPServer(("127.0.0.1", self.ports[number]), Recorder)
+        server = ThreadingHTTPServer(("127.0.0.1", port), Recorder)
         server.socket = tls.wrap_socket(server.socket, server_side=True)
         server.requests = self.requests
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
@@ -193,6 +200,23 @@ def test_a_post_fails_over_only_until_it_is_sent():
 
         assert [site.post(path) for path in ("/crash", "/ask") * 3] == [502, 200] * 3
         assert len(site.requests) == 6
+
+
+@pytest.mark.campaign
+def test_a_request_that_a_route_is_too_slow_for_is_not_repeated():
+    Path("leftfold.toml").write_text(ROUTES)
+    changes = {
+        "proxy_read_timeout 60s": "proxy_read_timeout 600ms",
+        "proxy_next_upstream_timeout 30s": "proxy_next_upstream_timeout 300ms",
+        "proxy_connect_timeout 2s": f"proxy_connect_timeout {DEADLINE_S:.0f}s",
+    }
+    with Site(changes=changes) as site:
+        site.listen(site.routes_port, "d/certificates/routes/routes")
+
+        status, _ = site.fetch("GET", "/files/slow")
+
+    # On a busy machine, nginx may give up before the server has read the request.
+    assert status == 504 and len(site.requests) <= 1
 
 
 @pytest.mark.campaign
