@@ -7,7 +7,7 @@ import pytest
 from access_model import steps
 from access_model.histories import open_stage
 from access_model.judge import Disagreement
-from access_model.pages import TRANSIT_S, Page
+from access_model.pages import Page
 from access_model.stage import ROOMS, USERS
 
 pytestmark = pytest.mark.campaign
@@ -61,30 +61,3 @@ def test_the_model_notices_a_page_that_keeps_its_commands_for_another_cluster(st
 
     with pytest.raises(Disagreement, match="a command for the former cluster ran"):
         send_across_restore(stage, is_welcomed_before=True)
-
-
-def test_a_position_from_before_the_first_welcome_does_not_outlast_a_restore(stage):
-    visitor = stage.visitors[0]
-    log_in(stage, visitor)
-    room = next(room for room in ROOMS if stage.judge.world.may_subscribe(USERS[0], room))
-    for _ in range(10):  # The former cluster's log gets ahead of the restored one's.
-        stage.manage(room, "manage")
-    stage.cluster.run(TRANSIT_S)
-    with stage.disruption():
-        stage.cluster[1].kill()
-        stage.cluster.run(TRANSIT_S)
-        page = Page(stage, visitor, stage.new_session(), is_eager=True)
-        stage.pages.append(page)
-        subscription = page.subscribe(room, has_history=True)
-        stage.cluster.run_until(lambda: subscription.is_confirmed)
-        assert not page.is_welcome
-        page.close()
-        stage.cluster[1].start()
-        stage.wait_for_web_server()
-
-    steps.restore(stage)
-    page.connect()
-    stage.settle()
-
-    (subscription,) = page.subscriptions.values()
-    assert stage.judge.log.last[room] in subscription.received

@@ -46,7 +46,7 @@ def split(data):
 
 
 class Page:
-    def __init__(self, stage, visitor, session, *, is_eager=False):
+    def __init__(self, stage, visitor, session):
         self.stage = stage
         self.judge = stage.judge
         self.visitor = visitor
@@ -65,7 +65,7 @@ class Page:
         """Whether it has given the web server a reason to close this connection."""
         self.is_welcome = False
         self.claimed_caller = stage.rng.choice((b"", b"ann"))
-        self._is_eager = is_eager or stage.rng.random() < 0.3
+        self._is_eager = stage.rng.random() < 0.3
         self._numbers = count(1)
         self._retry = None
         self._socket = None

@@ -506,6 +506,22 @@ class World {
     assert.deepEqual(this.calls.map(({ told }) => told.join().replace("resumed ", "")), ["ran", "Unknown", "Disconnected", "ran"]);
   }
 
+  /** A page that has never been welcomed knows no cluster, so a restore does not fail its command. */
+  async playRestoreBeforeWelcome() {
+    const [tab] = this.tabs;
+    this.hasOneUser = false;
+    this.setServer(true);
+    this.setCluster(false);
+    tab.renew("ann");
+    await this.run(5000);
+    tab.call();
+    await this.run(5000);
+    this.cluster = "c2";
+    this.setCluster(true);
+    await this.run(5000);
+    assert.deepEqual(this.calls.map(({ told }) => told.join()), ["ran"]);
+  }
+
   check(totals) {
     for (const [at, { runs, told, owners }] of this.calls.entries()) {
       const outcome = told.at(-1) ?? "untold";
@@ -678,7 +694,9 @@ class Tab {
 }
 
 const STORIES = ["playEndedLogin", "playCallAfterLogout", "playRestore", "playIdleHours", "playLostCommand", "playEvictedCopy"];
-const SIMPLE_STORIES = ["playOutdatedCopy", "playReturns", "playReloadUnderOverload", "playMisroutedReply"];  // They need fewer seeds.
+const SIMPLE_STORIES = [  // They need fewer seeds.
+  "playOutdatedCopy", "playReturns", "playReloadUnderOverload", "playMisroutedReply", "playRestoreBeforeWelcome",
+];
 const totals = {};
 for (let seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); seed++) {
   let world = new World(seed);
