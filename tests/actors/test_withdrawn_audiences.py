@@ -224,7 +224,40 @@ def test_an_audience_is_asked_again_for_the_stored_sender(readers):
     assert (past_of(fold, "cy"), past_of(fold, "eve")) == (["e4"], [])
 
     game.keep(["ann", "bob"])
-    assert (past_of(fold, "cy"), past_of(fold, "bob")) == ([], ["e4"])
+    once_removed = ["gap"] if readers is sender_too else []  # Its own commands would still name it.
+    assert (past_of(fold, "cy"), past_of(fold, "bob")) == (once_removed, ["e4"])
+
+
+@pytest.mark.parametrize("has_sender", [True, False])
+def test_a_team_gets_a_gap_for_the_event_of_a_sender_who_has_changed_teams(has_sender):
+    class Match(Actor[str]):
+        teams: dict[str, str] = {"ann": "red", "bob": "red", "cy": "red", "dee": "blue"}  # noqa: RUF012
+
+        @audience
+        def mates(self) -> list[str]:
+            sender = self.context.caller
+            team = [name for name in self.teams if self.teams[name] == self.teams[sender]]
+            return [name for name in team if has_sender or name != sender]
+
+        @command
+        def move(self) -> None:
+            self.context.emit(Moved("e4"))
+
+        @command
+        def join(self, team: str) -> None:
+            self.teams[self.context.caller] = team
+
+        @command
+        def leave(self) -> None:
+            del self.teams[self.context.caller]
+
+    fold = Folded(App(actors=[Match]))
+    fold.at(Match, "a", caller="ann").move()
+    fold.at(Match, "a", caller="ann").join("blue")
+    assert (past_of(fold, "bob"), past_of(fold, "dee"), past_of(fold, "eve")) == (["gap"], [], [])
+
+    fold.at(Match, "a", caller="bob").leave()
+    assert past_of(fold, "bob") == []
 
 
 @pytest.mark.parametrize(

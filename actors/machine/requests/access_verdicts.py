@@ -4,7 +4,8 @@ Guarantees: the verdict is the same for a missing actor as for one that refuses 
 answer to a query, so it is not replicated state.
 
 A guard runs with the reader as its caller, and an @audience method with the sender of the event. The
-verdict on an event is None if that method depends on a sender who is unknown, or who has left.
+verdict on an event is None if that method depends on a sender who is unknown, who has left, or who may
+have changed teams.
 """
 # pyright: reportPrivateUsage=false
 
@@ -143,11 +144,17 @@ class AccessRequests:
             named = audience_of(sender)
         if not has_read.caller:
             self._for_any_sender[actor.id, key] = named
-        elif (
-            not named
-        ):  # The method may not accept a sender who has left, so each reader stands in.
+            return {caller: caller in named for caller in callers}
+        if not named:  # The method may not accept a sender who has left, so each reader stands in.
             return {caller: True if caller in audience_of(caller) else None for caller in callers}
-        return {caller: caller in named for caller in callers}
+
+        def judge(reader: str) -> bool | None:
+            if reader in named:
+                return True
+            # If another sender would reach the reader, either of the two may have changed teams.
+            return None if _hears_others(self.executor, audience, actor, key, reader) else False
+
+        return {caller: judge(caller) for caller in callers}
 
     def _readers_of_all(self, actor_type: int, key: bytes, callers: list[str]) -> list[str]:
         """A web server that does not name the event may ask about any of them."""
@@ -241,9 +248,8 @@ def _hears_others(
 ) -> bool:
     """Whether an @audience method would name the reader if another user sent a command.
 
-    This is for an event that does not store its sender, and for a page that asks about its access. It
-    tries the users that the method names itself, or else a stranger. It never runs without a caller,
-    since an app may give the events of timers and back ends a wider audience.
+    It tries the reader, and then the users that the method names itself, or else a stranger. It never
+    runs without a caller, since an app may give the events of timers and back ends a wider audience.
     """
     senders, tried, names_count = deque([reader]), {reader}, 0
     while senders and names_count < NAMES_MAX:

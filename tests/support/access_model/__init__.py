@@ -43,6 +43,8 @@ no class at all. These are left out:
 
 followers, failovers    One replica makes a history cheap. tests/simulated/test_read_time.py has the
                         reads that depend on who leads, and on a wrong clock.
+a sender's team         Its change gives a gap, and the model never requires one. The case is in
+                        tests/actors/test_withdrawn_audiences.py.
 a guard that raises     It refuses like one that names nobody, but as an audience it fails the command.
 `position`, `rng`       No model can predict them, and so no author can rely on them.
 `due`                   Outside of timers, which have no guards, it is `now`.
