@@ -329,6 +329,17 @@ def test_a_method_that_ignores_the_sender_runs_once_for_all_of_them(monkeypatch)
     assert (fold.ask_system(request).callers, runs.call_count) == ([["cy"]] * 3, 1)
 
 
+def test_a_removed_reader_is_looked_for_once_however_many_have_sent_events(monkeypatch):
+    fold, game = after_a_move(all_others)
+    game.keep(["ann", "bob"])
+    searches = mock.Mock(wraps=access_verdicts._hears_others)
+    monkeypatch.setattr(access_verdicts, "_hears_others", searches)
+    asked = fold.events[0].actor_type, b"a", ["cy"]
+    answer = fold.ask_system(CheckReaders([asked] * 2, senders=("ann", "bob")))
+
+    assert (answer.callers, answer.doubtful, searches.call_count) == ([[], []], (), 1)
+
+
 @pytest.mark.parametrize("rules", [SENDERS_STORED - 1, SENDERS_STORED])
 def test_all_other_members_of_a_large_room_have_a_history(rules):
     class Hall(Actor[str]):

@@ -4,8 +4,8 @@ Guarantees: the verdict is the same for a missing actor as for one that refuses 
 answer to a query, so it is not replicated state.
 
 A guard runs with the reader as its caller, and an @audience method with the sender of the event. The
-verdict on an event is None if that method depends on a sender who is unknown, who has left, or who may
-have changed teams.
+verdict on an event is None if that method depends on a sender who is unknown, who has left, or whose
+audience may have changed, as after a move to another team.
 """
 # pyright: reportPrivateUsage=false
 
@@ -58,6 +58,10 @@ class AccessRequests:
         factory=dict[tuple[int, bytes], set[str]], init=False
     )
     """By actor, whom an @audience method has named without asking for the sender."""
+    _hears_anyone: dict[tuple[int, bytes, str], bool] = field(
+        factory=dict[tuple[int, bytes, str], bool], init=False
+    )
+    """By actor and reader, the result of `_hears_others`, which can take many runs."""
 
     def read_rules(self, _: requests.ReadAccessRules) -> requests.AccessRules:
         """The rules of the active build."""
@@ -151,8 +155,13 @@ class AccessRequests:
         def judge(reader: str) -> bool | None:
             if reader in named:
                 return True
-            # If another sender would reach the reader, either of the two may have changed teams.
-            return None if _hears_others(self.executor, audience, actor, key, reader) else False
+            asked = actor.id, key, reader
+            if asked not in self._hears_anyone:
+                self._hears_anyone[asked] = _hears_others(
+                    self.executor, audience, actor, key, reader
+                )
+            # If some sender still reaches the reader, it may be this sender who has moved.
+            return None if self._hears_anyone[asked] else False
 
         return {caller: judge(caller) for caller in callers}
 
@@ -246,7 +255,7 @@ def _may_read(
 def _hears_others(
     executor: Executor, audience: Guard, actor: ActorType, key: bytes, reader: str
 ) -> bool:
-    """Whether an @audience method would name the reader if another user sent a command.
+    """Whether an @audience method would name the reader for some sender.
 
     It tries the reader, and then the users that the method names itself, or else a stranger. It never
     runs without a caller, since an app may give the events of timers and back ends a wider audience.
