@@ -67,7 +67,7 @@ class Throttles:
     _steps: list[tuple[int, int, str]] = field(
         factory=list[tuple[int, int, str]], init=False, eq=False, repr=False
     )
-    """The end, the class and the name of each pause's step, sorted. A heap would keep those of the
+    """The end, the class and the name of each pause's step, sorted. A heap would keep the steps of
     pauses that have ended early, and one entry might have to discard them all."""
 
     def blocks(self, id: int, now_ns: int) -> bool:

@@ -149,18 +149,20 @@ class Cluster:
     def pause(self, id: int) -> None:
         """Stop all five processes with SIGSTOP."""
         self.paused.add(id)
-        self._signal(id, signal.SIGSTOP)
-        wait_until_paused(*self.replicas[id].status()["pids"].values())
+        signalled = self._signal(id, signal.SIGSTOP)
+        wait_until_paused(*signalled)
 
     def resume(self, id: int) -> None:
         """Resume all five processes with SIGCONT."""
         self._signal(id, signal.SIGCONT)
         self.paused.discard(id)
 
-    def _signal(self, id: int, number: int) -> None:
-        for pid in self.replicas[id].status()["pids"].values():
+    def _signal(self, id: int, number: int) -> list[int]:
+        pids = [*self.replicas[id].status()["pids"].values()]
+        for pid in pids:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, number)
+        return pids
 
     def control(self, replica: int, kind: int, **arguments: Any) -> dict[str, Any]:
         """Send an operator's request to one replica's consensus process."""

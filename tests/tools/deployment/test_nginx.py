@@ -208,7 +208,6 @@ def test_a_request_that_a_route_is_too_slow_for_is_not_repeated():
     changes = {
         "proxy_read_timeout 60s": "proxy_read_timeout 600ms",
         "proxy_next_upstream_timeout 30s": "proxy_next_upstream_timeout 300ms",
-        "proxy_connect_timeout 2s": f"proxy_connect_timeout {DEADLINE_S:.0f}s",
     }
     with Site(changes=changes) as site:
         site.listen(site.routes_port, "d/certificates/routes/routes")
