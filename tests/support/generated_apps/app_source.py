@@ -8,6 +8,7 @@ from .fix_orders import SESSION, fix_definitions
 from .routes import (
     ANSWER,
     EFFECTS,
+    REFUSED_ONCE,
     ROUTES,
     cancel_type,
     command_type,
@@ -36,7 +37,7 @@ from uuid import UUID
 import annotated_types
 import attrs
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
-from leftfold import Index as CompoundIndex
+from leftfold import Index as CompoundIndex, RetryAfter, effect_attempt
 from leftfold import Cancelled, Forbidden, PermanentError, Unbounded, effect_cancelled, migration
 from leftfold import actor as actor_class
 from leftfold import audience, command, effect, event, handler, index, invariant, message, on_result
@@ -412,6 +413,8 @@ class _Actor:
             self._member("@on_result", method, parameters, "None", body)
         if worker:
             body = worker.format(result=value if actor.is_plain else f"{result}({value})")
+            if route == "effect" and "group" in options:
+                body = REFUSED_ONCE % ("class", "group", "url")[len(cls.name) % 3] + body
             parameters = [f"sent: {cls.name}", "key: str"]
             function = _function("", f"run_{cls.name}", parameters, result, body)
             head = ", interrupt=True)\nasync " if "await" in worker else ")\n"

@@ -43,6 +43,7 @@ EFFECTS = {
     "attempt": "it is cancelled during its first attempt, by the command `CANCEL`",
 }
 UNTIL_CANCELLED = "while not effect_cancelled():\n    sleep(0.02)\n"
+REFUSED_ONCE = "if effect_attempt() == 1:\n    raise RetryAfter(0.01, pause=%r)\n"
 
 ANSWER = "answer_roll_call"
 AFTER = "after=datetime.timedelta(milliseconds=%d)"
