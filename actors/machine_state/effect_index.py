@@ -9,7 +9,7 @@ snapshot, or has answered workers, has its queues in another order, so only quer
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from attrs import Factory, define
 
@@ -77,6 +77,13 @@ class EffectIndex:
     def _remove_from_class(self, effect: PendingEffect) -> None:
         if keys := self.by_class.get(effect.message_id):
             keys.pop(effect.key, None)
+
+    def timers_holding(self, messages: Iterable[int]) -> list[int]:
+        """The ids of the timers that may hold an effect or a result of these classes. Only a finished
+        effect has a result. That is rare, so if there is one, no effect is ruled out."""
+        if sum(map(len, self.by_class.values())) < len(self.by_key):
+            return list(self.by_key.values())
+        return sorted(self.by_key[key] for id in messages for key in self.by_class.get(id, ()))
 
     def _enqueue(self, effect: PendingEffect, name: str) -> None:
         # This and `remove_ready` run for every effect, so they make no calls in the common case.

@@ -20,7 +20,6 @@ from ....app import App
 from ....indexes import indexes
 from ....indexes.keys import order_of
 from ....limits import Limits
-from ....machine_state.pending_effects import EFFECT
 from ....machine_state.state import State
 from ....machine_state.timers import Timers
 from ....protocol.assigned_ids import assign
@@ -31,7 +30,7 @@ from ....snapshot import reader, writer
 from ....snapshot.actor_codec import ActorCodec
 from ....table import Table
 from ... import adoption
-from .kept_types import plans_for, reads_all_effects
+from .kept_types import doubtful_effects, plans_for
 
 Indexes: TypeAlias = dict[int, dict[str, _native.Index]]
 """The indexes of an App, by actor type and name."""
@@ -169,17 +168,13 @@ def _through_snapshot(
     timers = state.timers
     messages = {id for id, _ in timers.by_id.kinds()}
     keeps_timers = all(old.versions.get(id, 0) == new.versions.get(id, 0) for id in messages)
-    effects = Timers()  # The reader only has to check them.
-    if keeps_timers and EFFECT in messages and not reads_all_effects(old, new):
-        for id in timers.effects.by_key.values():
-            effects.by_id.put(timers.by_id[id])
     empty = writer.empty(limits)
     rest = attrs.evolve(
         state,
         build=build,
         ids=ids,
         actors={id: each for id, each in state.actors.items() if id not in moved},
-        timers=effects if keeps_timers else timers,
+        timers=_effects_to_check(old, new, timers) if keeps_timers else timers,
         **{name: getattr(empty, name) for name in SHARED_PARTS},
     )
     chunk_bytes = limits.snapshot_chunk_bytes
@@ -196,6 +191,17 @@ def _through_snapshot(
         timers.wake()
     converted.actors |= {id: actors.instances for id, actors in moved.items()}
     return converted
+
+
+def _effects_to_check(old: App, new: App, timers: Timers) -> Timers:
+    """The effects that the new build might not read. The first of each other class goes with them,
+    since the reader also compares the schemas of the classes that it meets."""
+    effects, index = Timers(), timers.effects
+    if index.by_key and (doubtful := doubtful_effects(old, new)):
+        firsts = (index.by_key[next(iter(keys))] for keys in index.by_class.values() if keys)
+        for id in sorted({*index.timers_holding(doubtful), *firsts}):
+            effects.by_id.put(timers.by_id[id])
+    return effects
 
 
 def keep_indexes(

@@ -30,7 +30,7 @@ from ....codec.message_codec import is_bare
 from ....codec.records import HOOKS, is_record
 from ....codec.unions import is_tagged_union
 from ....message import message_versions
-from ....schema.routes import ActorType, reply_types
+from ....schema.routes import ActorType, Route, reply_types
 from ....table import dict_hint
 
 PLAIN = (int, float, str, bytes, bool, NoneType)
@@ -77,25 +77,32 @@ def plans_for(
     return plans
 
 
-def reads_all_effects(old: App, new: App) -> bool:
-    """Whether the new build can read any effect and result that the old one may have pending."""
-    types = _Comparison()
+def doubtful_effects(old: App, new: App) -> set[int]:
+    """The classes of which the old build may have an effect or a result pending that the new one
+    cannot read."""
+    lost = old.results_lost_in(new)
 
     def is_kept(was: type) -> bool:
         if (id := old.id_of(was)) is None or (now := new.messages.get(id)) is None:
             return was is NoneType
         versions = message_versions(was), message_versions(now)
-        return not any(each.current for each in versions) and types.keeps(was, now)
+        return not any(each.current for each in versions) and _Comparison().keeps(was, now)
 
     def replies(app: App, message: type) -> set[int | None]:
         return set(map(app.id_of, reply_types(message)))
 
-    return not old.results_lost_in(new) and all(
-        (heir := new.results[name]).method.kind == route.method.kind
-        and replies(old, route.message) <= replies(new, heir.message)
-        and all(map(is_kept, (route.message, *reply_types(route.message))))
+    def is_read_alike(route: Route, heir: Route) -> bool:
+        return (
+            heir.method.kind == route.method.kind
+            and replies(old, route.message) <= replies(new, heir.message)
+            and all(map(is_kept, (route.message, *reply_types(route.message))))
+        )
+
+    return {
+        route.message_id
         for name, route in old.results.items()
-    )
+        if name in lost or not is_read_alike(route, new.results[name])
+    }
 
 
 def shared_fields(

@@ -26,8 +26,8 @@ def strip_removed_fields(state: State, old: Schema, new: Schema) -> None:
         return
     timers = state.timers
     effects = {id for actor in new["actors"].values() for id in actor.get("results", ())}
-    if not effects.isdisjoint(id for id, _ in removed):
-        for id in list(timers.effects.by_key.values()):
+    if changed := effects.intersection(id for id, _ in removed):
+        for id in timers.effects.timers_holding(changed):
             timer = timers.by_id[id]
             if effect := _stripped(decode_effect(timer.body), removed):
                 timers.restore(evolve(timer, body=msgspec.msgpack.encode(effect)))

@@ -63,9 +63,9 @@ def pending_timers(state: State, messages: Collection[int]) -> Iterator[Item]:
         yield Item(timer, [Message(timer.message_id, None, timer.body)])
 
 
-def pending_effects(state: State, _: Collection[int]) -> Iterator[Item]:
+def pending_effects(state: State, messages: Collection[int]) -> Iterator[Item]:
     """Yield the pending effects, each with its result if that waits for delivery."""
-    for id in state.timers.effects.by_key.values():
+    for id in state.timers.effects.timers_holding(messages):
         timer = state.timers.by_id[id]
         yield Item(timer, _messages_of_effect(timer))
 

@@ -16,13 +16,11 @@ from attrs import evolve
 from ....context import CancelTimer, Lifetime, Output
 from ....errors import BuildRefused
 from ....machine_state.jobs import StoredJob
-from ....machine_state.pending_effects import EFFECT, decode_effect
 from ....machine_state.state import UNKNOWN_FINGERPRINT, State
 from ..converting.build_change import Actors, as_written, rules_of
 from ..converting.findings import Instances
 from ..converting.lost_fields import losing_fields
 from ..converting.rewritten_fields import RewrittenFields
-from ..converting.stored_messages import timers_with
 from ..judge_protocol import GiveUp, MigrationRun, Plan, Records, Verdict
 from ..report import Drop, ReleaseReport, counted
 from .actor_check import ActorCheck
@@ -33,6 +31,7 @@ from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Findings
 from .former_events import FormerEvents
 from .inventory import (
+    EFFECTS,
     EVENTS,
     GIVEN_UP_EFFECTS,
     HELD_EVENTS,
@@ -307,10 +306,8 @@ class StrictJudge:
 
     def _unawaited_effects(self) -> Iterator[str]:
         gone = self.old.results_lost_in(self.new)
-        timers = timers_with(self.state, {EFFECT} if gone else ())
-        counts = Counter(
-            (timer.actor_type, decode_effect(timer.body).message_id) for timer in timers
-        )
+        pending = EFFECTS.items(self.state, {id for _, id in gone}) if gone else ()
+        counts = Counter((timer.actor_type, messages[0].id) for timer, messages in pending)
         for waiting in sorted(gone & counts.keys()):
             route = self.old.results[waiting]
             effects = counted(counts[waiting], "pending effect")

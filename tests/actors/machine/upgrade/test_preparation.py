@@ -19,8 +19,8 @@ from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.upgrade.converting import preparation
 from leftfold.actors.machine.upgrade.converting.kept_types import (
     _Comparison,
+    doubtful_effects,
     plans_for,
-    reads_all_effects,
 )
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
@@ -405,7 +405,7 @@ def test_only_changed_types_are_encoded(change):
     plans = plans_for(old, new, old.actor_type(shop("").Account).id, is_exact=True)
 
     assert (plans is None) == (change in ("container", "loss", "upcaster", "fragile"))
-    assert reads_all_effects(old, new.numbered(old.ids))
+    assert not doubtful_effects(old, new.numbered(old.ids))
 
 
 @pytest.mark.parametrize(
