@@ -44,7 +44,14 @@
 #include "tracked.h"
 #include "type_object.h"
 
+static PyObject *note_fork(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(arguments))
+{
+    hash_table_note_fork();
+    Py_RETURN_NONE;
+}
+
 static PyMethodDef functions[] = {
+    {"note_fork", note_fork, METH_NOARGS, "This process has forked: see hash_table_note_fork."},
     {"put_event", put_event_from_python, METH_VARARGS,
      "(slots, events, (index, ordinal, number), actor type, key, message id, version, time_ns, body): an event goes "
      "out, and is kept."},

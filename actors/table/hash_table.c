@@ -16,11 +16,13 @@ struct growth {
     uint32_t indexed;       /* it has exactly the records before this position */
     uint32_t gap_end;       /* compaction has left only holes from `indexed` to here */
     uint32_t steps_due;     /* they wait while no record may move */
+    uint64_t forks;         /* how many of them it has allowed for */
 };
 
 size_t large_tables;
 uint64_t large_tables_released;
 static uint64_t secret[4];
+static uint64_t forks;
 
 int hash_table_seed(void) { return fill_randomly(secret, sizeof secret); }
 
@@ -388,15 +390,40 @@ static int compact_batch(struct hash_table *table)
     return 1;
 }
 
+void hash_table_note_fork(void) { forks++; }
+
+/* After a fork, the first write to each page faults again, and a step writes to as many pages as it indexes records.
+ * So a table that doubles touches the pages once more, unless it would then miss its deadline. A compaction would gain
+ * little, since it also writes all over the current index. */
+static void allow_for_fork(struct hash_table *table)
+{
+    struct growth *growth = table->growth;
+    size_t capacity = capacity_of(table);
+    size_t pages = cells_bytes(capacity_of(&growth->next)) / SMALL_PAGE_BYTES;
+    size_t steps = pages + (capacity - growth->indexed) / INDEX_BATCH;
+    size_t used = table->end > table->used_cells ? table->end : table->used_cells;
+    if (!is_compacting(table) && used + steps < capacity - capacity / 16)
+        growth->touched_bytes = 0;
+    growth->forks = forks;
+}
+
+static void touch_next_page(struct growth *growth)
+{
+    volatile uint32_t *cell = &growth->next.cells[growth->touched_bytes / sizeof(uint32_t)];
+    *cell = growth->next.used_cells ? *cell : EMPTY; /* to read a fresh page first would take a second fault */
+    growth->touched_bytes += SMALL_PAGE_BYTES;
+}
+
 /* One step for each insertion. From 7/8 full, the steps catch up before a commit asks for room at 15/16. */
 static void advance_growth(struct hash_table *table)
 {
     while (table->growth && table->growth->steps_due && !(table->keeps_positions && is_compacting(table))) {
         struct growth *growth = table->growth;
         growth->steps_due--;
+        if (growth->forks != forks)
+            allow_for_fork(table);
         if (growth->touched_bytes < cells_bytes(capacity_of(&growth->next))) {
-            growth->next.cells[growth->touched_bytes / sizeof(uint32_t)] = EMPTY;
-            growth->touched_bytes += SMALL_PAGE_BYTES;
+            touch_next_page(growth);
         } else if (is_compacting(table)) {
             (void)compact_batch(table);
         } else if (growth->indexed + INDEX_BATCH <= table->end) {

@@ -78,6 +78,8 @@ static inline void *row_of(const struct hash_table *table, const struct record *
 
 /* Generate the hash secret, so that no client can choose keys that collide. 0: it failed, and errno is set. */
 int hash_table_seed(void);
+/* Call this after a fork, so that the tables that are growing spread out the page faults that follow. */
+void hash_table_note_fork(void);
 /* A key of one of 8 kinds. A long one refers to the bytes, and does not copy them. */
 void make_key(struct key *key, unsigned int kind, const void *bytes, uint32_t length);
 

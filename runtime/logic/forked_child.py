@@ -34,6 +34,7 @@ from typing import NoReturn
 from attrs import define, field
 from setproctitle import setproctitle
 
+from ...actors._native import note_fork
 from ...shm import die_with_parent, request_slice
 from ..replica.cpu_time import Idleness, cpu_time_ns
 from ..replica.out_of_memory import make_expendable
@@ -97,6 +98,7 @@ class ForkedChild:
             if not pid:
                 self._run_child(work_when_announced, {*kept, read_end}, os.getppid())
             self.pid, self.has_hung, self._idleness = pid, False, Idleness(PROGRESS_NS)
+            note_fork()
             announce()
         finally:
             os.close(read_end)

@@ -30,6 +30,8 @@ static long hashed, most_hashed, remaps, failing_remap;
     } while (0)
 
 enum { CHANGES_MAX = 8, KEYS_MAX = 1 << 23 };
+/* So often that a growth would never end, if it touched its pages again after each. */
+enum { FORK_EVERY = 100 };
 
 static struct hash_table table;
 static uint8_t *is_present; /* by key; keys are added in ascending order, and each is its own value and row */
@@ -54,6 +56,8 @@ static struct record *find(uint64_t number)
 static void add(uint64_t number, long position)
 {
     struct key key = key_for(number);
+    if (number % FORK_EVERY == 0)
+        hash_table_note_fork();
     COUNTED(assert(position < 0 ? hash_table_append(&table, &key, number)
                                 : hash_table_restore(&table, &key, number, (uint32_t)position)));
     if (table.row_bytes)
@@ -152,7 +156,8 @@ static long churn(uint32_t kept, const char *victims)
         int has_switched = table.cells != before.cells;
         assert(!is_large(&before) || !has_switched || released != large_tables_released);
         compactions += has_switched && was_compacting;
-        if (has_switched || (is_compacting(&table) && random() % (table.mask / 2048) == 0)) {
+        int is_due = !was_compacting || random() % (table.mask / 2048) == 0;
+        if (has_switched || (is_compacting(&table) && is_due)) {
             comparisons += is_compacting(&table);
             compare();
         }
