@@ -2,11 +2,10 @@
 
     python -m leftfold.tools.benchmarks.waiting [--groups N] [--effects N] [--dir DIR] [--json]
 
-One client sends one small batch at a time. For each step, the benchmark reports its longest wait, and the
-most CPU time that the logic process has used during one wait. Other programs on the machine distort the
-second figure far less, but it includes any time for which a virtual machine's host holds the core back
-without saying so. The release changes the field that divides the queue. It restarts the only replica, so
-it is measured from when that serves again.
+One client sends one small batch at a time. For each step, the benchmark reports its longest wait, with and
+without the stalls of the machine (measure/machine_stalls.py), and the most CPU time that the logic
+process has used during one wait. The release changes the field that divides the queue. It restarts the
+only replica, so it is measured from when that serves again.
 """
 
 import subprocess
@@ -19,7 +18,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Annotated, Any
 
-from attrs import define, field
+from attrs import define, field, frozen
 from rich.table import Table
 
 from ...actors.limits import SECOND_NS
@@ -29,7 +28,6 @@ from ...actors.system_messages.effect_requests import CountEffects, EffectCount
 from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
-from ...runtime.replica.cpu_time import cpu_time_ns
 from ...runtime.supervisor.supervisor import read_status
 from ..replicas.admin_client import AdminClient
 from ..replicas.child_process import Child
@@ -37,6 +35,7 @@ from ..replicas.snapshot_request import take_snapshot
 from ..terminal.console import stdout_console
 from .load import tenants_app
 from .load.bank_client import succeeded
+from .measure.machine_stalls import Stall, stalled_ns, ticked_cpu_ns, watching_for_stalls
 from .measure.report import Directory, Flag, machine, program
 
 APP: Any = tenants_app  # Type checkers take its `leftfold` for another package.
@@ -58,6 +57,19 @@ TITLES = {
 }
 
 
+@frozen
+class _Wait:
+    """The time from one request to its reply, and the CPU time of the logic process meanwhile."""
+
+    began_ns: int
+    ended_ns: int
+    cpu_ns: int
+
+    @property
+    def took_ns(self) -> int:
+        return self.ended_ns - self.began_ns
+
+
 @define(eq=False)
 class _Run:
     """One replica, and the client that measures it."""
@@ -67,7 +79,7 @@ class _Run:
     stack: ExitStack
     groups: int
     effects_per_group: int
-    longest_ms: dict[str, float] = field(factory=dict[str, float], init=False)
+    waits: list[_Wait] = field(factory=list[_Wait], init=False)
     """In the current step."""
     _client: BlockingClient = field(init=False)
     _logic_pid: int = field(init=False)
@@ -83,14 +95,10 @@ class _Run:
         self._client = self.stack.enter_context(client)
 
     def _timed(self, send: Callable[..., Any], *arguments: object) -> Any:
-        began_ns, cpu_ns = time.monotonic_ns(), cpu_time_ns(self._logic_pid)
+        began_ns, cpu_ns = time.monotonic_ns(), ticked_cpu_ns(self._logic_pid)
         reply = send(*arguments)
-        took_ns = {
-            "cpu_ms": cpu_time_ns(self._logic_pid) - cpu_ns,
-            "wait_ms": time.monotonic_ns() - began_ns,
-        }
-        for name, nanoseconds in took_ns.items():
-            self.longest_ms[name] = max(self.longest_ms.get(name, 0), nanoseconds / 1e6)
+        ended_ns = time.monotonic_ns()
+        self.waits.append(_Wait(began_ns, ended_ns, ticked_cpu_ns(self._logic_pid) - cpu_ns))
         return reply
 
     def _ask_each(self, commands: Sequence[object]) -> None:
@@ -171,6 +179,15 @@ def _batches(items: Sequence[Any], size: int) -> Iterator[Sequence[Any]]:
     return (items[start : start + size] for start in range(0, len(items), size))
 
 
+def _longest(waits: list[_Wait], stalls: list[Stall]) -> dict[str, float]:
+    own_ns = (wait.took_ns - stalled_ns(stalls, wait.began_ns, wait.ended_ns) for wait in waits)
+    return {
+        "wait_ms": max(wait.took_ns for wait in waits) / 1e6,
+        "without_stalls_ms": max(own_ns) / 1e6,
+        "cpu_ms": max(wait.cpu_ns for wait in waits) / 1e6,
+    }
+
+
 def run(
     groups: int = 100_000,
     effects: Annotated[int, Flag("in all groups together")] = 1_000_000,
@@ -189,18 +206,20 @@ def run(
         measured = _Run(root, replica, stack, groups, effects // groups)
         measured.start_replica("tenant")
         for name, title in TITLES.items():
-            measured.longest_ms = steps[name] = {}
-            getattr(measured, name)()
-            print(f"{title}: {steps[name]['cpu_ms']:,.0f} ms of CPU time", file=sys.stderr)
+            print(f"Measuring: {title}.", file=sys.stderr)
+            measured.waits = []
+            with watching_for_stalls() as stalls:
+                getattr(measured, name)()
+            steps[name] = _longest(measured.waits, stalls)
     return {"machine": machine(), "groups": groups, "effects": effects, "steps": steps}
 
 
 def show(results: dict[str, Any]) -> None:
     """Print a row for each step."""
     heading = f"{results['effects']:,} effects in {results['groups']:,} groups"
-    table = Table(heading, "longest wait", "most CPU time", box=None)
+    table = Table(heading, "longest wait", "without stalls", "most CPU time", box=None)
     for name, step in results["steps"].items():
-        table.add_row(TITLES[name], f"{step['wait_ms']:,.0f} ms", f"{step['cpu_ms']:,.0f} ms")
+        table.add_row(TITLES[name], *(f"{took_ms:,.0f} ms" for took_ms in step.values()))
     stdout_console().print(table)
 
 

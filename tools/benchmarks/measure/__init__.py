@@ -3,6 +3,7 @@
 report.py           a benchmark's options and output
 memory_use.py       the memory of a process
 cpu_time.py         the CPU time of a process and its children
+machine_stalls.py   the pauses that a hypervisor causes
 ring_latency.py     how long one message takes through a ring or a queue
 slow_disk.py, .c    makes the syncs of servers take longer
 slow_network.py     delays and limits the traffic between servers
