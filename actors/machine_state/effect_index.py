@@ -79,8 +79,8 @@ class EffectIndex:
             keys.pop(effect.key, None)
 
     def timers_holding(self, messages: Iterable[int]) -> list[int]:
-        """The ids of the timers that may hold an effect or a result of these classes. Only a finished
-        effect has a result. That is rare, so if there is one, no effect is ruled out."""
+        """The ids of the timers that may hold an effect or a result of these classes. Results are not
+        indexed by class, so this returns all timers while any effect is finished."""
         if sum(map(len, self.by_class.values())) < len(self.by_key):
             return list(self.by_key.values())
         return sorted(self.by_key[key] for id in messages for key in self.by_class.get(id, ()))

@@ -458,3 +458,7 @@ class Timers:
         assert all(self.by_id[id].deadline_ns == NEVER_NS for id in self.parked)
         effects = {timer.id for timer in self.by_id.values() if timer.message_id == EFFECT}
         assert effects == set(self.effects.by_key.values())
+        pending = map(self.effect_with, self.effects.by_key)
+        assert {(id, key) for id, keys in self.effects.by_class.items() for key in keys} == {
+            (each.message_id, each.key) for each in pending if each.phase is not Phase.FINISHED
+        }

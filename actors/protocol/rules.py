@@ -448,6 +448,9 @@ class Rules:
     open_wills_cancelled = Rule(14)
     """A release also cancels the wills of a withdrawn method that was open to all, unless it has
     `leaves=True`. Before, it cancelled only those of methods that admitted particular users."""
+    effects_reloaded_by_class = Rule(14)
+    """A release between two builds with this rule loads only the pending effects of the classes that
+    it might not read. Before, one such class made it load them all, and any of them could stop it."""
 
 
 def __getattr__(name: str) -> int:

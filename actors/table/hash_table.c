@@ -16,7 +16,7 @@ struct growth {
     uint32_t indexed;       /* it has exactly the records before this position */
     uint32_t gap_end;       /* compaction has left only holes from `indexed` to here */
     uint32_t steps_due;     /* they wait while no record may move */
-    uint64_t forks;         /* how many of them it has allowed for */
+    uint64_t forks_seen;
 };
 
 size_t large_tables;
@@ -393,9 +393,9 @@ static int compact_batch(struct hash_table *table)
 void hash_table_note_fork(void) { forks++; }
 
 /* After a fork, the first write to each page faults again, and a step writes to as many pages as it indexes records.
- * So a table that doubles touches the pages once more, unless it would then miss its deadline. A compaction would gain
- * little, since it also writes all over the current index. */
-static void allow_for_fork(struct hash_table *table)
+ * So a table that doubles touches the pages once more, if it can still finish before it is 15/16 full. A compaction
+ * would gain little, since it also writes all over the current index. */
+static void retouch_after_fork(struct hash_table *table)
 {
     struct growth *growth = table->growth;
     size_t capacity = capacity_of(table);
@@ -404,7 +404,7 @@ static void allow_for_fork(struct hash_table *table)
     size_t used = table->end > table->used_cells ? table->end : table->used_cells;
     if (!is_compacting(table) && used + steps < capacity - capacity / 16)
         growth->touched_bytes = 0;
-    growth->forks = forks;
+    growth->forks_seen = forks;
 }
 
 static void touch_next_page(struct growth *growth)
@@ -420,8 +420,8 @@ static void advance_growth(struct hash_table *table)
     while (table->growth && table->growth->steps_due && !(table->keeps_positions && is_compacting(table))) {
         struct growth *growth = table->growth;
         growth->steps_due--;
-        if (growth->forks != forks)
-            allow_for_fork(table);
+        if (growth->forks_seen != forks)
+            retouch_after_fork(table);
         if (growth->touched_bytes < cells_bytes(capacity_of(&growth->next))) {
             touch_next_page(growth);
         } else if (is_compacting(table)) {

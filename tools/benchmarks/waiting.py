@@ -69,6 +69,11 @@ class _Wait:
     def took_ns(self) -> int:
         return self.ended_ns - self.began_ns
 
+    def without_ns(self, stalls: list[Stall]) -> int:
+        """A stall may have hit a core that the replica did not need, so CPU time always counts."""
+        rest_ns = self.took_ns - stalled_ns(stalls, self.began_ns, self.ended_ns)
+        return max(rest_ns, min(self.cpu_ns, self.took_ns))
+
 
 @define(eq=False)
 class _Run:
@@ -180,10 +185,9 @@ def _batches(items: Sequence[Any], size: int) -> Iterator[Sequence[Any]]:
 
 
 def _longest(waits: list[_Wait], stalls: list[Stall]) -> dict[str, float]:
-    own_ns = (wait.took_ns - stalled_ns(stalls, wait.began_ns, wait.ended_ns) for wait in waits)
     return {
         "wait_ms": max(wait.took_ns for wait in waits) / 1e6,
-        "without_stalls_ms": max(own_ns) / 1e6,
+        "without_stalls_ms": max(wait.without_ns(stalls) for wait in waits) / 1e6,
         "cpu_ms": max(wait.cpu_ns for wait in waits) / 1e6,
     }
 
@@ -196,7 +200,7 @@ def run(
     """The longest wait and the most CPU time in each step."""
     if not 2 <= groups <= effects // 2:
         raise OperatorError("It takes at least two groups, and two effects for each.")
-    steps: dict[str, dict[str, float]] = {}
+    waits: dict[str, list[_Wait]] = {}
     with ExitStack() as stack:
         scratch = tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory)
         root = Path(stack.enter_context(scratch)).absolute()
@@ -205,12 +209,12 @@ def run(
         stack.callback(replica.kill)
         measured = _Run(root, replica, stack, groups, effects // groups)
         measured.start_replica("tenant")
+        stalls = stack.enter_context(watching_for_stalls())
         for name, title in TITLES.items():
             print(f"Measuring: {title}.", file=sys.stderr)
-            measured.waits = []
-            with watching_for_stalls() as stalls:
-                getattr(measured, name)()
-            steps[name] = _longest(measured.waits, stalls)
+            measured.waits = waits[name] = []
+            getattr(measured, name)()
+    steps = {name: _longest(each, stalls) for name, each in waits.items()}
     return {"machine": machine(), "groups": groups, "effects": effects, "steps": steps}
 
 

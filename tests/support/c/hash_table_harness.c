@@ -30,7 +30,7 @@ static long hashed, most_hashed, remaps, failing_remap;
     } while (0)
 
 enum { CHANGES_MAX = 8, KEYS_MAX = 1 << 23 };
-/* So often that a growth would never end, if it touched its pages again after each. */
+/* Often enough that growth would never end if every fork restarted the touching. */
 enum { FORK_EVERY = 100 };
 
 static struct hash_table table;

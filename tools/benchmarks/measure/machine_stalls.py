@@ -1,8 +1,8 @@
 """Tells the pauses of a program from those of the machine under it.
 
 A hypervisor can hold a core back for a tenth of a second. The guest may not learn of that, and then
-charges the time to whichever process was running. Two instruments see through it: a probe that oversleeps
-without having waited for its core, and CPU time that is counted in the scheduler's ticks.
+charges the time to whichever process was running. There are two ways to detect this: a probe oversleeps
+without having waited for its core, and a stalled core has no scheduler ticks.
 """
 
 import multiprocessing
@@ -75,14 +75,23 @@ def _probe(core: int, pipe: Connection, parent: int) -> None:
     die_with_parent(parent)
     os.sched_setaffinity(0, {core})
     stalls: list[Stall] = []
-    began_ns, queued_ns = time.monotonic_ns(), core_wait_ns(os.getpid())
+    began_ns, queued_ns = _clocks_ns()
     pipe.send("ready")
     is_over = False
     while not is_over:
         is_over = pipe.poll(SLEEP_NS / 1e9)
-        ended_ns, now_queued_ns = time.monotonic_ns(), core_wait_ns(os.getpid())
+        ended_ns, now_queued_ns = _clocks_ns()
         lost_ns = ended_ns - began_ns - SLEEP_NS - (now_queued_ns - queued_ns)
         if lost_ns >= STALL_NS_MIN:
             stalls.append(Stall(core, began_ns, ended_ns, lost_ns))
         began_ns, queued_ns = ended_ns, now_queued_ns
-    pipe.send(stalls)
+    pipe.send(stalls if queued_ns else [])  # Without that clock, a busy core looks stalled.
+
+
+def _clocks_ns() -> tuple[int, int]:
+    """The time, and how long this process has waited for a core until then."""
+    while True:
+        queued_ns = core_wait_ns(os.getpid())
+        now_ns = time.monotonic_ns()
+        if core_wait_ns(os.getpid()) == queued_ns:
+            return now_ns, queued_ns

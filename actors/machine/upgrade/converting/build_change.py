@@ -174,7 +174,7 @@ def _through_snapshot(
         build=build,
         ids=ids,
         actors={id: each for id, each in state.actors.items() if id not in moved},
-        timers=_effects_to_check(old, new, timers) if keeps_timers else timers,
+        timers=_effects_to_check(old, new, state, build) if keeps_timers else timers,
         **{name: getattr(empty, name) for name in SHARED_PARTS},
     )
     chunk_bytes = limits.snapshot_chunk_bytes
@@ -193,14 +193,14 @@ def _through_snapshot(
     return converted
 
 
-def _effects_to_check(old: App, new: App, timers: Timers) -> Timers:
-    """The effects that the new build might not read. The first of each other class goes with them,
-    since the reader also compares the schemas of the classes that it meets."""
-    effects, index = Timers(), timers.effects
-    if index.by_key and (doubtful := doubtful_effects(old, new)):
-        firsts = (index.by_key[next(iter(keys))] for keys in index.by_class.values() if keys)
-        for id in sorted({*index.timers_holding(doubtful), *firsts}):
-            effects.by_id.put(timers.by_id[id])
+def _effects_to_check(old: App, new: App, state: State, build: bytes) -> Timers:
+    """The effects that the reader has to load, to show that the new build can."""
+    effects, index = Timers(), state.timers.effects
+    if not index.by_key or not (doubtful := doubtful_effects(old, new)):
+        return effects
+    is_by_class = all(rules_of(each).effects_reloaded_by_class for each in (state.build, build))
+    for id in index.timers_holding(doubtful) if is_by_class else index.by_key.values():
+        effects.by_id.put(state.timers.by_id[id])
     return effects
 
 

@@ -78,8 +78,7 @@ def plans_for(
 
 
 def doubtful_effects(old: App, new: App) -> set[int]:
-    """The classes of which the old build may have an effect or a result pending that the new one
-    cannot read."""
+    """The ids of the classes whose pending effects or results the new build might not read."""
     lost = old.results_lost_in(new)
 
     def is_kept(was: type) -> bool:

@@ -7,6 +7,9 @@ from samples.accounts import account, act, refusal, started, upcaster
 from samples.releases import release, strict  # noqa: F401 (fixtures)
 
 from leftfold.actors.machine_state.pending_effects import decode_effect
+from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.testing import UpgradeRefused
 
 # ruff: noqa: F811 (tests take those fixtures)
 pytestmark = pytest.mark.filterwarnings("ignore:W206", "ignore:W202")
@@ -79,3 +82,48 @@ def test_an_effect_behind_the_backlog_still_stops_a_release_that_cannot_read_it(
     fold = with_backlog(strict(with_text(TEXT)))
 
     assert "1 pending effect" in refusal(fold, strict(with_text(text)))
+
+
+def with_address(fields):
+    """Text has a version, so each release loads that class again."""
+    mail = "@effect\nclass Mail(Effect[None]):\n    to: Address | None\n"
+    senders = "\n    def mail(self, to): self.context.start(Mail(to))"
+    senders += "\n    def text(self): self.context.start(Text('bob'))"
+    return f"@dataclass\nclass Address:\n    {fields}\n{mail}{UPCAST}" + account(body=senders)
+
+
+def activate(fold, module, rules):
+    fold.offered.append(module.app)
+    body = BuildRecord(str(len(fold.offered) - 1), rules).encode()
+    fold._activate(dropping_values(body) if rules >= 8 else body, "upgrade")
+
+
+def after_a_dropped_field(release, rules):
+    """The second pending mail still has the bytes of a field that its class has lost."""
+    first = release(with_address("town: str; zip: int = 0"))
+    fold = started(first, rules=rules, a="self.mail(None); self.mail(Address('x', 5))")
+    activate(fold, release(with_address("town: str")), rules)
+    return fold
+
+
+@pytest.mark.parametrize("rules", [7, 8, 10])
+def test_an_older_cluster_version_still_loads_the_effects_of_all_classes(release, rules):
+    fold = after_a_dropped_field(release, rules)
+
+    with pytest.raises(UpgradeRefused, match="Expected `str`, got `int`"):
+        activate(fold, release(with_address("town: str; zip: str = ''")), rules)
+
+
+def test_an_effect_from_an_older_cluster_version_stays_readable(release):
+    fold = after_a_dropped_field(release, 10)
+    activate(fold, release(with_address("town: str")), NEWEST)
+    fold.upgrade(release(with_address("town: str; zip: str = ''")).app)
+
+    assert fold.effects[-1].to.zip == ""
+
+
+def test_a_pending_effect_keeps_its_former_field_name_declared(release):
+    fold = started(release(with_address("town: str")), a="self.mail(None); self.mail(Address('x'))")
+    fold.upgrade(release(with_address("city: Annotated[str, Was('town')]")).app)
+
+    assert "pending effect" in refusal(fold, release(with_address("city: str")))
