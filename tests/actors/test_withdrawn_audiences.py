@@ -332,8 +332,8 @@ def test_a_method_that_ignores_the_sender_runs_once_for_all_of_them(monkeypatch)
 def test_a_removed_reader_is_looked_for_once_however_many_have_sent_events(monkeypatch):
     fold, game = after_a_move(all_others)
     game.keep(["ann", "bob"])
-    searches = mock.Mock(wraps=access_verdicts._hears_others)
-    monkeypatch.setattr(access_verdicts, "_hears_others", searches)
+    searches = mock.Mock(wraps=access_verdicts._hears_some_sender)
+    monkeypatch.setattr(access_verdicts, "_hears_some_sender", searches)
     asked = fold.events[0].actor_type, b"a", ["cy"]
     answer = fold.ask_system(CheckReaders([asked] * 2, senders=("ann", "bob")))
 

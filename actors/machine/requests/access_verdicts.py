@@ -61,7 +61,7 @@ class AccessRequests:
     _hears_anyone: dict[tuple[int, bytes, str], bool] = field(
         factory=dict[tuple[int, bytes, str], bool], init=False
     )
-    """By actor and reader, the result of `_hears_others`, which can take many runs."""
+    """By actor and reader, the result of `_hears_some_sender`, which can take many runs."""
 
     def read_rules(self, _: requests.ReadAccessRules) -> requests.AccessRules:
         """The rules of the active build."""
@@ -157,7 +157,7 @@ class AccessRequests:
                 return True
             asked = actor.id, key, reader
             if asked not in self._hears_anyone:
-                self._hears_anyone[asked] = _hears_others(
+                self._hears_anyone[asked] = _hears_some_sender(
                     self.executor, audience, actor, key, reader
                 )
             # If some sender still reaches the reader, it may be this sender who has moved.
@@ -249,10 +249,10 @@ def _may_read(
         is_listed = _lists(executor, guard, actor, key, caller)
     if is_listed or not has_read.caller:
         return is_listed
-    return True if _hears_others(executor, guard, actor, key, caller) else None
+    return True if _hears_some_sender(executor, guard, actor, key, caller) else None
 
 
-def _hears_others(
+def _hears_some_sender(
     executor: Executor, audience: Guard, actor: ActorType, key: bytes, reader: str
 ) -> bool:
     """Whether an @audience method would name the reader for some sender.

@@ -298,7 +298,7 @@ def retry_runs_what_a_handler_has_refused():
 
 @planted()
 def removed_member_hears_the_others():
-    return mock.patch.object(access_verdicts, "_hears_others", return_value=True)
+    return mock.patch.object(access_verdicts, "_hears_some_sender", return_value=True)
 
 
 @planted(steps.withdraw_presence_and_reuse_key, shows_in=_withdraws_and_opens_presence)
