@@ -8,6 +8,7 @@ process has used during one wait. The release changes the field that divides the
 only replica, so it is measured from when that serves again.
 """
 
+import gc
 import subprocess
 import sys
 import tempfile
@@ -210,6 +211,8 @@ def run(
         measured = _Run(root, replica, stack, groups, effects // groups)
         measured.start_replica("tenant")
         stalls = stack.enter_context(watching_for_stalls())
+        gc.disable()  # A collection in this process would look like a pause of the replica.
+        stack.callback(gc.enable)
         for name, title in TITLES.items():
             print(f"Measuring: {title}.", file=sys.stderr)
             measured.waits = waits[name] = []
