@@ -13,6 +13,7 @@ from .replicas import Replicas
 from .routes import refusal_type
 from .sources import SOURCES
 from .strict.histories import run_strict_releases
+from .worlds import PLAIN_REJECTION
 
 WORLDS = {"in-process": InProcess, "replicas": Replicas}
 SEEDED_MODES = {
@@ -88,6 +89,8 @@ def _send(world, call):
         answer.check(run.reply_type, run.reply)
     elif run.reason is not None:
         expect("reason", answer.reply, run.reason)
-        if answer.rejection is not None:
+        if run.status == "FORBIDDEN":
+            expect("details of a refusal", answer.rejection or PLAIN_REJECTION, PLAIN_REJECTION)
+        elif answer.rejection is not None:
             field = world.model.actors[call.actor].fields[call.field]
             answer.check_rejection(refusal_type(field), call.value)

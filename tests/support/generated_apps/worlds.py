@@ -29,6 +29,7 @@ from .values import source
 MODULES = ("first", "second")
 PACKAGE_SEEDS_STEP = 5
 """One in so many apps has its helpers in an installed package."""
+PLAIN_REJECTION = "Rejected", {}
 
 
 @frozen
@@ -78,7 +79,7 @@ def attempt(send, *arguments, **options):
 
 def rejection_of(shown):
     """From the `rejection` that a page or an HTTP client gets."""
-    return (shown["name"], shown["fields"]) if shown else ("Rejected", {})
+    return (shown["name"], shown["fields"]) if shown else PLAIN_REJECTION
 
 
 def _install_helpers(version):
