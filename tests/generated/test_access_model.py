@@ -39,6 +39,7 @@ def test_seeded_histories_agree_with_the_model_of_access():
 
 
 @pytest.mark.long
+@pytest.mark.timeout(3_600)
 def test_fresh_histories_agree_with_the_model_of_access():
     run_seeds(fresh_seeds(rounds(2_000)))
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
-from campaign_length import fresh_seeds
+from campaign_length import fresh_seeds, rounds
 from simulated_cluster import Cluster
 from simulated_cluster.builds import build_of
 
@@ -144,11 +144,11 @@ def run(seed, seen):
 
 
 @pytest.mark.sampled
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(3_600)
 @pytest.mark.parametrize("fresh", [0, pytest.param(200, marks=pytest.mark.long)])
 def test_no_command_runs_twice_or_out_of_order(fresh):
     seen = Counter()
-    for seed in fresh_seeds(fresh) if fresh else range(4):
+    for seed in fresh_seeds(rounds(fresh)) if fresh else range(4):
         run(seed, seen)
     print(seen)
     assert seen["amid a queue"]
