@@ -17,14 +17,14 @@ class Rig:
     def __init__(self, slow_ms):
         self.words = memoryview(bytearray(8 * HANDLER_WORDS * (INNER + 1))).cast("Q")
         self.position = memoryview(bytearray(24)).cast("Q")
-        self.began_ns = time.monotonic_ns()
+        self.began_ns = time.perf_counter_ns()
         self.stopwatch = _native.Stopwatch(self.words, self.position)
         self.stopwatch.keep_slower_than(slow_ms * MS)
 
     def end(self):
         """The rows and the slow laps."""
         self.stopwatch.enter(Activity.OVERHEAD)
-        passed_ns = time.monotonic_ns() - self.began_ns
+        passed_ns = time.perf_counter_ns() - self.began_ns
         starts = range(0, len(self.words), HANDLER_WORDS)
         rows = [TimeRow(*self.words[at : at + HANDLER_WORDS]) for at in starts]
         assert sum(row.spent_ns for row in rows) <= passed_ns, "nothing is counted twice"
@@ -68,7 +68,7 @@ def test_many_short_calls_without_a_pause_are_a_burst():
         rig.stopwatch.begin(INNER, b"bulk", "bot")
         time.sleep(0.005)
     rig.stopwatch.enter(Activity.IDLE)
-    time.sleep((time.monotonic_ns() - rig.began_ns) / 5e9)
+    time.sleep((time.perf_counter_ns() - rig.began_ns) / 5e9)
     rows, laps = rig.end()
 
     assert laps[0].caller == b"bot"
@@ -79,7 +79,7 @@ def test_many_short_calls_without_a_pause_are_a_burst():
 
 def test_a_burst_is_reported_while_it_lasts():
     rig, laps = Rig(slow_ms=20), []
-    while not laps and time.monotonic_ns() - rig.began_ns < 10_000 * MS:
+    while not laps and time.perf_counter_ns() - rig.began_ns < 10_000 * MS:
         rig.stopwatch.begin(INNER, b"bulk")
         laps = [SlowLap(*fields) for fields in rig.stopwatch.take_slow()]
 
