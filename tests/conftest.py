@@ -14,6 +14,7 @@ from types import ModuleType
 import pytest
 from commit_sample import is_left_out
 from hypothesis import HealthCheck, settings
+from imported_modules import restore_modules
 from paths import DATA, SUPPORT
 from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, in_starting_order, starts_a_cluster
 
@@ -147,12 +148,7 @@ def unloaded_builds() -> Generator[None]:
             sys.meta_path.remove(finder)
             for name in finder.imported:
                 sys.modules.pop(name, None)
-    sys.modules.update(apps)
-    for name, module in modules.items():
-        if sys.modules.get(name) is not module:
-            package, _, last = name.rpartition(".")
-            sys.modules[name] = module
-            setattr(modules.get(package) or sys.modules[package], last, module)
+    restore_modules(apps | modules)
 
 
 @pytest.fixture(autouse=True, scope="module")
