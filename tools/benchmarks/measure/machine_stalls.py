@@ -58,6 +58,7 @@ def watching_for_stalls() -> Generator[list[Stall]]:
         pipes: list[Connection] = []
         for core in os.sched_getaffinity(0):
             ours, theirs = spawn.Pipe()
+            assert isinstance(ours, Connection), "only Windows has another kind"
             probe = spawn.Process(target=_probe, args=(core, theirs, os.getpid()))
             with theirs:
                 probe.start()
