@@ -194,8 +194,7 @@ class Logic:
         """Apply one run of the ring, offer the next batch of jobs, and do a slice of an upgrade."""
         self.machine.stopwatch.enter(Activity.OVERHEAD)
         done = self._apply_run()
-        if self.long_polls.count and self.long_polls.has_due(self.machine.state):
-            self._answer_held(self.long_polls.take_due(self.machine.state))
+        self._answer_due_polls()
         if self.reads.are_waiting and not self.replay.verdict.is_wrong:
             done += self._continue_reads()
         if not self.replaying and not self.replay.verdict.is_wrong:
@@ -301,11 +300,13 @@ class Logic:
         is_done = self.long_polls.has_due if self.long_polls.count else None
         began_ns = self._fast_path_clock_ns()
         self.machine.apply_entries(self._entry_io.source, kept if self.has_peers else None, is_done)
-        self._collect(self._entry_io.finish(self.machine, self._write))
+        passed_bytes = self._entry_io.finish(self.machine, self._write)
         self.snapshots.applied(self._fast_path_clock_ns() - began_ns)
         self.running_command.words[EVENT_BYTES] = self.machine.state.events.kept.size_bytes
         for index, run in kept:
             self.recent.keep(index, run)
+        self._answer_due_polls()  # First, so that no effect waits for the garbage collector.
+        self._collect(passed_bytes)
 
     def _fast_path_clock_ns(self) -> int:
         """A clock that stands still while the fast path waits for entries."""
@@ -497,6 +498,10 @@ class Logic:
                 self._request_costs.answered(run[:done], began_ns, self.clock_ns())
                 self._collect(done)
             run = run[done:]
+
+    def _answer_due_polls(self) -> None:
+        if self.long_polls.count and self.long_polls.has_due(self.machine.state):
+            self._answer_held(self.long_polls.take_due(self.machine.state))
 
     def _answer_held(self, queries: list[bytes]) -> None:
         for query in () if self.replay.verdict.is_wrong else queries:

@@ -5,11 +5,12 @@ import pytest
 from apps import charging
 from harnesses.logic_rings import LogicRings
 
+from leftfold.actors.machine.machine import Machine
 from leftfold.actors.message import message_version
 from leftfold.actors.protocol.slot_layout import EntryKind, SlotType
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.system_requests import ReadEvents, ReadyEffects
-from leftfold.runtime.logic import long_polls
+from leftfold.runtime.logic import long_polls, process
 from leftfold.runtime.logic.entry_io import EntryIO
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
@@ -70,6 +71,18 @@ def test_the_c_loop_ends_only_for_an_entry_that_a_poll_waits_for(replica, monkey
 
     assert kinds == [REPLY] * 21 + [ANSWER] + [REPLY] * 20
     assert len(loops) == 2 and replica.polls.count == 1
+
+
+def test_a_worker_is_woken_before_garbage_is_collected(replica, monkeypatch):
+    replica.ask(CHARGES)
+    polls_held = []
+    monkeypatch.setattr(process, "COLLECT_EVERY_NS", 0)
+    monkeypatch.setattr(
+        Machine, "collect_garbage", lambda *_: polls_held.append(replica.polls.count)
+    )
+
+    assert replica.apply(replica.command(charging.Buy(1))) == [REPLY, ANSWER]
+    assert polls_held == [0]
 
 
 def test_a_poll_is_held_no_longer_than_the_limit(replica):
