@@ -72,7 +72,8 @@ class EffectIndex:
         if self.retried:
             self.retried.pop(effect.key, None)
         self._remove_from_class(effect)
-        self.remove_ready(effect)
+        if effect.key in self._queue_names:  # Most were leased first, which saves the call.
+            self.remove_ready(effect)
 
     def _remove_from_class(self, effect: PendingEffect) -> None:
         if keys := self.by_class.get(effect.message_id):
@@ -86,9 +87,10 @@ class EffectIndex:
         return sorted(self.by_key[key] for id in messages for key in self.by_class.get(id, ()))
 
     def _enqueue(self, effect: PendingEffect, name: str) -> None:
-        # This and `remove_ready` run for every effect, so they make no calls in the common case.
+        # This and `remove_ready` run for every effect, so they make no calls in the common case:
+        # the queue without a name is its own group, and no pause moves it.
         groups, group_name = self.ready[effect.message_id], name
-        if self.limits or name.startswith(RECEIVER_MARK):
+        if name and (self.limits or name.startswith(RECEIVER_MARK)):
             groups, group_name = self._place_of(effect.message_id, name)
         group = groups.ahead.get(group_name) or groups.bring_ahead(group_name, Turns)
         queue = group.ahead.get(name) or group.bring_ahead(name, Table)
@@ -102,7 +104,7 @@ class EffectIndex:
         if (name := self._queue_names.pop(effect.key, None)) is None:
             return
         groups, group_name = self.ready[effect.message_id], name
-        if self.limits or name.startswith(RECEIVER_MARK):
+        if name and (self.limits or name.startswith(RECEIVER_MARK)):
             groups, group_name = self._place_of(effect.message_id, name)
         group = groups.ahead.pop(group_name, None) or groups.passed.pop(group_name)
         queue = group.ahead.pop(name, None) or group.passed.pop(name)
