@@ -163,13 +163,19 @@ static PyObject *of_timer(const struct step *step, int field)
     return timer_field(timers_of(step), step->new_timer, field);
 }
 
+static PyObject *of_pending(const struct step *step, int field)
+{
+    size_t offset = step->transaction->effects.pending_class.offsets[field];
+    return *(PyObject **)((char *)step->new_pending + offset);
+}
+
 /* NULL if the effect's class is not simple, or has had a new version since it was started. */
 static const struct simple_effect *class_of_pending(const struct step *step)
 {
     const struct effect_calls *effects = &step->transaction->effects;
     int64_t actor_type = natural_number(of_timer(step, TIMER_ACTOR_TYPE));
-    int64_t id = natural_number(field_of(step->new_pending, MESSAGE_ID));
-    int64_t version = natural_number(field_of(step->new_pending, VERSION));
+    int64_t id = natural_number(of_pending(step, MESSAGE_ID));
+    int64_t version = natural_number(of_pending(step, VERSION));
     for (const struct simple_effect *simple = effects->simple; simple < effects->simple + effects->simple_count;
          simple++)
         if (simple->id == id && simple->actor_type == actor_type && simple->version == version)
@@ -190,7 +196,7 @@ static int read_step(struct step *step, const struct message_codec *request_code
     return step->new_timer &&
            (step->new_pending = decode_bytes(transaction->effects.pending, of_timer(step, TIMER_BODY))) &&
            (step->simple = class_of_pending(step)) &&
-           (step->new_message = decode_bytes(step->simple->route->codec, field_of(step->new_pending, BODY)));
+           (step->new_message = decode_bytes(step->simple->route->codec, of_pending(step, BODY)));
 }
 
 /* From here on, the step is not left to Python any more. `message_id` is what operators see running. */
@@ -226,14 +232,14 @@ static int is_up_to_date(const struct step *step)
 {
     uint8_t body[BODY_BYTES];
     size_t length = codec_encode_within(step->simple->route->codec, step->new_message, body, sizeof body, AS_GIVEN);
-    PyObject *stored = field_of(step->new_pending, BODY);
+    PyObject *stored = of_pending(step, BODY);
     return (Py_ssize_t)length == Py_SIZE(stored) && memcmp(body, PyBytes_AsString(stored), length) == 0;
 }
 
 static int index_lease(const struct step *step)
 {
     PyObject *index = step->transaction->effects.index, *pending = step->new_pending;
-    if (natural_number(field_of(pending, ATTEMPTS)) == 1)
+    if (natural_number(of_pending(step, ATTEMPTS)) == 1)
         return has_succeeded(PyObject_CallMethodObjArgs(index, names[REMOVE_READY], pending, NULL));
     return has_succeeded(PyObject_CallMethodObjArgs(index, names[ADD], of_timer(step, TIMER_ID), pending, NULL));
 }
@@ -256,13 +262,13 @@ static int lease(const struct step *step)
 {
     const struct effect_calls *effects = &step->transaction->effects;
     PyObject *pending = step->new_pending;
-    if (step->simple->lease_ns < 0 || PyDict_Contains(effects->limits, field_of(pending, MESSAGE_ID)))
+    if (step->simple->lease_ns < 0 || PyDict_Contains(effects->limits, of_pending(step, MESSAGE_ID)))
         return LEFT_TO_PYTHON;
     int64_t now_ns = step->execution->time_ns, deadline_ns = later_by(now_ns, step->simple->lease_ns);
-    int is_ready = field_of(pending, PHASE) == effects->ready && natural_number(field_of(pending, GIVE_UP_NS)) > now_ns;
+    int is_ready = of_pending(step, PHASE) == effects->ready && natural_number(of_pending(step, GIVE_UP_NS)) > now_ns;
     if (!is_ready || field_of(step->new_request, IS_ALONE) != Py_False || deadline_ns < 0 || !is_up_to_date(step))
         return LEFT_TO_PYTHON;
-    PyObject *new_attempts = PyLong_FromLongLong(natural_number(field_of(pending, ATTEMPTS)) + 1);
+    PyObject *new_attempts = PyLong_FromLongLong(natural_number(of_pending(step, ATTEMPTS)) + 1);
     int is_running = new_attempts && PyObject_SetAttr(pending, names[ATTEMPTS], new_attempts) == 0 &&
                      PyObject_SetAttr(pending, names[PHASE], effects->running) == 0;
     Py_XDECREF(new_attempts);
@@ -316,7 +322,7 @@ static int run_result(const struct step *step, PyObject *result)
 {
     struct transaction *transaction = step->transaction;
     PyObject *new_result_id = PyObject_CallFunctionObjArgs(transaction->effects.id_of, Py_TYPE(result), NULL);
-    PyObject *new_cause = new_result_id ? PyTuple_Pack(2, field_of(step->new_pending, KEY), new_result_id) : NULL;
+    PyObject *new_cause = new_result_id ? PyTuple_Pack(2, of_pending(step, KEY), new_result_id) : NULL;
     PyObject *new_pair = new_cause ? PyTuple_Pack(2, step->new_message, result) : NULL;
     int done = new_pair != NULL;
     if (done) {
@@ -342,7 +348,7 @@ static int forget_given_up(const struct step *step)
 static int finish(const struct step *step)
 {
     const struct effect_calls *effects = &step->transaction->effects;
-    PyObject *phase = field_of(step->new_pending, PHASE);
+    PyObject *phase = of_pending(step, PHASE);
     if ((phase != effects->running && phase != effects->ready) || PyDict_Size(step->transaction->quarantined))
         return LEFT_TO_PYTHON;
     PyObject *new_result = decode_result(step->simple, field_of(step->new_request, OUTCOME));
