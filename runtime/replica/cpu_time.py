@@ -15,6 +15,12 @@ def cpu_time_ns(pid: int) -> int:
     return time.clock_gettime_ns(~pid << 3 | 2)
 
 
+def thread_cpu_time_ns(native_id: int) -> int:
+    """The same for a thread of this process, as in pthread_getcpuclockid(3), which may crash if the
+    thread has ended. This raises OSError then."""
+    return time.clock_gettime_ns(~native_id << 3 | 6)
+
+
 def core_wait_ns(pid: int) -> int:
     """How long a process has been ready to run, but had no core; 0 if the kernel does not say."""
     try:

@@ -5,10 +5,12 @@ import sys
 import threading
 import time
 from collections.abc import Collection, Iterable
-from pathlib import Path, PurePath
+from pathlib import PurePath
 from traceback import walk_stack
 from types import FrameType
 from typing import Any
+
+from ..replica.cpu_time import thread_cpu_time_ns
 
 Stack = list[tuple[FrameType, int]]
 """Each frame with its line, the innermost last."""
@@ -30,28 +32,34 @@ def stack_of_coroutine(coroutine: Any) -> Stack:
     return stack
 
 
-def busiest_thread(functions: Collection[Any]) -> int | None:
-    """Of the threads that are in the files of these functions, the one that uses the most CPU time."""
-    before_ns = {
-        thread: _cpu_time_ns(thread)
-        for thread in threading.enumerate()
-        if is_in(stack_of_thread(thread.ident), functions)
-    }
+def busiest_stack(functions: Collection[Any]) -> Stack:
+    """Of the threads that are in the files of these functions, the stack of the one that uses the most
+    CPU time. It is taken first, since the function may return during the sample.
+
+    Only the sleep gives up the GIL, which may take a second to regain from a hundred busy threads.
+    """
+    stacks = {thread: stack_of_thread(thread.ident) for thread in threading.enumerate()}
+    files = _files_of(functions)
+    threads = [thread for thread, stack in stacks.items() if _is_in_files(stack, files)]
+    before_ns = {thread: _cpu_time_ns(thread) for thread in threads}
     time.sleep(SAMPLE_S)
-    busiest = max(before_ns, key=lambda each: _cpu_time_ns(each) - before_ns[each], default=None)
-    return None if busiest is None else busiest.ident
+    busiest = max(threads, key=lambda each: _cpu_time_ns(each) - before_ns[each], default=None)
+    return [] if busiest is None else stacks[busiest]
 
 
 def _cpu_time_ns(thread: threading.Thread) -> int:
     try:
-        return int(Path(f"/proc/self/task/{thread.native_id}/schedstat").read_text().split()[0])
+        return thread_cpu_time_ns(thread.native_id or 0)
     except OSError:  # It has just ended.
         return 0
 
 
 def is_in(stack: Stack, functions: Iterable[Any]) -> bool:
     """Whether any frame is in the files of these functions."""
-    files = _files_of(functions)
+    return _is_in_files(stack, _files_of(functions))
+
+
+def _is_in_files(stack: Stack, files: Collection[str]) -> bool:
     return any(frame.f_code.co_filename in files for frame, _ in stack)
 
 

@@ -13,6 +13,7 @@ import signal
 import threading
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from math import ceil, inf
 
@@ -20,7 +21,7 @@ from attrs import define, field
 
 from ..client.service_client import Report
 from .hung_calls import LEASE_MIN_S, LOST_LEASES, WorkerHangs
-from .places import busiest_thread, is_in, place_of, stack_of_thread
+from .places import Stack, busiest_stack, is_in, place_of, stack_of_thread
 
 TICK_S = 0.5
 USUAL_TICKS = 3
@@ -45,8 +46,8 @@ class _Probe:
     """Something that all async functions share."""
 
     what: str
-    thread: Callable[[], int | None]
-    """Returns a thread that shows why it does not answer."""
+    stack: Callable[[], Stack]
+    """Returns a stack that shows why it does not answer; an empty one if it is not at fault."""
     remedy: str
     silent_ticks: int = 0
     ticks_since_warning: float = inf
@@ -85,8 +86,8 @@ class Watchdog:
     @asynccontextmanager
     async def watching(self) -> AsyncGenerator[None]:
         """Watch while the block runs. After that, the process has EXIT_S to end."""
-        loop = _Probe("The event loop", self._thread_that_delays_the_loop, LOOP_REMEDY)
-        pool = _Probe("Every thread of asyncio.to_thread", _thread_of_the_loop, POOL_REMEDY)
+        loop = _Probe("The event loop", self._stack_that_delays_the_loop, LOOP_REMEDY)
+        pool = _Probe("Every thread of asyncio.to_thread", _stack_that_fills_the_pool, POOL_REMEDY)
         self._probes = [loop, pool]
         tasks = (
             asyncio.create_task(loop.repeat(lambda: asyncio.sleep(0))),
@@ -124,38 +125,52 @@ class Watchdog:
             self._check_probes()
         if self._failure:
             _exit(1, self._failure)
-        blocked = [self._describe(probe) for probe in self._probes if probe.is_blocked][:1]
+        blocked = [probe for probe in self._probes if probe.is_blocked][:1]
+        causes = [self._describe(probe, stack) for probe in blocked if (stack := probe.stack())]
         notice = "The worker exits without waiting for the calls that hang or need more time."
-        _exit(0, ". ".join([*blocked, notice]), self.before_exit)
+        _exit(0, ". ".join([*causes, notice]), self.before_exit)
 
     def _check_probes(self) -> None:
         lease_ticks = ceil(max(self.lease_s, LEASE_MIN_S) / TICK_S)
         for probe in self._probes:
             probe.silent_ticks += 1
             if probe.silent_ticks > USUAL_TICKS + LOST_LEASES * lease_ticks:
-                _exit(1, str(WorkerHangs(self._describe(probe))))
+                _exit(1, str(WorkerHangs(self._describe(probe, probe.stack()))))
             probe.ticks_since_warning += 1
             if probe.silent_ticks > USUAL_TICKS and probe.ticks_since_warning >= WARNING_TICKS:
-                probe.ticks_since_warning = 0
-                self.report("warning", f"{self._describe(probe)}. {probe.remedy}")
+                self._warn_of(probe)
             if probe.is_blocked:
                 break  # A blocked loop cannot probe its threads.
 
-    def _thread_that_delays_the_loop(self) -> int | None:
-        """Unless the loop is in an effect's function, it is waiting for the GIL."""
-        main = threading.main_thread().ident
-        if is_in(stack_of_thread(main), self.functions):
-            return main
-        return busiest_thread(self.functions) or main
+    def _warn_of(self, probe: _Probe) -> None:
+        if stack := probe.stack():
+            probe.ticks_since_warning = 0
+            self.report("warning", f"{self._describe(probe, stack)}. {probe.remedy}")
 
-    def _describe(self, probe: _Probe) -> str:
-        place = place_of(stack_of_thread(probe.thread()), self.functions)
+    def _stack_that_delays_the_loop(self) -> Stack:
+        """Unless the loop is in an effect's function, it is waiting for the GIL."""
+        main = stack_of_thread(threading.main_thread().ident)
+        if is_in(main, self.functions):
+            return main
+        return busiest_stack(self.functions) or main
+
+    def _describe(self, probe: _Probe, stack: Stack) -> str:
+        place = place_of(stack, self.functions)
         return f"{probe.what} has been blocked for {probe.silent_ticks * TICK_S:.0f} s, in {place}"
 
 
-def _thread_of_the_loop() -> int | None:
+def _stack_that_fills_the_pool() -> Stack:
+    """Empty if one of its threads is idle. Then the probe is only waiting for the GIL."""
     threads = (each for each in threading.enumerate() if each.name.startswith("asyncio_"))
-    return next((thread.ident for thread in threads), None)
+    stacks = [stack_of_thread(thread.ident) for thread in threads]
+    return stacks[0] if stacks and not any(map(_is_idle, stacks)) else []
+
+
+def _is_idle(stack: Stack) -> bool:
+    """Whether a thread of the pool is outside any call. One in a C function, such as `time.sleep`,
+    has no frame but the pool's own `run`."""
+    places = ((frame.f_globals.get("__name__"), frame.f_code.co_name) for frame, _ in stack)
+    return (ThreadPoolExecutor.__module__, "run") not in places
 
 
 def _exit(code: int, message: str, last_step: Callable[[], None] = lambda: None) -> None:

@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 import types
+from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import pytest
@@ -161,9 +162,9 @@ def test_sigterm_ends_it_in_bounded_time(work):
     assert worker.returncode == 0 and b"without waiting for the calls that hang" in errors
 
 
-def test_the_thread_that_keeps_a_core_busy_is_found(monkeypatch):
+def test_the_function_that_keeps_a_core_busy_is_found_even_if_it_returns(monkeypatch):
     def compute():
-        while not is_done.is_set():
+        while not has_computed.is_set():
             used.seconds = time.thread_time()
 
     def let_it_compute(seconds):
@@ -171,22 +172,76 @@ def test_the_thread_that_keeps_a_core_busy_is_found(monkeypatch):
         goal_s = used.seconds + seconds
         wait_until(lambda: used.seconds > goal_s, "it has computed")
 
+    def sample(seconds):
+        let_it_compute(seconds)
+        has_computed.set()
+        computing.result()
+
     def wait():
         is_done.wait()
 
-    is_done, used = threading.Event(), types.SimpleNamespace(seconds=0)
-    monkeypatch.setattr(places, "time", types.SimpleNamespace(sleep=let_it_compute))
-    threads = [threading.Thread(target=function) for function in (wait, compute, wait)]
-    for thread in threads:
-        thread.start()
+    has_computed, is_done = threading.Event(), threading.Event()
+    used = types.SimpleNamespace(seconds=0)
+    monkeypatch.setattr(places, "time", types.SimpleNamespace(sleep=sample))
+    with ThreadPoolExecutor(3, thread_name_prefix="effect") as pool:
+        _, computing, _ = map(pool.submit, (wait, compute, wait))
+        threads = [each for each in threading.enumerate() if each.name.startswith("effect_")]
+        try:
+            let_it_compute(0)
+            with mock.patch.object(threading, "enumerate", lambda: threads):
+                stack = places.busiest_stack([compute])
+        finally:
+            has_computed.set()
+            is_done.set()
+
+    assert places.place_of(stack, [compute]).startswith("compute (")
+
+
+def test_the_search_for_a_busy_function_gives_the_others_no_turns(monkeypatch):
+    """With many busy threads, turns for each of them would delay the warning by minutes."""
+
+    def take_turns():
+        while not is_done.is_set():
+            turns.append(None)
+            time.sleep(0)
+
+    is_done, turns, usual_s = threading.Event(), [], sys.getswitchinterval()
+    monkeypatch.setattr(places, "time", types.SimpleNamespace(sleep=lambda _: None))
+    threads = [threading.Thread(target=take_turns) for _ in range(20)]
+    sys.setswitchinterval(60)
     try:
-        let_it_compute(0)
-        with mock.patch.object(threading, "enumerate", lambda: threads):
-            found = places.busiest_thread([compute])
+        for thread in threads:
+            thread.start()
+        turns.clear()
+        assert places.busiest_stack([take_turns])
+        assert not turns
     finally:
         is_done.set()
+        sys.setswitchinterval(usual_s)
 
-    assert found == threads[1].ident
+
+LATE_POOL = """
+import asyncio
+from leftfold.runtime.worker import watchdog
+
+watchdog.TICK_S = 0.01
+
+async def main():
+    await asyncio.to_thread(print, "It has an idle thread.")
+    asyncio.to_thread = lambda _: asyncio.Event().wait()  # As if it never got the GIL.
+    async with (dog := watchdog.Watchdog([main], 600, print)).watching():
+        while dog._probes[1].silent_ticks < 3 * watchdog.USUAL_TICKS:
+            await asyncio.sleep(0)
+
+asyncio.run(main())
+"""
+
+
+def test_a_pool_with_an_idle_thread_is_not_blamed():
+    command = [sys.executable, "-c", LATE_POOL]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
+
+    assert "idle thread" in ended.stdout and "to_thread" not in ended.stdout
 
 
 def test_an_httpx_without_an_async_client_is_named(monkeypatch):
