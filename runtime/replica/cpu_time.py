@@ -16,8 +16,8 @@ def cpu_time_ns(pid: int) -> int:
 
 
 def thread_cpu_time_ns(native_id: int) -> int:
-    """The same for a thread of this process, as in pthread_getcpuclockid(3), which may crash if the
-    thread has ended. This raises OSError then."""
+    """The CPU time of a thread of this process. Raises OSError if the thread has ended, where
+    pthread_getcpuclockid(3) might crash."""
     return time.clock_gettime_ns(~native_id << 3 | 6)
 
 

@@ -23,6 +23,16 @@ def stack_of_thread(ident: int | None) -> Stack:
     return [] if frame is None else [*walk_stack(frame)][::-1]
 
 
+def stacks_of_threads() -> dict[threading.Thread, Stack]:
+    """Those of all threads, from one snapshot."""
+    frames = sys._current_frames()  # pyright: ignore[reportPrivateUsage]
+    return {
+        thread: [*walk_stack(frames[thread.ident])][::-1]
+        for thread in threading.enumerate()
+        if thread.ident in frames
+    }
+
+
 def stack_of_coroutine(coroutine: Any) -> Stack:
     """The frames of a suspended coroutine, and of those that it awaits."""
     stack: Stack = []
@@ -34,24 +44,36 @@ def stack_of_coroutine(coroutine: Any) -> Stack:
 
 def busiest_stack(functions: Collection[Any]) -> Stack:
     """Of the threads that are in the files of these functions, the stack of the one that uses the most
-    CPU time. It is taken first, since the function may return during the sample.
+    CPU time. If its function returns meanwhile, this is its stack from before.
 
-    Only the sleep gives up the GIL, which may take a second to regain from a hundred busy threads.
+    No system call but the sleep gives up the GIL, which may take a second to regain from busy threads.
     """
-    stacks = {thread: stack_of_thread(thread.ident) for thread in threading.enumerate()}
-    files = _files_of(functions)
-    threads = [thread for thread, stack in stacks.items() if _is_in_files(stack, files)]
-    before_ns = {thread: _cpu_time_ns(thread) for thread in threads}
+    if not (earlier := _stacks_in(functions)):
+        return []
+    before_ns = {thread: _cpu_time_ns(thread) or 0 for thread in earlier}
     time.sleep(SAMPLE_S)
-    busiest = max(threads, key=lambda each: _cpu_time_ns(each) - before_ns[each], default=None)
-    return [] if busiest is None else stacks[busiest]
+
+    def used_ns(thread: threading.Thread) -> int:
+        after_ns = _cpu_time_ns(thread)
+        return 1 if after_ns is None else after_ns - before_ns[thread]  # Ending has taken some.
+
+    busiest = max(earlier, key=used_ns)
+    return _stacks_in(functions).get(busiest, earlier[busiest])
 
 
-def _cpu_time_ns(thread: threading.Thread) -> int:
+def _cpu_time_ns(thread: threading.Thread) -> int | None:
+    """None if it has ended."""
     try:
         return thread_cpu_time_ns(thread.native_id or 0)
-    except OSError:  # It has just ended.
-        return 0
+    except OSError:
+        return None
+
+
+def _stacks_in(functions: Iterable[Any]) -> dict[threading.Thread, Stack]:
+    files = _files_of(functions)
+    return {
+        thread: stack for thread, stack in stacks_of_threads().items() if _is_in_files(stack, files)
+    }
 
 
 def is_in(stack: Stack, functions: Iterable[Any]) -> bool:

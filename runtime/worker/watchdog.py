@@ -21,7 +21,7 @@ from attrs import define, field
 
 from ..client.service_client import Report
 from .hung_calls import LEASE_MIN_S, LOST_LEASES, WorkerHangs
-from .places import Stack, busiest_stack, is_in, place_of, stack_of_thread
+from .places import Stack, busiest_stack, is_in, place_of, stack_of_thread, stacks_of_threads
 
 TICK_S = 0.5
 USUAL_TICKS = 3
@@ -31,6 +31,7 @@ WARNING_TICKS = 120
 EXIT_S = 5.0
 """How long the process may take to exit, once it has no attempt to wait for."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+POOL_NAME = "asyncio_of_worker"
 LOOP_REMEDY = (
     "All other effects wait for it. Make blocking calls in a `def` function, and run effects that "
     "keep a core busy in workers of their own."
@@ -47,8 +48,10 @@ class _Probe:
 
     what: str
     stack: Callable[[], Stack]
-    """Returns a stack that shows why it does not answer; an empty one if it is not at fault."""
+    """Returns a stack that shows why it does not answer."""
     remedy: str
+    has_room: Callable[[], bool] = lambda: False
+    """Whether it could take more work, so that a late answer only shows a wait for the GIL."""
     silent_ticks: int = 0
     ticks_since_warning: float = inf
 
@@ -87,7 +90,9 @@ class Watchdog:
     async def watching(self) -> AsyncGenerator[None]:
         """Watch while the block runs. After that, the process has EXIT_S to end."""
         loop = _Probe("The event loop", self._stack_that_delays_the_loop, LOOP_REMEDY)
-        pool = _Probe("Every thread of asyncio.to_thread", _stack_that_fills_the_pool, POOL_REMEDY)
+        pool = _Probe(
+            "Every thread of asyncio.to_thread", _stack_in_pool, POOL_REMEDY, _pool_has_room
+        )
         self._probes = [loop, pool]
         tasks = (
             asyncio.create_task(loop.repeat(lambda: asyncio.sleep(0))),
@@ -125,27 +130,24 @@ class Watchdog:
             self._check_probes()
         if self._failure:
             _exit(1, self._failure)
-        blocked = [probe for probe in self._probes if probe.is_blocked][:1]
-        causes = [self._describe(probe, stack) for probe in blocked if (stack := probe.stack())]
+        blocked = [self._describe(probe) for probe in self._probes if probe.is_blocked][:1]
         notice = "The worker exits without waiting for the calls that hang or need more time."
-        _exit(0, ". ".join([*causes, notice]), self.before_exit)
+        _exit(0, ". ".join([*blocked, notice]), self.before_exit)
 
     def _check_probes(self) -> None:
         lease_ticks = ceil(max(self.lease_s, LEASE_MIN_S) / TICK_S)
         for probe in self._probes:
             probe.silent_ticks += 1
+            if probe.is_blocked and probe.has_room():
+                probe.silent_ticks = 0
             if probe.silent_ticks > USUAL_TICKS + LOST_LEASES * lease_ticks:
-                _exit(1, str(WorkerHangs(self._describe(probe, probe.stack()))))
+                _exit(1, str(WorkerHangs(self._describe(probe))))
             probe.ticks_since_warning += 1
             if probe.silent_ticks > USUAL_TICKS and probe.ticks_since_warning >= WARNING_TICKS:
-                self._warn_of(probe)
+                probe.ticks_since_warning = 0
+                self.report("warning", f"{self._describe(probe)}. {probe.remedy}")
             if probe.is_blocked:
                 break  # A blocked loop cannot probe its threads.
-
-    def _warn_of(self, probe: _Probe) -> None:
-        if stack := probe.stack():
-            probe.ticks_since_warning = 0
-            self.report("warning", f"{self._describe(probe, stack)}. {probe.remedy}")
 
     def _stack_that_delays_the_loop(self) -> Stack:
         """Unless the loop is in an effect's function, it is waiting for the GIL."""
@@ -154,16 +156,30 @@ class Watchdog:
             return main
         return busiest_stack(self.functions) or main
 
-    def _describe(self, probe: _Probe, stack: Stack) -> str:
-        place = place_of(stack, self.functions)
+    def _describe(self, probe: _Probe) -> str:
+        place = place_of(probe.stack(), self.functions)
         return f"{probe.what} has been blocked for {probe.silent_ticks * TICK_S:.0f} s, in {place}"
 
 
-def _stack_that_fills_the_pool() -> Stack:
-    """Empty if one of its threads is idle. Then the probe is only waiting for the GIL."""
-    threads = (each for each in threading.enumerate() if each.name.startswith("asyncio_"))
-    stacks = [stack_of_thread(thread.ident) for thread in threads]
-    return stacks[0] if stacks and not any(map(_is_idle, stacks)) else []
+def install_pool(threads_max: int) -> None:
+    """Give the running loop a pool for `asyncio.to_thread`, whose threads the watchdog can tell from
+    those of other loops."""
+    pool = ThreadPoolExecutor(threads_max, thread_name_prefix=POOL_NAME)
+    asyncio.get_running_loop().set_default_executor(pool)
+
+
+def _stacks_of_pool() -> list[Stack]:
+    stacks = stacks_of_threads()
+    return [stack for thread, stack in stacks.items() if thread.name.startswith(POOL_NAME)]
+
+
+def _stack_in_pool() -> Stack:
+    stacks = _stacks_of_pool()
+    return stacks[0] if stacks else []
+
+
+def _pool_has_room() -> bool:
+    return any(map(_is_idle, _stacks_of_pool()))
 
 
 def _is_idle(stack: Stack) -> bool:

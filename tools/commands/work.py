@@ -5,7 +5,6 @@ import os
 import resource
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
 from functools import partial
 from math import inf
@@ -24,7 +23,7 @@ from ...runtime.worker.held_leases import HeldLeases
 from ...runtime.worker.missing_functions import warn_of_missing_functions
 from ...runtime.worker.process import Function, Worker
 from ...runtime.worker.trials import Trials, serve_trials
-from ...runtime.worker.watchdog import Watchdog
+from ...runtime.worker.watchdog import Watchdog, install_pool
 from ..replicas.child_process import tied_to_parent
 from ..replicas.find_cluster import find_cluster
 from ..terminal.option_ranges import between
@@ -140,8 +139,7 @@ async def _run(
 ) -> None:
     cluster, leases = worker.cluster, HeldLeases(worker.leases)
     # With Python's few threads, one effect's slow calls would hold up those of all others.
-    threads = ThreadPoolExecutor(worker.concurrency + SPARE_THREADS, thread_name_prefix="asyncio")
-    asyncio.get_running_loop().set_default_executor(threads)
+    install_pool(worker.concurrency + SPARE_THREADS)
     if has_heartbeats(worker.app.messages):
         leases.renew_in_thread(cluster)
     hand_back = partial(leases.hand_back_before_exit, cluster)

@@ -125,6 +125,7 @@ def hang():
     threading.Event().wait()
 
 async def main():
+    watchdog.install_pool(4)
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
     async with watchdog.Watchdog([hang], {lease_s}, print).watching():
         {work}
@@ -132,11 +133,18 @@ async def main():
 asyncio.run(main())
 """
 IN_THREADS = "await asyncio.gather(*(asyncio.to_thread(hang) for _ in range(40)))"
+OTHER_LOOP = "(other := asyncio.new_event_loop()).run_in_executor(None, int)"
+"""Its idle thread is of no use to the worker's loop."""
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize(
-    ("work", "what"), [("hang()", "event loop"), (IN_THREADS, "thread of asyncio.to_thread")]
+    ("work", "what"),
+    [
+        ("hang()", "event loop"),
+        (IN_THREADS, "thread of asyncio.to_thread"),
+        (f"{OTHER_LOOP}; {IN_THREADS}", "thread of asyncio.to_thread"),
+    ],
 )
 def test_the_watchdog_ends_a_worker_whose_loop_or_threads_are_blocked(work, what):
     command = [sys.executable, "-uc", WATCHED.format(work=work, lease_s=0.1)]
@@ -197,6 +205,34 @@ def test_the_function_that_keeps_a_core_busy_is_found_even_if_it_returns(monkeyp
     assert places.place_of(stack, [compute]).startswith("compute (")
 
 
+def test_a_function_that_has_waited_first_is_found_where_it_computes(monkeypatch):
+    def effect():
+        is_sampled.wait()
+        compute()
+
+    def compute():
+        while not is_done.is_set():
+            used.seconds = time.thread_time()
+
+    def sample(_):
+        is_sampled.set()
+        wait_until(lambda: used.seconds, "it computes")
+
+    is_sampled, is_done = threading.Event(), threading.Event()
+    used, thread = types.SimpleNamespace(seconds=0), threading.Thread(target=effect)
+    monkeypatch.setattr(places, "time", types.SimpleNamespace(sleep=sample))
+    thread.start()
+    try:
+        wait_until(lambda: places.is_in(places.stack_of_thread(thread.ident), [effect]), "it waits")
+        with mock.patch.object(threading, "enumerate", lambda: [thread]):
+            stack = places.busiest_stack([effect])
+    finally:
+        is_sampled.set()
+        is_done.set()
+
+    assert " > compute (" in places.place_of(stack, [effect])
+
+
 def test_the_search_for_a_busy_function_gives_the_others_no_turns(monkeypatch):
     """With many busy threads, turns for each of them would delay the warning by minutes."""
 
@@ -225,12 +261,18 @@ import asyncio
 from leftfold.runtime.worker import watchdog
 
 watchdog.TICK_S = 0.01
+checks = []
+
+class Watchdog(watchdog.Watchdog):
+    def _check_probes(self):
+        checks.append(super()._check_probes())
 
 async def main():
+    watchdog.install_pool(4)
     await asyncio.to_thread(print, "It has an idle thread.")
     asyncio.to_thread = lambda _: asyncio.Event().wait()  # As if it never got the GIL.
-    async with (dog := watchdog.Watchdog([main], 600, print)).watching():
-        while dog._probes[1].silent_ticks < 3 * watchdog.USUAL_TICKS:
+    async with Watchdog([main], 600, print).watching():
+        while len(checks) < 5 * watchdog.USUAL_TICKS:
             await asyncio.sleep(0)
 
 asyncio.run(main())
