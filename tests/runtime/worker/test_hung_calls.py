@@ -233,6 +233,42 @@ def test_a_function_that_has_waited_first_is_found_where_it_computes(monkeypatch
     assert " > compute (" in places.place_of(stack, [effect])
 
 
+def test_a_thread_that_ends_during_the_sample_ranks_above_an_idle_one(monkeypatch):
+    def wait():
+        is_done.wait()
+
+    def end():
+        is_sampled.wait()
+
+    def sample(_):
+        is_sampled.set()
+        threads[1].join()
+
+    def cpu_time_ns(native_id):
+        if not any(each.native_id == native_id and each.is_alive() for each in threads):
+            raise OSError
+        return 1_000
+
+    is_sampled, is_done = threading.Event(), threading.Event()
+    threads = [threading.Thread(target=function) for function in (wait, end)]
+    monkeypatch.setattr(places, "time", types.SimpleNamespace(sleep=sample))
+    monkeypatch.setattr(places, "thread_cpu_time_ns", cpu_time_ns)
+    for thread in threads:
+        thread.start()
+    try:
+        wait_until(
+            lambda: all(places.is_in(places.stack_of_thread(t.ident), [end]) for t in threads),
+            "both wait",
+        )
+        with mock.patch.object(threading, "enumerate", lambda: threads):
+            stack = places.busiest_stack([end])
+    finally:
+        is_sampled.set()
+        is_done.set()
+
+    assert places.place_of(stack, [end]).startswith("end (")
+
+
 def test_the_search_for_a_busy_function_gives_the_others_no_turns(monkeypatch):
     """With many busy threads, turns for each of them would delay the warning by minutes."""
 
