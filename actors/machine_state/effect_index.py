@@ -72,7 +72,7 @@ class EffectIndex:
         if self.retried:
             self.retried.pop(effect.key, None)
         self._remove_from_class(effect)
-        if effect.key in self._queue_names:  # Most were leased first, which saves the call.
+        if effect.key in self._queue_names:  # Saves a call for an effect that was leased.
             self.remove_ready(effect)
 
     def _remove_from_class(self, effect: PendingEffect) -> None:

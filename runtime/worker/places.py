@@ -24,7 +24,7 @@ def stack_of_thread(ident: int | None) -> Stack:
 
 
 def stacks_of_threads() -> dict[threading.Thread, Stack]:
-    """Those of all threads, from one snapshot."""
+    """The stacks of all threads, from one snapshot."""
     frames = sys._current_frames()  # pyright: ignore[reportPrivateUsage]
     return {
         thread: [*walk_stack(frames[thread.ident])][::-1]
@@ -43,10 +43,10 @@ def stack_of_coroutine(coroutine: Any) -> Stack:
 
 
 def busiest_stack(functions: Collection[Any]) -> Stack:
-    """Of the threads that are in the files of these functions, the stack of the one that uses the most
-    CPU time. If its function returns meanwhile, this is its stack from before.
+    """The stack of the thread that uses the most CPU time in the files of these functions. If its
+    function returns during the sample, this is its stack from before.
 
-    No system call but the sleep gives up the GIL, which may take a second to regain from busy threads.
+    Regaining the GIL from many busy threads can take a second, so this does no I/O, and sleeps once.
     """
     if not (earlier := _stacks_in(functions)):
         return []
@@ -54,8 +54,9 @@ def busiest_stack(functions: Collection[Any]) -> Stack:
     time.sleep(SAMPLE_S)
 
     def used_ns(thread: threading.Thread) -> int:
-        after_ns = _cpu_time_ns(thread)
-        return 1 if after_ns is None else after_ns - before_ns[thread]  # Ending has taken some.
+        if (after_ns := _cpu_time_ns(thread)) is None:
+            return 1  # A thread that has ended must have run, so it ranks above the idle ones.
+        return after_ns - before_ns[thread]
 
     busiest = max(earlier, key=used_ns)
     return _stacks_in(functions).get(busiest, earlier[busiest])
