@@ -20,7 +20,7 @@ from attrs import frozen
 
 FIRST = 1
 """The cluster version of the first release."""
-NEWEST = 14
+NEWEST = 15
 """This release knows the versions from FIRST to NEWEST."""
 
 
