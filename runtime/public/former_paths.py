@@ -64,18 +64,19 @@ GROUPED = {
         "user_reserve"
     ),
     f"{RUNTIME}.web.http": (
-        "http_api http_connection http_messages idempotency_keys json_requests open_sockets "
-        "openapi openapi_constraints openapi_requests ports proxies request_reader routes "
+        "http_api http_connection idempotency_keys json_requests open_sockets openapi "
+        "openapi_constraints openapi_requests ports proxies request_reader routes "
         "server_sent_events static_files"
     ),
     f"{RUNTIME}.web.pages": (
-        "browser_connection browser_protocol page_arguments page_events page_failures "
-        "page_requests page_spans presence websocket"
+        "browser_connection page_arguments page_events page_failures page_requests page_spans "
+        "presence websocket"
     ),
     f"{RUNTIME}.web.events": "event_feed event_stream reader_checks",
     f"{RUNTIME}.web.live": "live_answers live_costs live_queries live_results patches",
-    f"{RUNTIME}.web.messages": "dense_bodies exposure extreme_numbers web_schema",
-    f"{RUNTIME}.web.load": "overload waiting_room",
+    f"{RUNTIME}.web.messages": "exposure extreme_numbers web_schema",
+    f"{RUNTIME}.web.load": "dense_bodies overload waiting_room",
+    f"{RUNTIME}.web.wire": "browser_protocol http_messages",
     f"{RUNTIME}.web.cluster": "active_build cluster_calls cluster_link session_pool",
     f"{TOOLS}.commands.parts": (
         "demo_cluster demo_fx demo_web dev_check dev_files dev_ports dev_processes dev_replica "
@@ -119,6 +120,9 @@ CURRENT_NAMES = {
         for name in names.split()
     },
     f"{RUNTIME}.web.certificate": f"{RUNTIME}.serving.certificate",
+    f"{RUNTIME}.web.http.http_messages": f"{RUNTIME}.web.wire.http_messages",
+    f"{RUNTIME}.web.messages.dense_bodies": f"{RUNTIME}.web.load.dense_bodies",
+    f"{RUNTIME}.web.pages.browser_protocol": f"{RUNTIME}.web.wire.browser_protocol",
     f"{RUNTIME}.web.npm_package": f"{RUNTIME}.web.script.npm_package",
     **{
         f"{ACTORS}.machine.{former}": f"{ACTORS}.machine.{current}"

@@ -14,6 +14,10 @@ from ..replica.token_file import Token
 KIB = 1024
 MIB = 1024 * KIB
 DEFAULT_WEB_PORT = 8080
+BODIES_BYTES_MAX = 128 * MIB
+"""For all large bodies together, while they arrive and until their requests are answered."""
+SMALL_BODY_BYTES = 64 * KIB
+"""Up to this size, a body needs none of that room."""
 
 
 @frozen(kw_only=True)

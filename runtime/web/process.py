@@ -40,8 +40,8 @@ from .http.ports import listening
 from .http.routes import Routes
 from .http.server_sent_events import ServerSentEvents
 from .live.live_queries import INTERVAL_S, LiveQueries
+from .load.dense_bodies import DenseBodies
 from .load.overload import Overload
-from .messages.dense_bodies import DenseBodies
 from .messages.exposure import Exposure
 from .messages.replies import Replies
 from .pages.browser_connection import BrowserConnection

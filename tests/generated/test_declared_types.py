@@ -25,7 +25,7 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.streams.records import MessageReader
 from leftfold.runtime.web.http.json_requests import parameter_forms
-from leftfold.runtime.web.pages.browser_protocol import EVENTS_HEAD, LIVE
+from leftfold.runtime.web.wire.browser_protocol import EVENTS_HEAD, LIVE
 from leftfold.tools.replicas.operator_client import operator_client
 
 pytestmark = [pytest.mark.campaign, pytest.mark.filterwarnings("ignore:W103")]

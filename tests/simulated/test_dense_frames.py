@@ -11,10 +11,10 @@ from simulated_cluster import Cluster
 from simulated_cluster.web import web_server
 
 from leftfold.runtime.web.http import http_call
-from leftfold.runtime.web.http.http_messages import bad_request
-from leftfold.runtime.web.messages import dense_bodies
-from leftfold.runtime.web.messages.dense_bodies import DENSE_VALUES, DenseBodies
+from leftfold.runtime.web.load import dense_bodies
+from leftfold.runtime.web.load.dense_bodies import DENSE_VALUES, DenseBodies
 from leftfold.runtime.web.pages import browser_connection, page_arguments, page_calls
+from leftfold.runtime.web.wire.http_messages import bad_request
 
 APP = """
 from leftfold import Actor, App, command, query

@@ -11,9 +11,9 @@ from leftfold.actors.machine.recording import creation_log
 from leftfold.actors.protocol.slot_layout import SlotType, Status
 from leftfold.runtime.web.access.gate import Gate
 from leftfold.runtime.web.access.logins import Logins
-from leftfold.runtime.web.pages import browser_protocol as protocol
 from leftfold.runtime.web.pages.presence import Presence
 from leftfold.runtime.web.process import POLL_IDLE_S
+from leftfold.runtime.web.wire import browser_protocol as protocol
 
 QUOTA = 3
 REPORT_S = 2 * POLL_IDLE_S

@@ -14,7 +14,7 @@ from simulated_cluster.web import Page, web_server
 from leftfold import Overloaded
 from leftfold.runtime.web.cluster.cluster_link import ClusterLink
 from leftfold.runtime.web.pages import presence
-from leftfold.runtime.web.pages.browser_protocol import ABSENT, PRESENT, WILL
+from leftfold.runtime.web.wire.browser_protocol import ABSENT, PRESENT, WILL
 
 APP = build_of("""
 from leftfold import Actor, App, command, query

@@ -10,7 +10,7 @@ from simulated_cluster.builds import Loader
 
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.messages.exposure import Exposure
-from leftfold.runtime.web.pages import browser_protocol as protocol
+from leftfold.runtime.web.wire import browser_protocol as protocol
 
 APP = """
 from leftfold import Actor, App, command, event

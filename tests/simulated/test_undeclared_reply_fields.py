@@ -8,7 +8,7 @@ from simulated_cluster import Cluster
 from simulated_cluster.web import Page, web_server
 
 from leftfold.runtime.web.access.principal import Principal
-from leftfold.runtime.web.pages.browser_protocol import LIVE
+from leftfold.runtime.web.wire.browser_protocol import LIVE
 
 APP = """
 from dataclasses import dataclass

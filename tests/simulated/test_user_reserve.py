@@ -22,11 +22,11 @@ from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.protocol.slot_layout import SessionKind, Status
 from leftfold.runtime.web.access import guest_window
 from leftfold.runtime.web.access.gate import Gate
+from leftfold.runtime.web.config import SMALL_BODY_BYTES
 from leftfold.runtime.web.http import http_api
-from leftfold.runtime.web.http.http_connection import SMALL_BODY_BYTES
-from leftfold.runtime.web.messages import dense_bodies
-from leftfold.runtime.web.pages import browser_protocol as protocol
+from leftfold.runtime.web.load import dense_bodies
 from leftfold.runtime.web.process import POLL_IDLE_S, WebServer
+from leftfold.runtime.web.wire import browser_protocol as protocol
 
 LIMIT = 20
 with_and_without = pytest.mark.parametrize("percent", [0, 25])

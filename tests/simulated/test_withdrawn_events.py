@@ -18,7 +18,7 @@ from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web import process
 from leftfold.runtime.web.cluster.active_build import ActiveBuild
 from leftfold.runtime.web.config import WebConfig
-from leftfold.runtime.web.pages import browser_protocol as protocol
+from leftfold.runtime.web.wire import browser_protocol as protocol
 
 APP = """
 from leftfold import Actor, App, command, event

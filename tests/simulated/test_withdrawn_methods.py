@@ -11,7 +11,7 @@ from leftfold.actors.machine import withdrawn_methods
 from leftfold.actors.protocol.slot_layout import STAMP_BITS, SlotType
 from leftfold.runtime.web.access.principal import Principal
 from leftfold.runtime.web.cluster.active_build import ActiveBuild
-from leftfold.runtime.web.pages.browser_protocol import ABSENT, LIVE, PRESENT, WILL
+from leftfold.runtime.web.wire.browser_protocol import ABSENT, LIVE, PRESENT, WILL
 
 APP = """
 from leftfold import Actor, App, command, query

@@ -33,7 +33,7 @@ from ...actors.protocol.guest_sessions import PAGE_MARK
 from ...runtime.client.codec import call
 from ...runtime.protocol import client_frames as frames
 from ...runtime.web.config import WebLimits
-from ...runtime.web.pages.browser_protocol import EVENTS, PATH, VERSION
+from ...runtime.web.wire.browser_protocol import EVENTS, PATH, VERSION
 from ..metrics.sample import cpu_of
 from ..replicas.child_process import Child
 from ..replicas.web_sidecar import web_sidecar

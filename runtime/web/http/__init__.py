@@ -5,7 +5,6 @@ open_sockets.py         closes idle connections when file descriptors are scarce
 http_connection.py      one connection
 traffic.py              whether its output has arrived
 request_reader.py       parses its requests with httptools
-http_messages.py        requests, responses and problems
 proxies.py              a client's address behind trusted proxies
 routes.py               which request goes where; CORS
 http_access.py          a request's credentials, and the problem for a refusal

@@ -3,7 +3,7 @@
 import re
 from http import HTTPStatus
 
-from .http_messages import Request, Response
+from ..wire.http_messages import Request, Response
 from .static_files import Page
 
 ONE_RANGE = re.compile(r"bytes=(?P<first>[0-9]{0,19})-(?P<last>[0-9]{0,19})", re.IGNORECASE)

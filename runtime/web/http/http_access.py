@@ -9,7 +9,7 @@ from ..access.client import Client
 from ..access.gate import TOO_MANY_ACTORS, TOO_MANY_CONNECTIONS, Gate
 from ..access.logins import LoginFailed, LoginRequest
 from ..access.policy import Refusal
-from .http_messages import Problem, Request, busy, too_many
+from ..wire.http_messages import Problem, Request, busy, too_many
 
 REASONS = {
     TOO_MANY_ACTORS: "This caller has created too many actors.",

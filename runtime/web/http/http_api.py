@@ -24,9 +24,7 @@ from ..messages.exposure import Unreadable
 from ..messages.replies import Replies
 from ..pages.page_arguments import rejected
 from ..time_limit import TimeLimit
-from .http_access import log_in, unauthorized
-from .http_call import CallParts, HttpCall
-from .http_messages import (
+from ..wire.http_messages import (
     JSON,
     Problem,
     Request,
@@ -36,6 +34,8 @@ from .http_messages import (
     too_large,
     unknown_outcome,
 )
+from .http_access import log_in, unauthorized
+from .http_call import CallParts, HttpCall
 from .openapi import openapi
 
 WAITING_MAX = 10_000

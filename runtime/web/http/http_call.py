@@ -34,11 +34,11 @@ from ..access.principal import digest
 from ..access.quotas import BYTES_PER_REQUEST
 from ..cluster.cluster_calls import ClusterCalls, TooLarge, system_reply
 from ..config import WebConfig
+from ..load.dense_bodies import DenseBodies, is_dense, is_dense_query
 from ..load.overload import Overload
-from ..messages.dense_bodies import DenseBodies, is_dense, is_dense_query
 from ..messages.extreme_numbers import extreme_number, may_be_extreme
+from ..wire.http_messages import Problem, Request, bad_request, too_many
 from .http_access import refused
-from .http_messages import Problem, Request, bad_request, too_many
 from .idempotency_keys import IdempotencyKeys
 from .json_requests import (
     body_of,

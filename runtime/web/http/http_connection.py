@@ -16,8 +16,8 @@ from attrs import define, field
 from multidict import CIMultiDict
 
 from ...replica.server_socket import unmapped
-from ..config import KIB, MIB, WebLimits
-from .http_messages import (
+from ..config import BODIES_BYTES_MAX, SMALL_BODY_BYTES, WebLimits
+from ..wire.http_messages import (
     WITHOUT_BODY,
     Problem,
     Request,
@@ -42,10 +42,6 @@ STOP_IDLE_S, STOP_PROXY_IDLE_S = 0.5, 3.0
 """It keeps a connection until that has been idle for so long. A busy client is thus told to close by
 a response. The generated nginx closes its idle connections sooner, so no request can cross our FIN."""
 STOP_CHECK_S = 0.02
-BODIES_BYTES_MAX = 128 * MIB
-"""For all large bodies together, while they arrive and until their requests are answered."""
-SMALL_BODY_BYTES = 64 * KIB
-"""Up to this size, a body needs none of that room."""
 SLOW_UPLOAD_S = 2.0
 """A large body that is still arriving after this time gives way to a later one that finds no room."""
 CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"

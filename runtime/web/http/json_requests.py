@@ -29,7 +29,7 @@ from ....actors.fields.arguments import built_from_json, built_from_plain
 from ....actors.fields.constructors import needs_constructors
 from ....actors.schema.routes import encode_key
 from ...protocol.client_frames import KEY_BYTES_MAX
-from .http_messages import Problem, Request, bad_request, body_too_large, no_room_for_body
+from ..wire.http_messages import Problem, Request, bad_request, body_too_large, no_room_for_body
 
 P = ParamSpec("P")
 NESTED = (

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpRequestParser
 from multidict import CIMultiDict
 
-from .http_messages import Problem, Request, bad_request, body_too_large, header_lines
+from ..wire.http_messages import Problem, Request, bad_request, body_too_large, header_lines
 
 if TYPE_CHECKING:
     from .http_connection import HttpConnection

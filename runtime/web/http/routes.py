@@ -32,12 +32,12 @@ from ..cluster.cluster_link import ClusterLink
 from ..config import WebConfig
 from ..load.overload import Overload
 from ..pages.browser_connection import BrowserConnection
-from ..pages.browser_protocol import PATH
 from ..pages.websocket import WebSocket
+from ..wire.browser_protocol import PATH
+from ..wire.http_messages import TEXT, Problem, Request, Response, header_lines, unknown_outcome
 from .file_responses import file_response
 from .http_access import login_request
 from .http_api import OVERLOADED, HttpApi
-from .http_messages import TEXT, Problem, Request, Response, header_lines, unknown_outcome
 from .server_sent_events import Permitted, ServerSentEvents, refusal_of_stream
 from .static_files import Page, StaticFiles, not_found
 

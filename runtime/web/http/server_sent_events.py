@@ -34,8 +34,8 @@ from ..events.reader_checks import ReaderChecks
 from ..messages.exposure import Unreadable
 from ..pages.page_events import RUN_BYTES_MAX
 from ..time_limit import TimeLimit
+from ..wire.http_messages import Problem, Request, Response, no_cluster
 from .http_access import log_in, refused
-from .http_messages import Problem, Request, Response, no_cluster
 from .json_requests import key_of
 
 QUIET_S = 15.0

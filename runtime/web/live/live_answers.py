@@ -10,7 +10,7 @@ from attrs import define, field
 
 from ....actors.protocol.slot_layout import Status
 from ....actors.system_messages.web_requests import Outcome
-from ..pages.browser_protocol import LIVE, PATCHED, reply_frame
+from ..wire.browser_protocol import LIVE, PATCHED, reply_frame
 from .patches import patch_between
 
 PATCHED_BYTES_MIN = 256

@@ -31,7 +31,7 @@ from ...protocol import client_frames as frames
 from ...serving.token_bucket import Bucket
 from ..access.quotas import BYTES_PER_REQUEST
 from ..cluster.cluster_calls import RETRY_S, system_reply
-from ..pages.browser_protocol import TOO_MANY_REQUESTS
+from ..wire.browser_protocol import TOO_MANY_REQUESTS
 from .live_costs import LiveCosts
 from .live_results import Reads, Result, Results
 

@@ -1,7 +1,6 @@
 """The WebSockets of pages. A command has the same format there as on the connection to the
 cluster, so most commands only get another session here.
 
-browser_protocol.py    what browser and web server send each other
 websocket.py           writes to a WebSocket without waiting, and notices its silence
 browser_connection.py  one page: its greeting, its session and its pace
 open_pages.py          all of them, and what they hear of the cluster

@@ -29,8 +29,8 @@ from ..access.logins import LoginFailed, LoginRequest, LoginWatch
 from ..access.policy import Refusal
 from ..access.quotas import BYTES_PER_REQUEST, HOUR_S
 from ..live.live_answers import LiveAnswers
-from ..messages.dense_bodies import DENSE_VALUES
-from .browser_protocol import (
+from ..load.dense_bodies import DENSE_VALUES
+from ..wire.browser_protocol import (
     LIVE,
     TOO_MANY_REQUESTS,
     Access,

@@ -19,7 +19,7 @@ from ..cluster.cluster_link import ANSWERS, ClusterLink
 from ..load.overload import Overload
 from ..messages.exposure import DeclaredOutcome, Unreadable
 from ..messages.replies import Replies
-from .browser_protocol import LIVE, Build, Lost, Welcome, rejection_frame, reply_frame
+from ..wire.browser_protocol import LIVE, Build, Lost, Welcome, rejection_frame, reply_frame
 from .presence import Presence
 from .websocket import SilenceWatch
 

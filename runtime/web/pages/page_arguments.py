@@ -27,7 +27,7 @@ from ....actors.rejections import encode_rejection
 from ....actors.schema.routes import Route
 from ....actors.system_messages.web_requests import Outcome
 from ..messages.extreme_numbers import extreme_number, may_be_extreme
-from .browser_protocol import Frame
+from ..wire.browser_protocol import Frame
 
 REASON_BYTES_MAX = Limits().reason_bytes_max
 TOO_LARGE = "the request is too large"

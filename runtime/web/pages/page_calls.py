@@ -35,9 +35,9 @@ from ..access.gate_requests import Call, GateRequest, Permit, Purpose
 from ..access.policy import Policy, Refusal
 from ..cluster.cluster_calls import NO_ROOM, ClusterCalls
 from ..cluster.cluster_link import ClusterLink
-from ..messages.dense_bodies import DenseBodies, are_dense
+from ..load.dense_bodies import DenseBodies, are_dense
 from ..messages.replies import Replies
-from .browser_protocol import (
+from ..wire.browser_protocol import (
     ABSENT,
     CANCEL_WILL,
     LIVE,

@@ -16,7 +16,7 @@ from attrs import define, field
 from ...protocol.client_frames import Position
 from ..events.event_stream import Cursor, EventStream
 from ..events.reader_checks import Question, ReaderChecks, Verdicts
-from .browser_protocol import EVENTS, EVENTS_HEAD, Subscribe, Subscribed
+from ..wire.browser_protocol import EVENTS, EVENTS_HEAD, Subscribe, Subscribed
 from .websocket import WebSocket, encoded
 
 RUN_BYTES_MAX = 64 * 1024

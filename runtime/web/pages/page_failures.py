@@ -7,7 +7,7 @@ Guarantee: an error replaces only the refusal of that placeholder, never the rep
 from attrs import define, field
 
 from ....actors.protocol.slot_layout import REPLY, SlotType, Status
-from .browser_protocol import reply_frame
+from ..wire.browser_protocol import reply_frame
 
 FAILURES_MAX = 4_096
 

@@ -21,7 +21,7 @@ from ..events.event_feed import EventFeed
 from ..events.reader_checks import ReaderChecks
 from ..live.live_answers import LiveAnswers, RecentPatches
 from ..live.live_queries import LiveQueries, Request
-from .browser_protocol import (
+from ..wire.browser_protocol import (
     LIVE,
     PATCHED,
     TOO_MANY_REQUESTS,

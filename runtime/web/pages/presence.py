@@ -20,7 +20,7 @@ from ....actors.post import EncodedCommand
 from ....actors.system_messages.web_requests import OWNER_BYTES, KeepPresent, SetWill
 from ...serving.reports import keep_reporting, reported_grace_ns
 from ..cluster.cluster_calls import ClusterCalls
-from .browser_protocol import CANCEL_WILL, PRESENT, WILL, Violation
+from ..wire.browser_protocol import CANCEL_WILL, PRESENT, WILL, Violation
 
 BATCH_S = 0.05
 """Users who connect within this time are reported together."""

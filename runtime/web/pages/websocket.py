@@ -22,8 +22,8 @@ from aiohttp.abc import AbstractStreamWriter
 from attrs import define, field
 
 from ..config import WebLimits
-from ..http.http_messages import Problem, Request, header_lines
-from .browser_protocol import CLOSE_REASON_BYTES_MAX
+from ..wire.browser_protocol import CLOSE_REASON_BYTES_MAX
+from ..wire.http_messages import Problem, Request, header_lines
 
 FINAL = 0x80
 MEDIUM_HEAD, LONG_HEAD = Struct(">BBH"), Struct(">BBQ")

@@ -7,7 +7,7 @@ from hashlib import blake2b
 
 from leftfold.actors.protocol.slot_layout import HEADER
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.pages import browser_protocol as protocol
+from leftfold.runtime.web.wire import browser_protocol as protocol
 
 from .judge import require
 from .model import GUEST, may_affect_session

@@ -1,4 +1,4 @@
-"""A page, which speaks the protocol of runtime/web/pages/browser_protocol.py and tells the judge all that
+"""A page, which speaks the protocol of runtime/web/wire/browser_protocol.py and tells the judge all that
 it receives. Like the script, it reconnects, resends its requests and resumes its subscriptions.
 
 Unlike the script, it confirms no reply, may claim to be another user, and may not wait for Welcome.
@@ -13,7 +13,7 @@ from attrs import evolve
 
 from leftfold.actors.protocol.slot_layout import COMMAND, EVENT, HEADER, REPLY, SlotType, Status
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.pages import browser_protocol as protocol
+from leftfold.runtime.web.wire import browser_protocol as protocol
 
 from .judge import MISSING, REFUSED, Subscription, require
 from .wire import WebSocket

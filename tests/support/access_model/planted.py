@@ -42,9 +42,9 @@ from leftfold.runtime.web.http.http_api import HttpApi
 from leftfold.runtime.web.http.http_call import HttpCall
 from leftfold.runtime.web.http.proxies import TrustedProxies
 from leftfold.runtime.web.pages.browser_connection import BrowserConnection
-from leftfold.runtime.web.pages.browser_protocol import ABSENT, PRESENT
 from leftfold.runtime.web.pages.presence import Presence
 from leftfold.runtime.web.process import WebServer
+from leftfold.runtime.web.wire.browser_protocol import ABSENT, PRESENT
 
 from . import apps, steps
 from .histories import SEEDS_PER_APP

@@ -32,5 +32,5 @@ TARGETS = {
     "journal": Target(("runtime.journal",)),
     "fix": Target(("runtime.fix", "actors.fix")),
     "client": Target(("runtime.client", "runtime.protocol", "actors.rejections")),
-    "http_requests": Target(("runtime.web.http.request_reader", "runtime.web.http.http_messages")),
+    "http_requests": Target(("runtime.web.http.request_reader", "runtime.web.wire.http_messages")),
 }

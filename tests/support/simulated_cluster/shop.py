@@ -13,7 +13,7 @@ from leftfold.actors.protocol.guest_sessions import PAGE_MARK
 from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, SessionKind, SlotType
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.config import WebConfig, WebLimits
-from leftfold.runtime.web.pages import browser_protocol as protocol
+from leftfold.runtime.web.wire import browser_protocol as protocol
 from simulated_cluster import Cluster, build_of
 from simulated_cluster.builds import Loader
 

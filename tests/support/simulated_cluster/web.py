@@ -17,9 +17,9 @@ from leftfold.runtime.web.access.logins import LoginRequest
 from leftfold.runtime.web.cluster import cluster_calls
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http.http_api import OVERLOADED
-from leftfold.runtime.web.http.http_messages import Problem, Request
-from leftfold.runtime.web.pages.browser_protocol import LIVE, VERSION
 from leftfold.runtime.web.process import WebServer
+from leftfold.runtime.web.wire.browser_protocol import LIVE, VERSION
+from leftfold.runtime.web.wire.http_messages import Problem, Request
 
 
 class Web:

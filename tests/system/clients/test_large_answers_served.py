@@ -16,7 +16,7 @@ from leftfold import BlockingClient, Client
 from leftfold.actors.protocol.slot_layout import REPLY, SlotType
 from leftfold.runtime.client.codec import call
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.pages.browser_protocol import LIVE
+from leftfold.runtime.web.wire.browser_protocol import LIVE
 
 pytestmark = pytest.mark.campaign
 SIZE = 8_300

@@ -11,7 +11,7 @@ from processes.web_server import plain_browser, web_server
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.protocol.slot_layout import HEADER, REPLY, Status
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.pages.browser_protocol import ABSENT, PATCHED, PRESENT, WILL
+from leftfold.runtime.web.wire.browser_protocol import ABSENT, PATCHED, PRESENT, WILL
 
 APP = """
 import uuid

@@ -23,7 +23,7 @@ from leftfold.actors.protocol.slot_layout import HEADER, REPLY, SlotType
 from leftfold.runtime.client import BlockingClient
 from leftfold.runtime.client.codec import call
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.pages.browser_protocol import EVENTS, EVENTS_HEAD, LIVE
+from leftfold.runtime.web.wire.browser_protocol import EVENTS, EVENTS_HEAD, LIVE
 
 TOKEN = "a token of the web server's, longer than those of the replicas: " + "x" * 80
 

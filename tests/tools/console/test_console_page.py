@@ -19,7 +19,7 @@ from samples.arrivals_log import NAME, STEPS, arrivals_log
 
 from leftfold import BlockingClient, Rejected
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.pages.browser_protocol import LIVE
+from leftfold.runtime.web.wire.browser_protocol import LIVE
 from leftfold.testing import Folded
 from leftfold.tools.metrics.sample import HOPS
 

@@ -27,7 +27,7 @@ from ....actors.protocol.guest_sessions import PAGE_MARK
 from ....actors.protocol.slot_layout import Status
 from ....actors.schema.routes import encode_key
 from ....runtime.protocol import client_frames as frames
-from ....runtime.web.pages.browser_protocol import PATH, VERSION
+from ....runtime.web.wire.browser_protocol import PATH, VERSION
 from .arrivals import Buyer, Call, Outcome
 
 HOST = "127.0.0.1"

@@ -24,7 +24,7 @@ from picows import (
 from ....actors.protocol.slot_layout import REPLY, Status
 from ....runtime.errors import OperatorError
 from ....runtime.protocol import client_frames as frames
-from ....runtime.web.pages.browser_protocol import PATH, VERSION
+from ....runtime.web.wire.browser_protocol import PATH, VERSION
 
 WRK_SCRIPT = """
 local requests, sent, per_dot = {}, 0, nil

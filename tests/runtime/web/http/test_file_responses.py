@@ -6,8 +6,8 @@ import pytest
 from multidict import CIMultiDict
 
 from leftfold.runtime.web.http.file_responses import file_response
-from leftfold.runtime.web.http.http_messages import Request
 from leftfold.runtime.web.http.static_files import Page
+from leftfold.runtime.web.wire.http_messages import Request
 
 SOUND = Page(HTTPStatus.OK, b"0123456789", "audio/mpeg", "tag")
 TEXT = Page(HTTPStatus.OK, b"0123456789", "text/plain", "tag", b"packed")

@@ -18,9 +18,9 @@ from browsers.raw_http import Connection, request
 from leftfold.runtime.web.config import KIB, MIB, WebLimits
 from leftfold.runtime.web.http import http_connection
 from leftfold.runtime.web.http.http_connection import HttpConnection, HttpServer
-from leftfold.runtime.web.http.http_messages import Problem, Response
 from leftfold.runtime.web.http.json_requests import body_of
 from leftfold.runtime.web.http.proxies import TrustedProxies
+from leftfold.runtime.web.wire.http_messages import Problem, Response
 from leftfold.tools.orders.text_file import zstd
 
 CHUNKED = "Transfer-Encoding: chunked"

@@ -14,8 +14,8 @@ from services.certificates import Authority
 from leftfold.runtime.replica.server_socket import refuse_connections, server_socket
 from leftfold.runtime.web.config import MIB, WebConfig, WebLimits
 from leftfold.runtime.web.http import http_connection
-from leftfold.runtime.web.http.http_messages import Response
 from leftfold.runtime.web.http.ports import listening
+from leftfold.runtime.web.wire.http_messages import Response
 
 LARGE = bytes(12 * MIB)
 """More than the kernel buffers."""

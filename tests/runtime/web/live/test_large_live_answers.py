@@ -7,7 +7,7 @@ from leftfold.actors.system_messages.web_requests import ReadChanges
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.live import live_queries, live_results
 from leftfold.runtime.web.live.live_queries import LiveQueries, Request
-from leftfold.runtime.web.pages.browser_protocol import TOO_MANY_REQUESTS
+from leftfold.runtime.web.wire.browser_protocol import TOO_MANY_REQUESTS
 
 
 class Server:

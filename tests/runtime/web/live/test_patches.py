@@ -9,7 +9,7 @@ from leftfold.actors.protocol.slot_layout import REPLY
 from leftfold.actors.system_messages.web_requests import Outcome
 from leftfold.runtime.web.live.live_answers import LiveAnswers, RecentPatches
 from leftfold.runtime.web.live.patches import STEP, patch_between
-from leftfold.runtime.web.pages.browser_protocol import LIVE, PATCHED
+from leftfold.runtime.web.wire.browser_protocol import LIVE, PATCHED
 
 encode = msgspec.msgpack.encode
 

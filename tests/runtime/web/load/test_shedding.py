@@ -18,13 +18,13 @@ from whispers import app
 
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http import ports
-from leftfold.runtime.web.http.http_messages import Request
 from leftfold.runtime.web.http.open_sockets import OpenSockets
 from leftfold.runtime.web.http.ports import Listener, listening
 from leftfold.runtime.web.http.routes import Routes
 from leftfold.runtime.web.load import overload
 from leftfold.runtime.web.load.waiting_room import Ticket, WaitingRoom
 from leftfold.runtime.web.process import WebServer
+from leftfold.runtime.web.wire.http_messages import Request
 
 ORIGIN = "https://shop.example"
 SAY = "POST /ask/Room/hall/Say"

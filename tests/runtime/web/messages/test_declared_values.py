@@ -20,8 +20,8 @@ from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http.json_requests import Problem, message_of_body, message_of_parameters
 from leftfold.runtime.web.http.openapi import openapi
 from leftfold.runtime.web.messages.exposure import Exposure, is_internal
-from leftfold.runtime.web.pages.browser_protocol import Frame, rejection_frame
 from leftfold.runtime.web.pages.page_arguments import checked_frame, rejected
+from leftfold.runtime.web.wire.browser_protocol import Frame, rejection_frame
 from leftfold.testing import AppWarning
 
 # ruff: noqa: F811 (tests take that fixture)

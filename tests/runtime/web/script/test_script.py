@@ -8,8 +8,8 @@ import pytest
 from leftfold.actors.protocol import slot_layout
 from leftfold.runtime.client.errors import FAILURES
 from leftfold.runtime.protocol.client_frames import CALLER_BYTES_MAX, KEY_BYTES_MAX
-from leftfold.runtime.web.pages import browser_protocol
 from leftfold.runtime.web.script import FOLDER
+from leftfold.runtime.web.wire import browser_protocol
 
 SCRIPT = "".join(file.read_text() for file in FOLDER.glob("leftfold*.js"))
 HEAD = ("length", "type", "tag")

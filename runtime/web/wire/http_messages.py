@@ -14,7 +14,7 @@ from multidict import CIMultiDict
 from ....actors.limit_warnings import REQUEST_REMEDY
 
 if TYPE_CHECKING:
-    from .http_connection import HttpConnection
+    from ..http.http_connection import HttpConnection
 
 JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"

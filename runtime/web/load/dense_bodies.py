@@ -19,9 +19,9 @@ from ....actors.codec.integers import decode_untyped
 from ....actors.limit_warnings import REQUEST_REMEDY
 from ....actors.limits import MESSAGE_BYTES_MAX
 from ..cluster.cluster_calls import TurnedAway
-from ..http.http_connection import BODIES_BYTES_MAX, SMALL_BODY_BYTES
-from ..http.http_messages import too_large
-from ..load.waiting_room import WaitingRoom
+from ..config import BODIES_BYTES_MAX, SMALL_BODY_BYTES
+from ..wire.http_messages import too_large
+from .waiting_room import WaitingRoom
 
 T = TypeVar("T")
 DENSE_VALUES = 2_000

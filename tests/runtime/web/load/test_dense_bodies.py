@@ -13,7 +13,7 @@ from generated_apps.web_clients import Page, fetch
 from processes.replica import replica, wait_until
 from processes.web_server import web_server
 
-from leftfold.runtime.web.messages.dense_bodies import (
+from leftfold.runtime.web.load.dense_bodies import (
     DENSE_VALUES,
     VALUES_MAX,
     DenseBodies,
