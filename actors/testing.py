@@ -3,6 +3,7 @@
     fold = Folded(app)
     assert fold.ask("alice", Deposit("alice", 100)) == Balance(100)
     fold.advance(seconds=60)            # fires the timers that are due on the way
+    fold.outage(seconds=60)             # fires them late, at the end
     assert fold.events == [...]
     fold.finish(fold.effects[0], Charged())
     fold.check_replay()                 # the log again, restored from a snapshot at each entry
@@ -14,8 +15,8 @@ their entry is in the log.
 """
 
 import warnings
-from collections.abc import Callable, Generator, Iterable
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import cache, lru_cache, partial
 from hashlib import blake2b
@@ -32,7 +33,7 @@ from ..runtime.client.positions import position_in
 from .access import check_caller
 from .access.private_events import decode_audience, is_from_class, sender_in
 from .app import App
-from .app_warnings import AppWarning, Listener, ReleaseWarning, warn
+from .app_warnings import Listener, ReleaseWarning, warn
 from .clock.instants import datetime_of, instant_ns
 from .codec.subclasses import may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
@@ -56,10 +57,11 @@ from .machine.upgrade.predicting.advice import (
 )
 from .machine.upgrade.predicting.screening import objection_to
 from .machine.warnings.hidden_state import HiddenState
+from .machine.warnings.issuing import issue, issuing_warnings
 from .machine.warnings.missed_runs import MISSED_RUNS
-from .machine.warnings.unanswered_effects import UNANSWERED, warn_of_unanswered
+from .machine.warnings.unanswered_effects import warn_of_unanswered
 from .machine_state.jobs import BATCH_STEPS_MAX, Job, encode_batch
-from .machine_state.pending_effects import PendingEffect, decode_effect
+from .machine_state.pending_effects import EFFECT, PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
 from .message_sizes import outside_bytes_max
@@ -82,6 +84,7 @@ from .protocol.slot_layout import (
     padded,
     parse_event,
 )
+from .protocol.timer_pace import encode_pace
 from .rejections import decode_rejection
 from .schema.access_rules import warn_if_withheld
 from .schema.routes import encode_body, key_and_message, reply_types
@@ -100,6 +103,8 @@ CLUSTER = b"the tests' own \x02"
 AFTER_ALL = (1 << 32) - 1
 """The ordinal of a query, which follows all commands of its entry."""
 START_NS = 1_700_000_000 * SECOND_NS
+QUICKEST_PACE = 1 << 15
+"""At this pace, only `Limits.timers_per_entry` ends an entry."""
 
 
 class CommandFailed(ActorsError):
@@ -153,33 +158,9 @@ def _failure(status: Status, text: str) -> CommandFailed:
     return _error_class(status)(status, text)
 
 
-_shown: dict[Any, Any] = {}
-"""Where Python notes the warnings that it has shown, so as not to repeat them."""
-
-
-@contextmanager
-def _issuing_warnings() -> Generator[None]:
-    with Listener() as listener:
-        yield
-    _issue(listener)
-
-
 def _warn_of_release(sentences: list[str]) -> None:
     for sentence in sentences:
         warnings.warn(sentence, ReleaseWarning, stacklevel=3)
-
-
-def _issue(listener: Listener) -> None:
-    for warning in listener.take():
-        place = warning.file, warning.line
-        try:
-            warnings.warn_explicit(warning, AppWarning, *place, registry=_shown)
-        except AppWarning:
-            if warning.code not in (NEAR_LIMIT, UNANSWERED, MISSED_RUNS):
-                raise
-            if place not in _shown:  # It need not be a bug, so it does not fail the test.
-                _shown[place] = True
-                warnings.showwarning(warning, AppWarning, *place)
 
 
 @frozen
@@ -245,7 +226,7 @@ class Folded:
         self.offered = [app]
         """The Apps in `apps`, and those that were refused. The log names each by its position here."""
         self._strict = strict
-        with _issuing_warnings():
+        with issuing_warnings():
             self.machine = Machine(app, limits, seed, strict=strict)
             HiddenState.of(app).report_definitions()
         _warn_of_release(advice_for(app))
@@ -260,6 +241,8 @@ class Folded:
         self.posts: list[Post] = []
         """The cross-shard messages that `carry` has not delivered yet."""
         self.time_ns = self._start_ns if now is None else instant_ns(now, "now")
+        self._has_backlog = False
+        """Whether an outage has left timers overdue."""
         self._requests: dict[str, int] = {}
         """By caller, the last request of the caller's session."""
         self._checkpoint: Checkpoint | None = None
@@ -272,7 +255,7 @@ class Folded:
 
     @property
     def now(self) -> datetime:
-        """Log time in UTC, as handlers see it in `context.now`. Only `advance` moves it."""
+        """Log time in UTC, as handlers see it in `context.now`. `advance` and `outage` move it."""
         return datetime_of(self.time_ns)
 
     def at(self, actor: ActorType[K, A], key: K, *, caller: str | None = "") -> A:
@@ -292,6 +275,7 @@ class Folded:
         __tracebackhide__ = True
         key, command = key_and_message(key, command)
         caller = "" if caller is None else caller
+        self._wait_for_timers()
         self._ensure_session(caller)
         return self._send(self.slot(key, command, caller), caller)
 
@@ -343,6 +327,7 @@ class Folded:
                 "only its actor can cancel an effect: send the command that calls "
                 "`context.cancel_effect`, and then call `advance()`"
             )
+        self._wait_for_timers()
         # One that holds NaN equals no other, but prints the same.
         keys = (
             p.key for p, other in self._effects() if other == effect or repr(other) == repr(effect)
@@ -401,7 +386,8 @@ class Folded:
         withdrawn = self.app
         self._activate(dropping_actors(body, names), "rollback")
         widenings = widenings_between(withdrawn, self.app, self.machine.state)
-        _warn_of_release([*self.machine.release.warnings, *widenings])
+        losses = (f"The rollback drops values: {loss}." for loss in self.machine.dropped_values)
+        _warn_of_release([*losses, *self.machine.release.warnings, *widenings])
 
     def _activate(self, body: bytes, step: str) -> None:
         old = self.machine
@@ -409,7 +395,7 @@ class Folded:
             old.app, old.limits, old.seed, strict=self._strict, state=old.state, load=self.app_of
         )
         if record := BuildRecord.read(body):
-            with _issuing_warnings():
+            with issuing_warnings():
                 if objection := objection_to(self.machine, record):
                     body = refusing(record.names, objection)
         self.apply(EntryKind.UPGRADE, body)
@@ -417,7 +403,7 @@ class Folded:
             error = self.machine.migration_error
             raise UpgradeRefused(f"the {step} is refused: {reason}") from error
         self.apps.append(self.app.written)
-        with _issuing_warnings():
+        with issuing_warnings():
             warn_of_broken_methods(old.app, self.app)
 
     def app_of(self, record: BuildRecord) -> App:
@@ -425,7 +411,7 @@ class Folded:
         return self.offered[int(record.names or 0)]
 
     def _warn_of_unanswered(self, next_ns: int) -> None:
-        with _issuing_warnings():
+        with issuing_warnings():
             warn_of_unanswered(self.app, self.machine.state.timers, self.time_ns, next_ns)
 
     def _warn_of_drops(self) -> None:
@@ -464,6 +450,8 @@ class Folded:
         """The reply to a request of a worker, an exporter or an importer."""
         cls, body = type(request), encode_body(request)
         is_query = cls in QUERIES
+        if cls is requests.ImportMessage:
+            self._wait_for_timers()
         self._ensure_session("")
         self._requests[""] += not is_query
         type_ = SlotType.QUERY if is_query else SlotType.COMMAND
@@ -495,7 +483,7 @@ class Folded:
         """The padded slot in which a client would send this as its next request."""
         id, body = self.app.encode(command)
         if may_hold_subclasses(type(command)):
-            with _issuing_warnings():
+            with issuing_warnings():
                 warn_of_subclasses(command)
         encoded = self.app.route_for(type(command)).actor.encode_key(key)
         type_, request, unanswered = SlotType.COMMAND, self._requests[caller] + 1, 1
@@ -522,9 +510,9 @@ class Folded:
         first complete the effect with `finish`.
         """
         before = self.machine.failures.counts.total()
-        end_ns = (
-            self.time_ns + by // timedelta(microseconds=1) * 1000 + round(seconds * SECOND_NS) + ns
-        )
+        end_ns = self.time_ns + _duration_ns(by, seconds, ns)
+        if self._has_backlog:
+            self.fire_timers()
         while True:
             self.run_jobs()
             deadline = self.machine.next_deadline_ns
@@ -533,10 +521,72 @@ class Folded:
             if self.machine.state.timers.effects.by_key:
                 self._warn_of_unanswered(deadline)
             self.time_ns = max(self.time_ns, deadline)
-            self.apply(EntryKind.TIME, b"")
+            self._apply_timers(QUICKEST_PACE)
             self._raise_if_failed_since(before)
         self.time_ns = end_ns
         self.apply(EntryKind.TIME, b"")
+
+    def outage(
+        self,
+        by: timedelta = timedelta(),
+        /,
+        *,
+        seconds: float = 0,
+        ns: int = 0,
+        backlog: bool = False,
+    ) -> None:
+        """Let time pass while the cluster is down. Only then do the overdue timers fire, in the
+        order of their due times. Each sees the end of the outage in `context.now`, and its own time
+        in `context.due`. Jobs then run to completion, and failures are raised, as in `advance`.
+
+        With `backlog=True`, the timers stay overdue and no job runs, as if thousands of other
+        timers came first. Your next requests overtake them, until you call `fire_timers` or
+        `advance`. In an app with `wait_for_timers_s`, a request lets them fire first, but an
+        `upgrade` does not.
+        """
+        duration_ns = _duration_ns(by, seconds, ns)
+        if duration_ns < 0:
+            raise ValueError("the length of an outage cannot be negative")
+        if not backlog:
+            self._warn_of_unanswered(self.time_ns + duration_ns)
+        self.time_ns += duration_ns
+        self._has_backlog = True
+        self.apply(EntryKind.TERM_START, self.machine.state.build)
+        if backlog:
+            self.fire_timers(0)  # There may be none.
+        else:
+            self.advance()
+
+    def fire_timers(self, count: int | None = None) -> None:
+        """Fire the timers that are due, or only the first `count` of them. No time passes, and no
+        job runs. Use it to work off the backlog of an `outage` step by step. Raises CommandFailed
+        if a timer's method fails."""
+        before = self.machine.failures.counts.total()
+        left = inf if count is None else count
+        while left > 0 and self._has_due_timers():
+            self._apply_timers(QUICKEST_PACE if count is None else 1)
+            self._raise_if_failed_since(before)
+            left -= len(self.machine.fired)
+        if self._has_backlog and not self._has_due_timers():
+            self._end_backlog()
+
+    def _end_backlog(self) -> None:
+        self._has_backlog = False
+
+    def _has_due_timers(self) -> bool:
+        deadline_ns = self.machine.state.timers.next_deadline_ns
+        return deadline_ns is not None and deadline_ns <= self.time_ns
+
+    def _wait_for_timers(self) -> None:
+        if self._has_backlog and getattr(self.app, "wait_for_timers_s", None):
+            self.fire_timers()
+
+    def _apply_timers(self, count_max: int) -> None:
+        """Apply an entry that fires at most so many timers, if the cluster version has a pace."""
+        body = b""
+        if self.machine.active_rules.timers_paced:
+            body = _even_pace((EFFECT, *self.app.timers), count_max)
+        self.apply(EntryKind.TIME, body)
 
     @property
     def jobs(self) -> list[Job]:
@@ -628,7 +678,8 @@ class Folded:
                 HiddenState.of(self.machine.app).report_definitions()
         if listener.notes:
             self._near_limits |= {known for known in listener.known if known[0] == NEAR_LIMIT}
-            _issue(listener)
+            # A test that makes an outage has missed those runs on purpose.
+            issue(listener, ignored_codes=[MISSED_RUNS] if self._has_backlog else [])
         return outputs
 
     def _apply(self, kind: EntryKind, body: bytes) -> bytes:
@@ -757,6 +808,15 @@ def carry(clusters: dict[str, Folded]) -> None:
                 source = ask(requests.ReadSource(name)).source
                 positions = source.position, str(source.taken + 1)
                 ask(requests.ImportMessage(name, *positions, 0, post=post, sender=name))
+
+
+def _duration_ns(by: timedelta, seconds: float, ns: int) -> int:
+    return by // timedelta(microseconds=1) * 1000 + round(seconds * SECOND_NS) + ns
+
+
+@lru_cache(64)
+def _even_pace(message_ids: tuple[int, ...], count: int) -> bytes:
+    return encode_pace(dict.fromkeys(message_ids, count))
 
 
 def _body(slot: bytes, start: int) -> bytes:

@@ -20,6 +20,7 @@ from ..invariants import Invariant, Invariants
 from ..limits import Limits
 from ..machine.interruptions import Checkpoint
 from ..machine.machine import Machine
+from ..machine.recording.old_time import OLD_TIME, TimeHidden
 from ..machine.transaction_context import supply_uuids
 from ..machine_state.jobs import Job, StoredCall, StoredJob, encode_keys
 from ..machine_state.pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phase
@@ -129,6 +130,7 @@ class Scenario(Folded):
         older = next((app for app in self.apps[:-1] if app.id_of(cls)), None)
         if older is None or self.app.id_of(cls):
             return super().ask(key, command, caller=caller)
+        self._wait_for_timers()
         self._ensure_session(caller)
         self.app = older.numbered(self.machine.state.ids)
         try:
@@ -145,6 +147,7 @@ class Scenario(Folded):
         `leftfold import` had sent it, so it returns no reply and can be replayed."""
         if self._is_imported(key_and_message(key, command)[1]):
             return self._import(*key_and_message(key, command))
+        self._wait_for_timers()
         self._note("ask_trusted", key, command, caller=caller)
         executor = self.machine._executor  # pyright: ignore[reportPrivateUsage]
         guarded, executor.guarded = executor.guarded, {}
@@ -257,10 +260,26 @@ class Scenario(Folded):
 
     def check_invariants(self) -> None:
         """Raise BrokenInvariant if an invariant does not hold. Every other method calls this
-        automatically."""
+        automatically. An invariant that reads the time is not checked while an outage has left
+        timers overdue, since it may rightly expect that they have fired."""
         if self._invariants:
-            for broken in self._invariants.broken(self.machine.state, self.machine.read):
+            read = self._read_without_time if self._has_backlog else self.machine.read
+            for broken in self._invariants.broken(self.machine.state, read):
                 raise broken
+
+    def _read_without_time(self, check: Callable[[], str | None]) -> str | None:
+        context = self.machine.context
+        OLD_TIME.hide(context, "")
+        try:
+            return self.machine.read(check)
+        except TimeHidden:
+            return None
+        finally:
+            OLD_TIME.show(context)
+
+    def _end_backlog(self) -> None:
+        super()._end_backlog()
+        self.check_invariants()
 
     def given(self, key: Key, actor: object) -> None:
         """Put an actor into the state, as if earlier commands had left it there. This turns off

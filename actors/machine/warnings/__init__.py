@@ -13,5 +13,6 @@ missed_runs.py           schedules that make up many runs at once
 shared_counts.py         timers, actors and sessions beyond half of their limit
 pydantic_features.py     serializers and other features of pydantic that have no effect
 unanswered_effects.py    for tests: effects that are given up because time has passed
+issuing.py               for tests: turns these into Python warnings
 strict_mode.py           for tests: state that no snapshot would keep
 """

@@ -235,7 +235,7 @@ def test_a_rollback_changes_values_only_with_consent(strict, holder):
     with pytest.raises(UpgradeRefused, match=r"12100 to 11900.*--back --drop-values") as refused:
         fold.roll_back()
     assert would_drop_values(str(refused.value))
-    with rolled_back(fold):
+    with rolled_back(fold), pytest.warns(ReleaseWarning, match="12100 to 11900"):
         fold.roll_back(drop_values=True)
     assert fold.machine.release.changes_values
     assert grosses(fold, old) == [11_900]
