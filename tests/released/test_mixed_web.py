@@ -104,7 +104,7 @@ class Site:
 
 @pytest.mark.campaign
 @pytest.mark.long
-@pytest.mark.parametrize("release", ["09feb5d", "1a4afdb"])
+@pytest.mark.parametrize("release", ["09feb5d", "1a4afdb", "a7964fb"])
 def test_open_pages_of_users_and_guests_lose_and_repeat_no_command_or_event(tmp_path, release):
     """Pages move between old and new web servers in both directions, under both cluster versions."""
     old = unpack_code(release, tmp_path / "release")
