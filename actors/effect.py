@@ -31,7 +31,9 @@ Result_co = TypeVar("Result_co", covariant=True)
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., object])
 PauseScope = Literal["class", "group", "url"]
-"""Which effects wait along with one that has failed. Only webhooks use `url`."""
+"""Which effects wait along with one that has failed."""
+RECEIVER_SCOPE: PauseScope = "url"
+"""Those with the same receiver, as logs spell it. Only webhooks use it."""
 
 SECONDS_MAX = 10 * 366 * 86_400
 PER_SECOND_MIN, PER_SECOND_MAX = 0.00001, 1_000_000
@@ -159,10 +161,12 @@ class Retry:
         if self.give_up_after_s is not None:
             _check_seconds("Retry(give_up_after_s=", self.give_up_after_s)
 
-    def pause_ns(self, attempts: int) -> int:
+    def backoff_ns(self, attempts: int) -> int:
         """The delay after this many attempts."""
         doubled = round(self.first_s * SECOND_NS) << min(attempts - 1, 64)
         return min(doubled, round(max(self.first_s, self.most_s) * SECOND_NS))
+
+    pause_ns = backoff_ns  # Its name in earlier releases.
 
 
 @attrs.frozen

@@ -5,6 +5,9 @@
     "#<digest><host>"    a receiver: the effects of a host that have the same URL and headers
     "/"                  the whole class
 
+A class has *groups*, and a group has *receivers*. Only a host has several: any other group is its own
+receiver. The effects that have no group share the name "".
+
 No host has a "/" or a "#", so the kinds cannot be confused. A name follows from the stored effect
 alone, and none of the app's code runs. Pauses are stored under these names, so changing one takes a rule.
 """
@@ -18,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from ..effect import PauseScope
+from ..effect import RECEIVER_SCOPE, PauseScope
 from .pending_effects import PendingEffect
 
 WHOLE_CLASS = "/"
@@ -47,15 +50,14 @@ _decode_call = msgspec.msgpack.Decoder(_Call).decode
 _decode_plain_value = msgspec.msgpack.Decoder(str | int).decode
 
 
-def queue_of(effect: PendingEffect, field: str | None) -> str:
-    """The name of the effect's group, if its class declares this field. Otherwise that of its receiver,
-    if it has one."""
+def receiver_of(effect: PendingEffect, field: str | None) -> str:
+    """The name of the effect's receiver. `field` is the one that its class declares as the group."""
     if field is not None:
         return f"{effect.message_id}/{field}={_text_of_field(effect.body, field)}"
     if effect.body.find(b"://") < 0:  # `in` first tries to read it as an integer, which raises.
         return ""
     host = _host_of(effect)
-    return _receiver_of(effect, host) if host else ""
+    return _receiver_on_host(effect, host) if host else ""
 
 
 def _host_of(effect: PendingEffect) -> str:
@@ -65,8 +67,8 @@ def _host_of(effect: PendingEffect) -> str:
     return ""
 
 
-def _receiver_of(effect: PendingEffect, host: str) -> str:
-    """The name of the effect's receiver. It reveals neither the URL's path nor the credentials."""
+def _receiver_on_host(effect: PendingEffect, host: str) -> str:
+    """The name reveals neither the URL's path nor the credentials."""
     try:
         call = _decode_call(effect.body)
     except UNREADABLE:
@@ -86,7 +88,7 @@ def scope_of(name: str) -> PauseScope:
     """The kind of a name."""
     if name == WHOLE_CLASS:
         return "class"
-    return "url" if name.startswith(RECEIVER_MARK) else "group"
+    return RECEIVER_SCOPE if name.startswith(RECEIVER_MARK) else "group"
 
 
 def is_declared(group: str) -> bool:

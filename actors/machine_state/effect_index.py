@@ -1,11 +1,10 @@
-"""Finds the timers of effects, and keeps the effects that are ready in queues which take turns.
+"""Finds the timers of effects, and keeps the keys of those that are ready, by receiver.
 
-A class has groups, and a group has queues: a host has one for each receiver, and any other group has
-only one (effect_groups.py). No step takes longer with more effects or groups, and unlike dicts, Tables
-grow without a pause.
+The groups of a class take turns, and so do the receivers of a group (effect_groups.py). No step takes
+longer with more effects or groups, and unlike dicts, Tables grow without a stall.
 
 The index is not state: timers.py keeps it in sync with the timers. A replica that has restored a
-snapshot, or has answered workers, has its queues in another order, so only queries may depend on them.
+snapshot, or has answered workers, has its receivers in another order, so only queries may depend on them.
 """
 
 from collections import Counter, defaultdict
@@ -13,9 +12,10 @@ from collections.abc import Callable, Iterable, Mapping
 
 from attrs import Factory, define
 
+from ..effect import RECEIVER_SCOPE
 from ..table import Table
-from .effect_groups import RECEIVER_MARK, group_in, queue_of, scope_of
-from .effect_turns import Groups, Queue, Turns
+from .effect_groups import RECEIVER_MARK, group_in, receiver_of, scope_of
+from .effect_turns import Groups, Receiver, Turns
 from .pending_effects import FINISHED, READY, PendingEffect
 
 REGROUPED_MAX = 200
@@ -47,8 +47,8 @@ class EffectIndex:
     misfiled: dict[int, list[str]] = Factory(dict[int, list[str]])
     """The groups whose effects may belong elsewhere, until `regroup_slice` has moved those."""
     _group_fields: Mapping[int, str] = Factory(dict[int, str])
-    _queue_names: Table[str, str] = Factory(Table[str, str])
-    """The queue of each effect that is ready or held, by key."""
+    _receivers: Table[str, str] = Factory(Table[str, str])
+    """The receiver of each effect that is ready or held, by key."""
 
     def add(self, timer_id: int, effect: PendingEffect) -> None:
         """Record that a timer was added with this effect, or changed to it."""
@@ -63,8 +63,8 @@ class EffectIndex:
             self.retried[effect.key] = None
         if effect.phase is not READY:
             self.remove_ready(effect)
-        elif effect.key not in self._queue_names:
-            self._enqueue(effect, queue_of(effect, self._group_fields.get(effect.message_id)))
+        elif effect.key not in self._receivers:
+            self._enqueue(effect, receiver_of(effect, self._group_fields.get(effect.message_id)))
 
     def remove(self, effect: PendingEffect) -> None:
         """Record that the timer with this effect was removed."""
@@ -72,7 +72,7 @@ class EffectIndex:
         if self.retried:
             self.retried.pop(effect.key, None)
         self._remove_from_class(effect)
-        if effect.key in self._queue_names:  # Saves a call for an effect that was leased.
+        if effect.key in self._receivers:  # Saves a call for an effect that was leased.
             self.remove_ready(effect)
 
     def _remove_from_class(self, effect: PendingEffect) -> None:
@@ -88,36 +88,36 @@ class EffectIndex:
 
     def _enqueue(self, effect: PendingEffect, name: str) -> None:
         # This and `remove_ready` run for every effect, so they make no calls in the common case:
-        # the queue without a name is its own group, and no pause moves it.
+        # the receiver without a name is its own group, and no pause moves it.
         groups, group_name = self.ready[effect.message_id], name
         if name and (self.limits or name.startswith(RECEIVER_MARK)):
             groups, group_name = self._place_of(effect.message_id, name)
         group = groups.ahead.get(group_name) or groups.bring_ahead(group_name, Turns)
-        queue = group.ahead.get(name) or group.bring_ahead(name, Table)
-        queue[effect.key] = None
+        receiver = group.ahead.get(name) or group.bring_ahead(name, Table)
+        receiver[effect.key] = None
         group.effects += 1
         groups.effects += 1
-        self._queue_names[effect.key] = name
+        self._receivers[effect.key] = name
 
     def remove_ready(self, effect: PendingEffect) -> None:
         """Record that it no longer waits for a worker, which is all that a first lease changes."""
-        if (name := self._queue_names.pop(effect.key, None)) is None:
+        if (name := self._receivers.pop(effect.key, None)) is None:
             return
         groups, group_name = self.ready[effect.message_id], name
         if name and (self.limits or name.startswith(RECEIVER_MARK)):
             groups, group_name = self._place_of(effect.message_id, name)
         group = groups.ahead.pop(group_name, None) or groups.passed.pop(group_name)
-        queue = group.ahead.pop(name, None) or group.passed.pop(name)
-        del queue[effect.key]
+        receiver = group.ahead.pop(name, None) or group.passed.pop(name)
+        del receiver[effect.key]
         group.effects -= 1
         groups.effects -= 1
-        if queue:
-            group.ahead[name] = queue
+        if receiver:
+            group.ahead[name] = receiver
         if group.effects:
             groups.ahead[group_name] = group
 
     def _place_of(self, id: int, name: str) -> tuple[Groups, str]:
-        """Where a queue belongs: the groups that are ready or held, and the name of its own."""
+        """Where a receiver belongs: the groups that are ready or held, and the name of its own."""
         group_name = group_in(name)
         if limits := self.limits.get(id):
             if limits.get(name) == 0:
@@ -127,8 +127,8 @@ class EffectIndex:
         return self.ready[id], group_name
 
     def pass_over(self, id: int, name: str) -> bool:
-        """Move a queue that a worker cannot take to the end of the second line. Its group follows once
-        it has no other in the first. Returns whether the queue was in the first line."""
+        """Move a receiver that a worker cannot take to the end of the second line. Its group follows once
+        it has no other in the first. Returns whether the receiver was in the first line."""
         groups, group_name = self.ready[id], group_in(name)
         if group_name not in groups or name not in groups[group_name]:
             return False
@@ -146,11 +146,11 @@ class EffectIndex:
         is_held = attempts == 0
         if is_held == (self.limit_of(id, name) == 0):
             self._keep_limit(id, name, attempts)
-        elif scope_of(name) == "url":
-            queue = self._take_queue(id, name)
+        elif scope_of(name) == RECEIVER_SCOPE:
+            receiver = self._take_receiver(id, name)
             self._keep_limit(id, name, attempts)
-            if queue is not None:
-                self._put_queue(id, name, queue)
+            if receiver is not None:
+                self._put_receiver(id, name, receiver)
         else:
             self._keep_limit(id, name, attempts)
             source, target = (self.ready, self.held) if is_held else (self.held, self.ready)
@@ -172,24 +172,24 @@ class EffectIndex:
         if not self.limits[id]:
             del self.limits[id]
 
-    def _take_queue(self, id: int, name: str) -> Queue | None:
+    def _take_receiver(self, id: int, name: str) -> Receiver | None:
         groups, group_name = self._place_of(id, name)
         if group_name not in groups or name not in groups[group_name]:
             return None
         group = groups[group_name]
-        queue = group.pop(name)
-        group.effects -= len(queue)
-        groups.effects -= len(queue)
+        receiver = group.pop(name)
+        group.effects -= len(receiver)
+        groups.effects -= len(receiver)
         if not group.effects:
             groups.pop(group_name)
-        return queue
+        return receiver
 
-    def _put_queue(self, id: int, name: str, queue: Queue) -> None:
+    def _put_receiver(self, id: int, name: str, receiver: Receiver) -> None:
         groups, group_name = self._place_of(id, name)
         group = groups.bring_ahead(group_name, Turns)
-        group.ahead[name] = queue
-        group.effects += len(queue)
-        groups.effects += len(queue)
+        group.ahead[name] = receiver
+        group.effects += len(receiver)
+        groups.effects += len(receiver)
 
     # Effects that a release has put into other groups
 
@@ -202,7 +202,7 @@ class EffectIndex:
         self._group_fields = fields
 
     def regroup_slice(self, effect_with: Callable[[str], PendingEffect]) -> None:
-        """Move some effects to the queues of their new groups. `effect_with` takes a key."""
+        """Move some effects to their new groups. `effect_with` takes a key."""
         for _ in range(REGROUPED_MAX):
             if not self.misfiled:
                 return
@@ -222,7 +222,7 @@ class EffectIndex:
         group = groups[found_name]
         name = next(iter(group))
         effect = effect_with(next(iter(group[name])))
-        target = queue_of(effect, self._group_fields.get(id))
+        target = receiver_of(effect, self._group_fields.get(id))
         if target != name:
             self.remove_ready(effect)
             self._enqueue(effect, target)

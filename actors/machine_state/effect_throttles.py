@@ -5,19 +5,27 @@ Both are replicated and use log time, so they hold for any number of workers, an
 A *rate* is a time before which no attempt of a class may start. Each lease advances it by one interval.
 It may lag behind the present, so that up to BURST_NS of unused time is made up for.
 
-A *pause* covers a class, a group or a receiver (effect_groups.py). When its time is over, it allows one
-attempt in the next second, and twice as many in each further one. It ends with the first second whose
-attempts were not all used.
+A *pause* covers a class, a group or a receiver (effect_groups.py). Its first step is the wait that the
+provider has asked for. Each further step lasts a second, and allows a number of attempts. That number
+begins at what the provider has lately accepted, and grows slowly at first and then fast, as in TCP's
+CUBIC. So a provider with a limit refuses few calls, and one without a limit is soon at full speed. A
+pause ends with a step that uses less than half of its attempts.
+
+    The first refusal, with nothing counted yet    1, 2, 4, 8, 16, 32
+    2 of those 32 are refused                      30, 30, 31, 33, 37, 45, 64, 128
 """
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Mapping
 
 from attrs import define, evolve, field, frozen
+from msgspec import UNSET, UnsetType
 
+from ..effect import RECEIVER_SCOPE
 from ..limits import SECOND_NS
+from ..protocol.rules import Rules
 from ..table import Table
-from .effect_groups import WHOLE_CLASS, group_in, queue_of
+from .effect_groups import WHOLE_CLASS, group_in, receiver_of
 from .effect_index import EffectIndex
 from .pending_effects import NEVER_NS, PendingEffect
 
@@ -31,6 +39,19 @@ PAUSES_MAX = 100_000
 STEP_NS = SECOND_NS
 STEPS_PER_ENTRY_MAX = 100
 """These take a few milliseconds, on top of the entry's timers."""
+GROWTH_DIVISOR = 4
+"""A step adds its `Ramp.least`, divided by this. A larger number would probe a limit less often, and
+be slower to find that it has risen."""
+
+
+@frozen
+class Ramp:
+    """What decides how many attempts a pause's next step allows."""
+
+    accepted: int = 0
+    """The attempts of the previous step. During the wait: those before it, less one for each refusal."""
+    least: int = 0
+    """What this step would allow if nothing had been accepted: 1, 2, 4 and so on."""
 
 
 @frozen
@@ -43,17 +64,41 @@ class Pause:
     allowed: int = 0
     """How many attempts may start in this step."""
     used: int = 0
+    ramp: Ramp | UnsetType = UNSET
+    """Missing before the rule `pauses_resume_near_limit`, since older snapshots must not have it."""
 
     @property
     def left(self) -> int:
         """How many more may start."""
         return self.allowed - self.used
 
+    @property
+    def is_needed(self) -> bool:
+        """Whether another step follows this one. Busy workers may leave some attempts unused, and
+        still exceed the provider's limit."""
+        if self.ramp is UNSET:
+            return not self.left
+        return self.used >= self.left
+
+    def next_step(self, until_ns: int) -> "Pause":
+        """The step that follows if no attempt is refused."""
+        if self.ramp is UNSET:
+            return Pause(self.message_id, self.name, until_ns, max(1, 2 * self.allowed))
+        least = max(1, 2 * self.ramp.least)
+        grown = self.allowed + least // GROWTH_DIVISOR if self.allowed else self.ramp.accepted
+        ramp = Ramp(self.used, least)
+        return Pause(self.message_id, self.name, until_ns, max(least, grown), ramp=ramp)
+
+    def ramp_after_refusal(self) -> Ramp:
+        """A refusal may come early in a step, when the previous step says more about the limit."""
+        before = 0 if self.ramp is UNSET else self.ramp.accepted
+        return Ramp(accepted=max(0, before - 1, self.used - 1))
+
 
 def scopes_of(effect: PendingEffect, group_field: str | None) -> dict[str, str]:
     """The names of the pauses that would cover an effect, by `PauseScope`, the widest first."""
-    queue = queue_of(effect, group_field) or WHOLE_CLASS
-    return {"class": WHOLE_CLASS, "group": group_in(queue), "url": queue}
+    receiver = receiver_of(effect, group_field) or WHOLE_CLASS
+    return {"class": WHOLE_CLASS, "group": group_in(receiver), RECEIVER_SCOPE: receiver}
 
 
 @define
@@ -111,15 +156,18 @@ class Throttles:
             self.not_before_ns[id] = self._next_turn_ns(id, interval_ns, now_ns) + interval_ns
         return True
 
-    def pause(self, id: int, name: str, span_ns: int, now_ns: int) -> None:
-        """Begin a pause, or prolong it."""
-        until_ns = now_ns + min(span_ns, PAUSE_MAX_NS)
-        pauses = self.pauses.get(id, ())
+    def pause(self, id: int, name: str, span_ns: int, now_ns: int, rules: Rules) -> None:
+        """An attempt was refused: begin a wait, or prolong it."""
         current = self._find(id, name)
-        if current is None and len(pauses) >= PAUSES_MAX:
-            return
-        if current is None or current.allowed or current.until_ns < until_ns:
-            self.begin_step(Pause(id, name, until_ns))
+        if current is None:
+            if len(self.pauses.get(id, ())) >= PAUSES_MAX:
+                return
+            current = Pause(id, name, now_ns)
+        until_ns = now_ns + min(span_ns, PAUSE_MAX_NS)
+        if not current.allowed:
+            until_ns = max(until_ns, current.until_ns)
+        ramp = current.ramp_after_refusal() if rules.pauses_resume_near_limit else UNSET
+        self.begin_step(Pause(id, name, until_ns, ramp=ramp))
 
     def begin_step(self, pause: Pause) -> None:
         """Keep a step until its end. Those of a snapshot must come in its order."""
@@ -143,11 +191,10 @@ class Throttles:
             pause = self._first_to_end()
             if pause is None or pause.until_ns > now_ns:
                 return
-            if pause.left:
-                self.end([pause])
+            if pause.is_needed:
+                self.begin_step(pause.next_step(now_ns + STEP_NS))
             else:
-                allowed = max(1, 2 * pause.allowed)
-                self.begin_step(Pause(pause.message_id, pause.name, now_ns + STEP_NS, allowed))
+                self.end([pause])
 
     def next_deadline_ns(self, now_ns: int) -> int | None:
         """When a TIME entry would allow further attempts. Queries see no other clock."""
@@ -163,6 +210,11 @@ class Throttles:
             for id, at_ns in self.not_before_ns.items()
             if intervals_ns.get(id)
         }
+
+    def forget_ramps(self) -> None:
+        """Keep the pauses as an older cluster version stores them."""
+        for pause in [*self.all_pauses()]:
+            self._keep(evolve(pause, ramp=UNSET))
 
     def clear(self) -> None:
         """Forget all rates and pauses."""

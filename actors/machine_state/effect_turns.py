@@ -1,4 +1,4 @@
-"""The order in which the groups of a class, or the queues of a group, take turns.
+"""The order in which the groups of a class, or the receivers of a group, take turns.
 
 What a worker had to pass over, such as a dead receiver, waits in a second line. So however much waits
 there, it hides nothing in the first.
@@ -58,7 +58,7 @@ class Turns(Generic[T]):
         return self.ahead[name]
 
 
-Queue = Table[str, None]
-"""The keys of effects, oldest first."""
-Group = Turns[Queue]
+Receiver = Table[str, None]
+"""The keys of its effects, oldest first."""
+Group = Turns[Receiver]
 Groups = Turns[Group]

@@ -1,7 +1,7 @@
 """Effects that were started and have no result yet.
 
 Each is kept as a timer of its actor, with message id 0 and a `PendingEffect` as its body. The
-timer's deadline is the next time at which something happens to it: a pause or a lease ends, or it
+timer's deadline is the next time at which something happens to it: a backoff or a lease ends, or it
 times out. Effects therefore share the timers' limit, their snapshot records, and their treatment
 under quarantine.
 """
@@ -21,11 +21,11 @@ CANCELLED_NS = 1
 
 
 class Phase(StrEnum):
-    """What an effect waits for."""
+    """What an effect waits for. The values are stored, so they cannot change."""
 
     READY = "ready"  # a worker
     RUNNING = "running"  # the worker that has its lease
-    PAUSED = "paused"  # the time of its next attempt
+    BACKOFF = "paused"  # the time of its next attempt
     FINISHED = "finished"  # the end of its actor's quarantine
 
 

@@ -380,7 +380,7 @@ class Timers:
         if effect.phase is Phase.FINISHED:
             return
         if effect.phase is not Phase.RUNNING:
-            effect = evolve(effect, phase=Phase.PAUSED)
+            effect = evolve(effect, phase=Phase.BACKOFF)
             timer = evolve(timer, deadline_ns=CANCELLED_NS)
         body = msgspec.msgpack.encode(evolve(effect, give_up_ns=CANCELLED_NS))
         self.replace(evolve(timer, body=body))

@@ -451,6 +451,10 @@ class Rules:
     effects_reloaded_by_class = Rule(14)
     """A release between two builds with this rule loads only the pending effects of the classes that
     it might not read. Before, one such class made it load them all, and any of them could stop it."""
+    pauses_resume_near_limit = Rule(15)
+    """After a refusal, a pause resumes at the number of attempts that were accepted, and it ends with a
+    step that uses less than half of its own (machine_state/effect_throttles.py). Before, it resumed at
+    one and doubled, and ended with a step that left any attempt unused."""
 
 
 def __getattr__(name: str) -> int:

@@ -316,7 +316,7 @@ class Scenario(Folded):
         pending = PendingEffect(effect_key, id, version, body, self.time_ns, NEVER_NS)
         if gave_up is not None:
             pending.give_up_ns = CANCELLED_NS if isinstance(gave_up, Cancelled) else self.time_ns
-            pending.phase, pending.attempts = Phase.PAUSED, gave_up.attempts
+            pending.phase, pending.attempts = Phase.BACKOFF, gave_up.attempts
             pending.last_error = gave_up.last_error
         due_ns = max(pending.give_up_ns, self.time_ns)
         self._set_timer(cls, key, due_ns, EFFECT, encode_body(pending))

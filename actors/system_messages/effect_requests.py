@@ -34,7 +34,7 @@ class EffectCount:
     given_up: int = 0
     """How many are kept for a retry."""
     groups: int = 0
-    """How many queues have effects that are ready."""
+    """How many groups have effects that are ready."""
     pauses: int = 0
     paused: int = 0
     """How many effects the pauses hold back. With a pause of the whole class, all that are pending."""
@@ -85,7 +85,7 @@ class ListGivenUp(Command[EffectRows]):
 
 @system_message(153, since=11)
 class RetryEffects(Command[Affected]):
-    """End the pauses of these effects now."""
+    """End the backoffs of these effects now."""
 
     keys: EffectKeys
 

@@ -81,11 +81,11 @@ OFFERED_MAX = 100
 
 @attrs.frozen
 class ReadyGroup:
-    """Effects of one class and group."""
+    """Effects of one class and group. Released workers know its fields by these names."""
 
     message_id: int
     host: str
-    """The name of the group (machine_state/effect_groups.py)."""
+    """The name of the group, which need not be a host (machine_state/effect_groups.py)."""
     keys: list[str]
     receiver: str = ""
     """The name of their receiver, if the group is a host. Older releases do not tell them apart."""
@@ -152,7 +152,7 @@ class FailEffect(Command[Done]):
     attempt: int
     error: str
     pause_ns: Count = added(since=6, default=0)
-    """In place of the pause that the class declares."""
+    """The effect's own backoff, in place of the one that its class declares."""
     permanent: bool = added(since=6, default=False)
     """Allow no further attempts."""
     others: PauseScope | None = added(since=14, default=None)
@@ -172,7 +172,7 @@ class RenewLeases(Command[Done]):
 
 @system_message(5)
 class RetryEffect(Command[Done]):
-    """End an effect's pause or lease now."""
+    """End an effect's backoff or lease now, and the pauses that cover it."""
 
     key: str
 

@@ -527,11 +527,11 @@ class Worker:
         if os.strerror(errno.EMFILE) in reason:  # Libraries wrap this error, but keep its text.
             self._name_users_of_files()
         retry = options_of(self.app.messages[pending.message_id]).retry
-        pause_ns = retry.pause_ns(pending.attempts) * random.uniform(1 - JITTER, 1)
+        backoff_ns = retry.backoff_ns(pending.attempts) * random.uniform(1 - JITTER, 1)
         if isinstance(error, RetryAfter):
-            pause_ns = max(pause_ns, error.seconds * SECOND_NS * random.uniform(1, 1 + JITTER))
+            backoff_ns = max(backoff_ns, error.seconds * SECOND_NS * random.uniform(1, 1 + JITTER))
         reason = shortened(reason)
-        report = FailEffect(pending.key, pending.attempts, reason, round(pause_ns), permanent)
+        report = FailEffect(pending.key, pending.attempts, reason, round(backoff_ns), permanent)
         if isinstance(error, RetryAfter) and error.pause is not None:
             others_pause_ns = round(error.seconds * SECOND_NS)
             return evolve(report, others=error.pause, others_pause_ns=others_pause_ns)

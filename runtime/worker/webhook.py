@@ -22,7 +22,7 @@ from importlib.metadata import PackageNotFoundError, version
 import httpx
 from attrs import frozen
 
-from ...actors.effect import PermanentError, RetryAfter, options_of
+from ...actors.effect import RECEIVER_SCOPE, PermanentError, RetryAfter, options_of
 from ...actors.webhook import Response, Webhook
 from ..errors import OperatorError
 from ..protocol.release import VERSION
@@ -150,7 +150,7 @@ def _error_in(response: httpx.Response) -> Exception:
     if response.status_code != HTTPStatus.TOO_MANY_REQUESTS:
         return RetryAfter(seconds, reason) if seconds > 0 else ConnectionError(reason)
     error = RetryAfter(max(seconds, PAUSE_MIN_S), reason)
-    error.pause = "url"
+    error.pause = RECEIVER_SCOPE
     return error
 
 

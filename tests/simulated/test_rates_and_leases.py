@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from collections import Counter
 from types import SimpleNamespace
 
 import pytest
@@ -180,6 +181,34 @@ def test_a_restored_cluster_keeps_a_pause_and_a_rate_and_ends_a_silent_lease(sit
     assert texts_s[0] - refusal_s == pytest.approx(8, abs=AT_ONCE_S) and refused(texts_s) == 0
     _, export_s = site.times(lambda effect: isinstance(effect, site.build.Export))
     assert export_s - restored_s < 3 + 1 + AT_ONCE_S
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("fault", [fail_over, *in_long(release_and_return)])
+def test_two_workers_get_most_of_a_limit_that_nobody_has_declared(site, fault):
+    limit, count, calls = 30, 900, Counter()
+
+    async def behave(effect):
+        second = int(site.cluster.now_s)
+        calls[second] += 1
+        is_refused = calls[second] > limit
+        await asyncio.sleep(0.05)
+        if is_refused:
+            raise RetryAfter(1, pause="class")
+
+    def accepted():
+        return sum(min(limit, each) for each in calls.values())
+
+    site.behave = behave
+    site.add_worker(), site.add_worker()
+    started_s = site.start("acme", "mail", count)
+    site.wait_for(count // 3)
+    fault(site)
+    site.cluster.run_until(lambda: accepted() >= count, "all mails", 90)
+
+    assert count / (site.cluster.now_s - started_s) >= 0.75 * limit
+    assert calls.total() - count < 0.15 * calls.total()
+    site.cluster.converge()
 
 
 @pytest.mark.long

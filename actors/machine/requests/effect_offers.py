@@ -14,7 +14,7 @@ from attrs import define, evolve
 
 from ...app import App
 from ...effect import options_of
-from ...machine_state.effect_turns import Group, Queue, round_robin
+from ...machine_state.effect_turns import Group, Receiver, round_robin
 from ...machine_state.state import State
 from ...protocol.rules import Rules
 from ...system_messages.system_requests import OFFERED_MAX, Keys, ReadyEffects, ReadyGroup
@@ -28,15 +28,15 @@ def first_offer(state: State, id: int, full: Collection[str] = ()) -> str | None
     """The key of the effect of this class that a worker would lease first, if there is one."""
     if state.timers.throttles.blocks(id, state.time_ns):
         return None
-    if (queue := _only_queue(state, id)) is not None and "" not in full:
-        return next(iter(queue))
+    if (receiver := _only_receiver(state, id)) is not None and "" not in full:
+        return next(iter(receiver))
     for _, group in _open_groups(state, id, full):
-        return next(iter(group[next(_open_queues(group, full))]))
+        return next(iter(group[next(_open_receivers(group, full))]))
     return None
 
 
-def _only_queue(state: State, id: int) -> Queue | None:
-    """The queue of a class whose ready effects have no group, so that there are no turns to take."""
+def _only_receiver(state: State, id: int) -> Receiver | None:
+    """The receiver of a class whose ready effects have no group, so that there are no turns."""
     groups = state.timers.effects.ready[id]
     group = groups.ahead.get("")
     return group[""] if group is not None and group.effects == groups.effects else None
@@ -47,22 +47,22 @@ def _open_groups(state: State, id: int, full: Collection[str]) -> Iterator[tuple
     groups = state.timers.effects.ready[id]
 
     def is_open(name: str) -> bool:
-        return name not in full and any(queue not in full for queue in groups[name])
+        return name not in full and any(receiver not in full for receiver in groups[name])
 
     return ((name, groups[name]) for name in groups.in_turn(is_open))
 
 
-def _open_queues(group: Group, full: Collection[str]) -> Iterator[str]:
+def _open_receivers(group: Group, full: Collection[str]) -> Iterator[str]:
     return group.in_turn(lambda name: name not in full)
 
 
 class _Turn(NamedTuple):
-    """A queue, and how many of its effects may start."""
+    """A receiver, and how many of its effects may start."""
 
     message_id: int
     group: str
     name: str
-    keys: Queue
+    keys: Receiver
     most: int
 
     def offer(self, keys: list[str]) -> ReadyGroup:
@@ -82,7 +82,7 @@ class Offers:
     """The last errors that make a suspect of an effect with several attempts."""
 
     def answer(self, request: ReadyEffects) -> Keys:
-        """The effects of the queues whose turn it is."""
+        """The effects of the receivers whose turn it is."""
         index = self.state.timers.effects
         moved = [index.pass_over(id, name) for id, name in request.passed if id in index.ready]
         offer = self._offer(request)
@@ -105,9 +105,9 @@ class Offers:
         if not ids:
             return []
         allowances = {id: self._allowance(id) for id in ids}
-        if len(ids) == 1 and "" not in full and (queue := _only_queue(self.state, ids[0])):
-            most = min(allowances[ids[0]], KEYS_MAX, len(queue))
-            return [_Turn(ids[0], "", "", queue, most)] if most else []
+        if len(ids) == 1 and "" not in full and (receiver := _only_receiver(self.state, ids[0])):
+            most = min(allowances[ids[0]], KEYS_MAX, len(receiver))
+            return [_Turn(ids[0], "", "", receiver, most)] if most else []
         classes = [islice(self._turns_of(id, full), allowances[id]) for id in allowances]
         chosen = [*islice(round_robin(classes), OFFERED_MAX)]
         sharing = Counter(turn.message_id for turn in chosen)
@@ -115,7 +115,7 @@ class Offers:
         return [turn._replace(most=min(turn.most, shares[turn.message_id])) for turn in chosen]
 
     def _turns_of(self, id: int, full: Collection[str]) -> Iterator[_Turn]:
-        """The first queue of each group, then the second, and so on."""
+        """The first receiver of each group, then the second, and so on."""
         groups = islice(_open_groups(self.state, id, full), OFFERED_MAX)
         return round_robin(self._turns_in(id, name, group, full) for name, group in groups)
 
@@ -124,7 +124,7 @@ class Offers:
     ) -> Iterator[_Turn]:
         index = self.state.timers.effects
         left = index.limit_of(id, group_name) or NO_LIMIT
-        for name in _open_queues(group, full):
+        for name in _open_receivers(group, full):
             most = min(left, index.limit_of(id, name) or KEYS_MAX, len(group[name]))
             yield _Turn(id, group_name, name, group[name], most)
             left -= most
@@ -143,7 +143,7 @@ class Offers:
         suspects: list[tuple[int, ReadyGroup]] = []
         for turn in turns:
             keys, count_max = list[str](), min(most, turn.most)
-            # Each suspect is decoded for every query, so all queues share one limit.
+            # Each suspect is decoded for every query, so all receivers share one limit.
             for key in islice(turn.keys, count_max + max(0, KEYS_MAX - len(suspects))):
                 if key in timers.effects.retried:
                     effect = timers.effect_with(key)

@@ -2,7 +2,7 @@
 
     ready ──lease──► running ──result──► the actor's @on_result method
       ▲                 │ an error, or the end of the lease
-      └──── paused ◄────┘
+      └──── backoff ◄───┘
 
 The result and the removal of the effect are one step of the log, so the actor gets one result. A
 result for an effect that is gone changes nothing. Delays, leases and deadlines use log time. A
@@ -105,7 +105,7 @@ class Effects:
         if effect.phase is not READY:
             return requests.Lease(None)
         if effect.give_up_ns <= now_ns:  # Its timer is late, or waits for a quarantined actor.
-            self._keep(timer, evolve(effect, phase=Phase.PAUSED), effect.give_up_ns)
+            self._keep(timer, evolve(effect, phase=Phase.BACKOFF), effect.give_up_ns)
             return requests.Lease(None)
         options = self._options(effect)
         if self.executor.rules.effects_throttled:
@@ -177,9 +177,11 @@ class Effects:
         if request.others is not None:
             name = scopes_of(effect, self._options(effect).group)[request.others]
             throttles = self.state.timers.throttles
-            throttles.pause(effect.message_id, name, request.others_pause_ns, now_ns)
+            throttles.pause(
+                effect.message_id, name, request.others_pause_ns, now_ns, self.executor.rules
+            )
         if is_current:
-            self._pause(timer, effect, error, request.pause_ns)
+            self._back_off(timer, effect, error, request.pause_ns)
         elif request.permanent:
             self._keep(
                 timer, effect, timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
@@ -229,10 +231,10 @@ class Effects:
         return Done(pending is not None)
 
     def retry_many(self, request: effect_requests.RetryEffects) -> requests.Affected:
-        """End their pauses. A running attempt keeps its lease."""
+        """End their backoffs. A running attempt keeps its lease."""
         count = 0
         for key in request.keys:
-            if (pending := self._find(key)) and pending[1].phase is Phase.PAUSED:
+            if (pending := self._find(key)) and pending[1].phase is Phase.BACKOFF:
                 with suppress(Rejected):
                     count += self.retry(requests.RetryEffect(key)).changed
         return requests.Affected(count)
@@ -287,7 +289,7 @@ class Effects:
             if (end_ns := self.state.resumed_ns + timeout_ns) > now_ns:
                 self._keep(timer, effect, end_ns)
                 return
-        self._pause(timer, effect, self._error_of_silence(effect))
+        self._back_off(timer, effect, self._error_of_silence(effect))
 
     def _error_of_silence(self, effect: PendingEffect) -> str:
         """The error of an attempt whose lease has ended. `effect` still has that of the one before."""
@@ -321,10 +323,12 @@ class Effects:
         self.executor.note_actor(self.app.results[timer.actor_type, effect.message_id], timer.key)
         return None if effect.phase is FINISHED else (timer, effect)
 
-    def _pause(self, timer: Timer, effect: PendingEffect, error: str, pause_ns: int = 0) -> None:
-        pause_ns = pause_ns or self._options(effect).retry.pause_ns(effect.attempts)
-        until_ns = min(self.state.time_ns + pause_ns, effect.give_up_ns)
-        self._keep(timer, evolve(effect, phase=Phase.PAUSED, last_error=error), until_ns)
+    def _back_off(
+        self, timer: Timer, effect: PendingEffect, error: str, backoff_ns: int = 0
+    ) -> None:
+        backoff_ns = backoff_ns or self._options(effect).retry.backoff_ns(effect.attempts)
+        until_ns = min(self.state.time_ns + backoff_ns, effect.give_up_ns)
+        self._keep(timer, evolve(effect, phase=Phase.BACKOFF, last_error=error), until_ns)
 
     def _keep_error(self, timer: Timer, effect: PendingEffect) -> None:
         if timer.id not in self.state.timers.parked:
@@ -344,7 +348,7 @@ class Effects:
         failure = self.executor.run_result(timer.actor_type, timer.key, message, result, effect.key)
         if failure is not None:
             if effect.phase is not Phase.FINISHED:  # It was abandoned: no worker may take it.
-                effect = evolve(effect, phase=Phase.PAUSED)
+                effect = evolve(effect, phase=Phase.BACKOFF)
             self.executor.committer.park_effect(timer, effect, failure)
 
     def _page(self, keys: Collection[str], skip: int, count: int) -> requests.EffectRows:

@@ -241,6 +241,10 @@ def _forget_throttles(switch: Switch) -> None:
     switch.state.timers.throttles.clear()
 
 
+def _forget_ramps(switch: Switch) -> None:
+    switch.state.timers.throttles.forget_ramps()
+
+
 def _forget_end_of_outage(switch: Switch) -> None:
     switch.state.resumed_ns = 0
 
@@ -286,6 +290,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("admissions_end_with_actor", When.BEGINS, _end_admissions_to_missing_actors),
         ("effects_throttled", When.CONTINUES, _follow_rates),
         ("effects_throttled", When.ENDS, _forget_throttles),
+        ("pauses_resume_near_limit", When.ENDS, _forget_ramps),
         ("leases_renewed", When.ENDS, _forget_end_of_outage),
     ],
 }

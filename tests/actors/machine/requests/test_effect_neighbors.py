@@ -28,10 +28,10 @@ from leftfold import (
 )
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state import effect_index, effect_throttles
-from leftfold.actors.machine_state.effect_groups import queue_of
+from leftfold.actors.machine_state.effect_groups import receiver_of
 from leftfold.actors.machine_state.pending_effects import Outcome, PendingEffect
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.rules import EFFECTS_THROTTLED
+from leftfold.actors.protocol.rules import EFFECTS_THROTTLED, PAUSES_RESUME_NEAR_LIMIT
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import system_requests as requests
@@ -124,7 +124,7 @@ def test_a_single_mail_is_offered_beside_another_teams_mailing(fold):
 
 def test_any_value_names_a_group_briefly_and_within_its_class():
     def name(value, id=7):
-        return queue_of(PendingEffect("", id, 0, encode_body({"team": value}), 0, 0), "team")
+        return receiver_of(PendingEffect("", id, 0, encode_body({"team": value}), 0, 0), "team")
 
     values = ["a", "b", 1, None, UUID(int=1), Decimal("1.5"), ("a", 1), "x" * 999, "x" * 998]
     names = {*map(name, values), name("a", id=8)}
@@ -330,6 +330,48 @@ def test_a_pause_is_bounded_and_then_the_attempts_double(fold, others):
 
     assert counts == [0, 1, 2, 4, 8, 5]
     assert not fold.machine.state.timers.throttles.pauses
+
+
+def allowed_in_steps(fold, steps):
+    """The keys that are leased in each of the next seconds."""
+    leased = []
+    for _ in range(steps):
+        fold.advance(seconds=1)
+        leased.append(work(fold, Mail))
+    return leased
+
+
+def refuse_two_of_32(fold):
+    refuse(fold, fold.at(Team, "acme").mail(600)[0], "group", 1)
+    for key in allowed_in_steps(fold, 6)[-1][:2]:
+        fold.ask_system(requests.FailEffect(key, 1, "429", 999 * SECOND, False, "group", SECOND))
+
+
+@pytest.mark.parametrize(
+    ("rules", "counts"),
+    [
+        (PAUSES_RESUME_NEAR_LIMIT - 1, [1, 2, 4, 8, 16, 32, 64, 128]),
+        (PAUSES_RESUME_NEAR_LIMIT, [30, 30, 31, 33, 37, 45, 64, 128]),
+    ],
+)
+def test_what_was_accepted_counts_since_pauses_resume_near_limit(rules, counts):
+    fold = Folded(neighbors.app, rules=rules)
+    refuse_two_of_32(fold)
+
+    assert [*restored(fold).state.timers.throttles.all_pauses()] == [
+        *fold.machine.state.timers.throttles.all_pauses()
+    ]
+    assert [*map(len, allowed_in_steps(fold, 8))] == counts
+
+
+@pytest.mark.parametrize(("first", "second"), [(-1, 0), (0, -1)])
+def test_a_pause_goes_on_doubling_after_a_change_of_the_cluster_version(first, second):
+    fold = Folded(neighbors.app, rules=PAUSES_RESUME_NEAR_LIMIT + first)
+    refuse_two_of_32(fold)
+    fold.apply(EntryKind.UPGRADE, BuildRecord("", PAUSES_RESUME_NEAR_LIMIT + second).encode())
+
+    assert b"ramp" not in encode_body([*fold.machine.state.timers.throttles.all_pauses()])
+    assert [*map(len, allowed_in_steps(fold, 3))] == [1, 2, 4]
 
 
 def test_an_operators_retry_ends_the_pause(fold):
