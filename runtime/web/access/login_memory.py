@@ -28,6 +28,24 @@ class Verified(NamedTuple):
     """By the event loop's clock, which is never set back."""
 
 
+@define(eq=False, repr=False)
+class SharedCheck:
+    """A call of the caller function, which goes on for as long as any request waits for it."""
+
+    task: "asyncio.Task[Principal | BaseException | None]"
+    waiting: int = 0
+
+    async def outcome(self) -> Principal | BaseException | None:
+        """Wait for the function's verdict, or for what it raised."""
+        self.waiting += 1
+        try:
+            return await asyncio.shield(self.task)
+        finally:
+            self.waiting -= 1
+            if not self.waiting:
+                self.task.cancel()
+
+
 @define(eq=False, repr=False, slots=False)
 class LoginMemory:
     """Remembers logins by their tokens."""
@@ -37,8 +55,8 @@ class LoginMemory:
     _users: OrderedDict[bytes, Verified] = field(factory=OrderedDict[bytes, Verified], init=False)
     _guests: OrderedDict[bytes, Verified] = field(factory=OrderedDict[bytes, Verified], init=False)
     """The oldest come first, as in `_users`."""
-    _checks: dict[bytes, asyncio.Event] = field(factory=dict[bytes, asyncio.Event], init=False)
-    """The checks in progress that other requests wait for. Each belongs to a request."""
+    _checks: dict[bytes, SharedCheck] = field(factory=dict[bytes, SharedCheck], init=False)
+    """The checks in progress. At least one request waits for each."""
 
     @cached_property
     def _clock(self) -> Callable[[], float]:
@@ -56,18 +74,37 @@ class LoginMemory:
     async def verify(
         self, token: str, ask: Callable[[], Awaitable[Principal | None]]
     ) -> Principal | None:
-        """Return the caller function's verdict. Simultaneous requests share a check that succeeds."""
+        """Return the caller function's verdict. Simultaneous requests share a check that succeeds,
+        even if the request that began it hangs up."""
         if not token:
             return await ask()
         key = _key_of(token)
-        if (check := self._checks.get(key)) is not None:
-            await check.wait()
+        check = self._checks.get(key)
+        if check is not None and check.waiting:
+            await check.outcome()
             return self.recall(token) or await self._ask_and_keep(key, ask)
-        self._checks[key] = asyncio.Event()
+        check = SharedCheck(asyncio.create_task(self._outcome_of(key, ask)))
+        self._checks[key] = check
+        check.task.add_done_callback(lambda _: self._forget_check(key, check))
+        outcome = await check.outcome()
+        if isinstance(outcome, BaseException):
+            raise outcome
+        return outcome
+
+    async def _outcome_of(
+        self, key: bytes, ask: Callable[[], Awaitable[Principal | None]]
+    ) -> Principal | BaseException | None:
+        """Returns the function's error, since asyncio would log its text, or end on SystemExit."""
         try:
-            return await self._ask_and_keep(key, ask)
-        finally:
-            self._checks.pop(key).set()
+            # Later requests keep the check alive, so it needs a time limit of its own.
+            async with asyncio.timeout(self.limits.login_s_max):
+                return await self._ask_and_keep(key, ask)
+        except (Exception, SystemExit, asyncio.CancelledError) as error:  # noqa: BLE001
+            return error
+
+    def _forget_check(self, key: bytes, check: SharedCheck) -> None:
+        if self._checks.get(key) is check:  # A new one may have replaced an abandoned one.
+            del self._checks[key]
 
     async def _ask_and_keep(
         self, key: bytes, ask: Callable[[], Awaitable[Principal | None]]

@@ -50,6 +50,22 @@ class Rig:
             raise result
         return result
 
+    async def until_asked(self, count):
+        while len(self.asked) < count:
+            await asyncio.sleep(0)
+
+    def hold_answers(self):
+        """Make each call of the function wait for a future, and return the list of those."""
+        answers = []
+
+        async def who(token):
+            self.asked.append(token)
+            answers.append(self.loop.create_future())
+            return await answers[-1]
+
+        self.start(remember_login(for_s=60)(who))
+        return answers
+
     def check(self, token):
         return self.run(self.logins.check(token, REQUEST))
 
@@ -152,17 +168,71 @@ def test_simultaneous_requests_share_one_check(rig):
     assert rig.asked == ["a"]
 
 
-@pytest.mark.parametrize("ending", ["cancelled", "refused", "failed"])
+@pytest.mark.parametrize("ending", ["refused", "failed"])
 def test_a_request_that_has_waited_in_vain_gets_a_verdict_of_its_own(rig, ending):
     rig.results["a"] = OSError() if ending == "failed" else None
     first, *others = rig.start_checks("a", 3)
-    rig.loop.call_soon(rig.results.update, {"a": "ann"})
-    if ending == "cancelled":
-        rig.loop.call_soon(first.cancel)
+    rig.run(rig.until_asked(1))
+    rig.results["a"] = "ann"
 
     outcomes = rig.run(asyncio.gather(first, *others, return_exceptions=True))
     assert outcomes[0] != ANN
     assert outcomes[1:] == [ANN, ANN]
+
+
+def test_a_shared_check_goes_on_when_its_first_request_hangs_up(rig):
+    answers = rig.hold_answers()
+    first, *others = rig.start_checks("a", 50)
+    rig.run(rig.until_asked(1))
+    first.cancel()
+    rig.run(asyncio.wait([first]))
+    answers[0].set_result("ann")
+
+    assert rig.run(asyncio.gather(*others)) == [ANN] * 49
+    assert rig.asked == ["a"]
+
+
+def test_a_check_ends_with_the_last_request_that_waits_for_it(rig):
+    answers = rig.hold_answers()
+    checks = rig.start_checks("a", 2)
+    rig.run(rig.until_asked(1))
+    for check in checks:
+        check.cancel()
+    later = rig.start_checks("a", 2)
+    rig.run(rig.until_asked(2))
+    answers[1].set_result("ann")
+
+    assert rig.run(asyncio.gather(*later)) == [ANN] * 2
+    assert answers[0].cancelled()
+    assert rig.asked == ["a", "a"]
+
+
+def test_later_requests_do_not_keep_a_hung_check_alive(rig):
+    answers = rig.hold_answers()
+    [first] = rig.start_checks("a", 1)
+    rig.run(rig.until_asked(1))
+    rig.now_s += 60
+    [later] = rig.start_checks("a", 1)
+    rig.run(asyncio.sleep(0))
+    rig.now_s += 40
+    rig.run(rig.until_asked(2))
+    answers[1].set_result("ann")
+
+    assert rig.run(later) == ANN
+    assert isinstance(first.exception(), LoginFailed)
+
+
+@pytest.mark.parametrize("error", [SystemExit, asyncio.CancelledError, ValueError])
+def test_whatever_a_shared_check_raises_is_a_failure_without_its_text(rig, caplog, error):
+    async def who(token):
+        raise error(token)
+
+    rig.start(remember_login(for_s=60)(who))
+    outcomes = rig.run(asyncio.gather(*rig.start_checks("secret", 2), return_exceptions=True))
+
+    assert [type(each) for each in outcomes] == [LoginFailed, LoginFailed]
+    assert error.__name__ in rig.lines[0]
+    assert "secret" not in "".join(rig.lines) + caplog.text
 
 
 def test_the_wait_for_another_request_counts_toward_the_time_limit(rig):
