@@ -20,10 +20,11 @@ import attrs
 from leftfold.names import INTERNAL_MEMBERS, RECORDS, SECTIONS, SOURCE_MODULES, SUPERSEDED, names_of
 
 from ..runtime.client import BlockingClient, Client, ClientError
-from ..runtime.client import errors as client_errors
 
 VARIABLE_MODULES = ("leftfold.actors.versions", "leftfold.runtime.protocol.client_frames")
 """The modules that define the public type aliases and constants."""
+ERROR_MODULES = ("leftfold.actors.protocol.client_errors", "leftfold.runtime.client.errors")
+"""The modules that define the exceptions whose `__module__` says `leftfold`."""
 API_INTRODUCTION = """\
 This page lists every [public name](compatibility.md#what-is-public). Most apps begin with the
 [essentials](#essentials) and a [client](#clients).
@@ -280,8 +281,9 @@ def _statements(module: str) -> list[ast.stmt]:
 
 def _definitions(value: Any) -> list[Any]:
     """The overloads of a function and then its implementation, or the statement of a class."""
-    module = client_errors.__name__ if value.__module__ == "leftfold" else value.__module__
-    return [node for node in _statements(module) if getattr(node, "name", None) == value.__name__]
+    modules = ERROR_MODULES if value.__module__ == "leftfold" else [value.__module__]
+    statements = [node for module in modules for node in _statements(module)]
+    return [node for node in statements if getattr(node, "name", None) == value.__name__]
 
 
 def _signature(definitions: list[Function], *, is_method: bool = False) -> str:

@@ -42,6 +42,15 @@ def test_everything_that_a_release_offered_is_still_there(release: str) -> None:
     assert [*missing(before, counterpart_of(before))] == []
 
 
+def test_whatever_a_release_had_on_its_api_page_is_still_on_it() -> None:
+    """A member that drops off the page would become internal, although it still exists."""
+    now = surface()
+    for release in RELEASES:
+        before = json.loads((HERE / release / "surface.json").read_text())
+        if "runtime.client" not in before["modules"]:  # Up to 0.6.0, internal names were recorded.
+            assert [*missing(before, now)] == [], release
+
+
 def test_the_latest_release_is_recorded() -> None:
     table = (ROOT / "docs/reference/compatibility.md").read_text()
     commits = re.findall(r"^\| [\d.]+ \| `(\w{7})` \|", table, re.MULTILINE)
