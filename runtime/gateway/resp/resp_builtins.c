@@ -154,7 +154,7 @@ static void command(const struct resp_client *client, const struct resp_request 
     else if (word_is(&request->words[1], "COUNT"))
         text_print(answer, ":%u\r\n", client->server->commands_count);
     else
-        resp_unknown_subcommand(answer, request, "COMMAND");
+        resp_other_subcommand(answer, &request->words[1], "COMMAND", "COUNT DOCS INFO");
 }
 
 /* The parameters that clients and tools ask for. The settable ones tune how Redis stores small
@@ -222,7 +222,7 @@ static void config(const struct resp_client *client, const struct resp_request *
         return;
     }
     if (!word_is(&request->words[1], "GET")) {
-        resp_unknown_subcommand(answer, request, "CONFIG");
+        resp_other_subcommand(answer, &request->words[1], "CONFIG", "GET SET");
         return;
     }
     for (uint32_t known = 0; known < PARAMETERS_COUNT; known++) {

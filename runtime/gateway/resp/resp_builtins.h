@@ -22,6 +22,8 @@ int word_is(const struct resp_word *word, const char *text);
 void text_quote(struct text *text, const uint8_t *bytes, uint32_t length, uint32_t length_max,
                 int lower);
 void wrong_arity(struct text *answer, const struct resp_word *name);
-void resp_unknown_subcommand(struct text *answer, const struct resp_request *request,
-                             const char *command);
+/* Answer a subcommand that is not among the `supported` ones: HELP lists those, and any other is
+ * an error. */
+void resp_other_subcommand(struct text *answer, const struct resp_word *subcommand,
+                           const char *command, const char *supported);
 #endif

@@ -22,11 +22,16 @@ int resp_set_name(struct resp_client *client, const struct resp_word *name, stru
     return 0;
 }
 
-void resp_unknown_subcommand(struct text *answer, const struct resp_request *request,
-                               const char *command)
+void resp_other_subcommand(struct text *answer, const struct resp_word *subcommand,
+                           const char *command, const char *supported)
 {
+    if (word_is(subcommand, "HELP")) {
+        text_print(answer, "*2\r\n+%s <subcommand> [<arg> ...]. Subcommands are:\r\n", command);
+        text_print(answer, "+%s\r\n", supported);
+        return;
+    }
     text_print(answer, "-ERR unknown subcommand '");
-    text_quote(answer, request->words[1].at, request->words[1].length, 128, 0);
+    text_quote(answer, subcommand->at, subcommand->length, 128, 0);
     text_print(answer, "'. Try %s HELP.\r\n", command);
 }
 
@@ -208,6 +213,7 @@ void resp_client_command(struct gateway *gateway, struct resp_client *client, st
     } else if (word_is(&words[1], "GETREDIR") && request->count == 2) {
         text_print(answer, ":-1\r\n");
     } else {
-        resp_unknown_subcommand(answer, request, "CLIENT");
+        resp_other_subcommand(answer, &words[1], "CLIENT",
+                              "GETNAME GETREDIR ID INFO KILL LIST NO-EVICT NO-TOUCH SETINFO SETNAME");
     }
 }

@@ -297,9 +297,9 @@ static void write_sentinel(const struct resp_client *client, const struct text *
     } else if (!word_is(&word, "MASTER") && !word_is(&word, "SLAVES") &&
                !word_is(&word, "REPLICAS") && !word_is(&word, "SENTINELS") &&
                !word_is(&word, "CKQUORUM")) {
-        text_print(answer, "-ERR unknown subcommand '");
-        text_quote(answer, word.at, word.length, 64, 0);
-        text_print(answer, "'. Try SENTINEL HELP.\r\n");
+        resp_other_subcommand(answer, &word, "SENTINEL",
+                              "CKQUORUM GET-MASTER-ADDR-BY-NAME MASTER MASTERS REPLICAS SENTINELS "
+                              "SLAVES");
     } else if (!is_known) {
         text_print(answer, "-ERR No such master with that name\r\n");
     } else if (word_is(&word, "CKQUORUM")) {

@@ -109,6 +109,10 @@ def test_connection_commands_get_the_same_replies_as_in_redis() -> None:
     assert answer("CLIENT", "SETNAME", "a b").startswith(b"-ERR Client names cannot contain")
     assert answer("CLIENT", "SETINFO", "LIB-NAME", "x") == b"+OK\r\n"
     assert answer("client", "id") == b":1\r\n"
+    for name, listed in (("CLIENT", b"SETNAME"), ("COMMAND", b"COUNT"), ("CONFIG", b"GET")):
+        assert answer(name, "UNBLOCK").endswith(b"Try %b HELP.\r\n" % name.encode())
+        assert answer(name, "help").startswith(b"*2\r\n+%b <subcommand>" % name.encode())
+        assert listed in answer(name, "help")
     assert answer("CONFIG", "GET", "save") == b"*2\r\n$4\r\nsave\r\n$0\r\n\r\n"
     assert b"yes" in answer("CONFIG", "GET", "appendonly")
     assert answer("COMMAND", "DOCS") == b"*0\r\n"
