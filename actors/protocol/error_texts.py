@@ -40,6 +40,17 @@ def problem_of_lookup(error: str) -> str | None:
     return error.removeprefix("find: ")
 
 
+def explained_dead_letter(reason: str) -> str:
+    """A dead letter's reason for a person. One of them was written for message classes alone."""
+    unhandled = re.fullmatch(r"no @on_returned method takes message (\d+)", reason)
+    if unhandled is None:
+        return reason
+    return (
+        "this post was returned, but its sender has no @returned (or @on_returned) method for its "
+        f"command, whose id is {unhandled[1]}: add that method, and retry the dead letter"
+    )
+
+
 def is_nested_too_deeply(error: str) -> bool:
     """Whether a value was refused for the depth of its nesting."""
     return "levels deep" in error

@@ -19,6 +19,7 @@ from attrs import define, field
 from ...actors.limits import DEAD_LETTERS_MAX
 from ...actors.machine_state.streams import RETRY_MARK
 from ...actors.machine_state.streams import Source as SourceProgress
+from ...actors.protocol.error_texts import explained_dead_letter
 from ...actors.system_messages.system_requests import ImportMessage, ReadSource, SourceState
 from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
@@ -242,6 +243,7 @@ class Importer:
         for letter in after.dead_letters[-count:] if count > 0 else ():
             if not letter.position.startswith(RETRY_MARK):
                 self.set_aside += 1
-                warning = f"Message {letter.position} is dead-lettered: {letter.reason}"
+                reason = explained_dead_letter(letter.reason)
+                warning = f"Message {letter.position} is dead-lettered: {reason}"
                 self.cluster.report("warning", warning)
         return max(0, count)

@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 from cyclopts import Parameter
 
+from ...actors.protocol.error_texts import explained_dead_letter
 from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.system_requests import (
     NO_KEY,
@@ -113,7 +114,8 @@ def _list(file: DeadLetterFile, name: str, state: SourceState, *, as_json: bool)
         if as_json:
             print(msgspec.json.encode(letter).decode())
         else:
-            print(f"    {letter.number}: message {letter.position}: {one_line(letter.reason)}")
+            reason = one_line(explained_dead_letter(letter.reason))
+            print(f"    {letter.number}: message {letter.position}: {reason}")
     if missing:
         print(
             f"leftfold: {missing} dead letters of {name!r} are not in {file.path}: name the "

@@ -7,6 +7,7 @@ import msgspec
 
 from ...actors.machine_state.retained_events import Position
 from ...actors.post import is_hold_of_posts, posts_in
+from ...actors.protocol.error_texts import explained_dead_letter
 from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.slot_layout import events_of
 from ...actors.system_messages.system_requests import (
@@ -89,7 +90,7 @@ def streams(
         if len(source.dead_letters) > 1:
             print(f"dead letters from {name!r}:")
             for letter in source.dead_letters:
-                print(f"    {letter.position}: {one_line(letter.reason)}")
+                print(f"    {letter.position}: {one_line(explained_dead_letter(letter.reason))}")
     return 0
 
 

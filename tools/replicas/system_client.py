@@ -13,6 +13,7 @@ from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.limits import SECOND_NS
+from ...actors.protocol.error_texts import explained_dead_letter
 from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.slot_layout import SessionKind
 from ...actors.system_messages.system_requests import Overview
@@ -108,7 +109,8 @@ def overview_lines(fields: dict[str, Any]) -> Iterator[str]:
             f"{source['returned']} returned, {source['set_aside']} dead-lettered"
         )
         for letter in source["dead_letters"][-1:]:
-            line += f", last {letter['position']}: {one_line(letter['reason'])}"
+            reason = one_line(explained_dead_letter(letter["reason"]))
+            line += f", last {letter['position']}: {reason}"
         yield line
         if count := source["dead_letters_waiting"]:
             yield f"    {count} dead letters are pending; `leftfold dead-letters` lists and retries them"

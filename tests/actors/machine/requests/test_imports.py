@@ -12,6 +12,7 @@ from leftfold.actors import ledger
 from leftfold.actors.limits import HOLDS_MAX, SECOND_NS, Limits
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.error_texts import explained_dead_letter
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.system_messages import system_requests as requests
@@ -96,6 +97,17 @@ def test_a_returned_post_waits_for_its_quarantined_sender(bank):
     bank.east.advance()
 
     assert bank.east.actor(bank.Account, "east/ann").cents == 70
+
+
+def test_a_returned_post_that_no_method_takes_is_explained_for_plain_actors_too(bank):
+    (post,) = bank.east.posts
+    removed = evolve(post.command, message_id=99)
+    import_post(bank.east, evolve(post, command=removed, failure="no"))
+
+    (letter,) = overview(bank.east).sources["in"].dead_letters
+    assert letter.reason == "no @on_returned method takes message 99"
+    assert "no @returned (or @on_returned) method" in explained_dead_letter(letter.reason)
+    assert explained_dead_letter("no such account") == "no such account"
 
 
 def test_a_post_returned_to_the_wrong_cluster_is_dead_lettered_and_not_forwarded(bank):
