@@ -5,17 +5,8 @@ then judged and sent within one step of the event loop: at once, or when it leav
 Guarantee: no verdict is older than the request's last wait here. Only the login is checked earlier: once
 for an HTTP call, and at intervals for a page or a stream, which ends with it.
 
-A new check of access goes here, and never into a connection. It returns a Refusal, whose status and
-reason every protocol passes on:
-
-    a command or a query       `screen`, which also answers pages that ask about their access
-    the same, if it charges    `judge`
-    a subscription to events   `judge_subscription`
-    a page or a stream         `connect`
-
-None of these can wait, and `screen` is also asked before `_prepare`. So a check that needs an answer
-from elsewhere fetches it in `_prepare`, keeps it on the Client, and reads it in `judge`. Whatever depends
-on the actors' state is no check of the web server at all: replicas run the guards.
+Whatever depends on the actors' state is left to the replicas, which run the guards. CONTRIBUTING.md says
+where a new check goes.
 """
 
 import asyncio
