@@ -12,6 +12,9 @@ Events come in order: a `Traded` for each fill, then a `LevelChanged` for each p
 changed. A subscriber that starts from a `Depth` and applies them has the current book.
 
 Order ownership, credit checks and trading hours are left to the application.
+
+This app is written with message classes, whose decorators `@actor` and `@handler` are superseded. For
+today's style, with `Actor` and `@command`, read the card game in ../cards/ or the venue in ../fx/.
 """
 
 import attrs
