@@ -8,7 +8,8 @@ a header between `#ifndef CFFI_CDEF` and its `#endif`. Generated C goes to the b
 into the source tree.
 
 For macOS and Windows, only the portable extension is built. A wheel is for the platform that
-`--plat-name` names, if that is given; the caller then provides the cross compiler.
+`--plat-name` names, if that is given; the caller then provides the cross compiler. A wheel has no
+debug information unless CFLAGS asks for it; an editable installation has.
 """
 
 import os
@@ -128,6 +129,10 @@ class build_ext(setuptools_build_ext.build_ext):
         """Leave out the modules that only a replica needs, unless the target can run one."""
         if not self.is_for("linux"):
             self.extensions = [ext for ext in self.extensions if ext.name == PORTABLE]
+        if not self.inplace and not asks_for_debug_information():
+            # It would be almost a third of a wheel. The functions' names stay, for profiles.
+            for ext in self.extensions:
+                ext.extra_compile_args.append("-g0")
         super().run()
 
     def get_ext_filename(self, fullname: str) -> str:
@@ -176,6 +181,11 @@ class build_ext(setuptools_build_ext.build_ext):
         glue.parent.mkdir(parents=True, exist_ok=True)
         ffi.emit_c_code(str(glue))
         return glue
+
+
+def asks_for_debug_information() -> bool:
+    """Whether CFLAGS has a flag such as -g. Python's own flags have one in any case."""
+    return any(flag.startswith("-g") for flag in os.environ.get("CFLAGS", "").split())
 
 
 def files_of(folder: Path, pattern: str, roots: Collection[Path]) -> list[Path]:
