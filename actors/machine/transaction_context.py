@@ -45,6 +45,7 @@ from ..limit_warnings import (
 from ..limits import LARGE_OUTPUTS_BYTES_MAX, OUTPUTS_MAX, SMALL_MESSAGE_BYTES_MAX
 from ..machine_state.jobs import Origin
 from ..machine_state.pending_effects import EFFECT
+from ..machine_state.timers import Timer
 from ..message import is_boxed
 from ..plain.missing_actor import MissingActor
 from ..protocol.client_errors import Forbidden
@@ -208,6 +209,7 @@ class TransactionContext(Context):
             rules=self._rules,
             running_message_id=self._position[2],
             running_job=self._cause.job if type(self._cause) is JobSteps else None,
+            running_timer=self._cause if type(self._cause) is Timer else None,
             position=self.position,
             time_ns=self.time_ns,
             actor=self._actor,

@@ -6,6 +6,7 @@
   client is told why. A timer or a result is dropped, and that is reported.
 - Anything raises `Forbidden`. Nothing takes effect, and the client gets FORBIDDEN. A timer or a result
   has no client to refuse, so it is parked.
+- A timer finds no room for a job. Nothing takes effect, and it runs again later (jobs/timer_jobs.py).
 - Anything raises something else. Nothing takes effect, the client gets FAILED, and all actors stay
   in service. A timer or a result is parked.
 - A query's writes are always rolled back.
@@ -59,6 +60,7 @@ from .answers import SKIPPED_TEXT, Answer
 from .execution import CODES, FATAL, Executor
 from .explanations import explanation_of
 from .failures import Failure, actors_reached, frames_of_the_app, stack_of
+from .jobs.timer_jobs import NoJobsLeft, postpone
 from .recording.old_time import OLD_TIME
 from .simple_effects import describe_effects
 from .targets import Target
@@ -307,6 +309,10 @@ class TransactionExecutor(Executor):
         """What is to be kept of a timer or a result that was rolled back."""
         if isinstance(error, FATAL):
             raise error
+        if isinstance(error, NoJobsLeft):
+            reason = postpone(self._state, error.timer)
+            self.note_failure(Status.REJECTED, reason)
+            return None
         if not isinstance(error, Rejected):
             return self._record(error, target, key, is_parked=True)
         self.note_failure(Status.REJECTED, error)

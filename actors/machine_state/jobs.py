@@ -9,10 +9,15 @@ of the state. machine/jobs/ starts and runs them.
 
 A job that ends with work still owed is a *debt* (`StoredJob.is_debt`). It is kept, with its keys, until
 an operator completes or discards it. Other ended jobs expire.
+
+The running jobs that one schedule has started form a *queue*, in the order of its runs. Only those of
+the earliest run may take steps.
 """
 
+from bisect import bisect_left, insort
 from collections.abc import Iterator
 from functools import lru_cache
+from operator import attrgetter
 from struct import Struct
 from typing import Any
 
@@ -144,6 +149,8 @@ class Miss:
 SINCE_9 = {"since": 9}
 """Marks a field that cluster version 8 lacks. Its default must be false, and a snapshot leaves the
 field out while it has that value."""
+SINCE_15 = {"since": 15}
+"""The same for a field that cluster version 14 lacks."""
 
 
 @define
@@ -214,6 +221,13 @@ class StoredJob:
     then_ran_early: bool = field(default=False, metadata=SINCE_9)
     """Whether the final method has run on the incomplete job without reading `context.job`. It has
     then done all that it would do for a complete one, so a resumption does not repeat it."""
+    schedule: bytes = field(default=b"", metadata=SINCE_15)
+    """Identifies the schedule that has started the job, directly or through other jobs. Any other
+    timer counts as a schedule with one run."""
+    run_ns: int = field(default=0, metadata=SINCE_15)
+    """When that run of the schedule was due."""
+    postponed_ids: list[int] = field(factory=list[int], metadata=SINCE_15)
+    """The timers that wait for the end of this job (machine/jobs/timer_jobs.py)."""
 
     @property
     def backfill_rank(self) -> int:
@@ -323,7 +337,9 @@ class StoredJob:
             assert self.taken < len(first_run)
 
 
-FIELDS_SINCE_9 = [each.name for each in fields(StoredJob) if each.metadata == SINCE_9]
+FIELDS_SINCE_9 = [each.name for each in fields(StoredJob) if "since" in each.metadata]
+
+_place_in_queue = attrgetter("run_ns", "id")
 
 
 @define
@@ -340,6 +356,10 @@ class Jobs:
     """The other ended jobs, in the order in which they ended."""
     by_owner: dict[tuple[int, bytes], set[int]] = Factory(dict[tuple[int, bytes], set[int]])
     """The ids of the jobs with a final method, by the type and the key of that method's actor."""
+    queues: dict[bytes, list[StoredJob]] = Factory(dict[bytes, list[StoredJob]])
+    """The running jobs of each schedule that has any, in the order of their runs."""
+    queued_keys: int = 0
+    """The sum of the totals of those jobs."""
 
     def __iter__(self) -> Iterator[StoredJob]:
         yield from self.running.values()
@@ -349,6 +369,13 @@ class Jobs:
         """The job with this id, running or ended."""
         return self.running.get(id) or self.ended.get(id)
 
+    def awaits_earlier_run(self, job: StoredJob) -> bool:
+        """Whether a running job must let a job of an earlier run of its schedule end first."""
+        if not job.schedule or job.run_ns == self.queues[job.schedule][0].run_ns:
+            return False
+        # A cancelled job visits nobody, and has to end so that an operator can discard it.
+        return bool(job.waiting) or not job.is_cancelled
+
     def unfinished_backfills(self) -> Iterator[StoredJob]:
         """Yield the jobs that migrations have started, and that are still running or are debts."""
         for jobs in self.running, self.debts:
@@ -357,7 +384,7 @@ class Jobs:
     def add(self, job: StoredJob, *, is_running: bool = True) -> None:
         """Add a new job, or one from a snapshot."""
         if is_running:
-            self.running[job.id] = job
+            self._add_running(job)
         else:
             self._add_ended(job)
         if job.then is not None:
@@ -414,7 +441,7 @@ class Jobs:
         if rules.jobs_accounted and job.is_debt and not job.unvisited:
             job.owes_unvisited = True
         self._remove_ended(job)
-        self.running[job.id] = job
+        self._add_running(job)
         job.then_failure = ""
         job.ended_ns = 0
 
@@ -432,7 +459,8 @@ class Jobs:
         if job.kept_keys:
             self._limit_kept_keys(job.kept_keys, counted)
         job.ended_ns = time_ns
-        self._add_ended(self.running.pop(job.id))
+        self._remove_running(job)
+        self._add_ended(job)
 
     def _limit_kept_keys(self, new_keys: int, counted: dict[int, StoredJob]) -> None:
         kept = new_keys
@@ -457,6 +485,24 @@ class Jobs:
             if not self.by_owner[owner]:
                 del self.by_owner[owner]
 
+    def _add_running(self, job: StoredJob) -> None:
+        self.running[job.id] = job
+        if job.schedule:
+            insort(self.queues.setdefault(job.schedule, []), job, key=_place_in_queue)
+            self.queued_keys += job.total
+
+    def _remove_running(self, job: StoredJob) -> None:
+        del self.running[job.id]
+        if not job.schedule:
+            return
+        self.queued_keys -= job.total
+        queue = self.queues[job.schedule]
+        del queue[bisect_left(queue, _place_in_queue(job), key=_place_in_queue)]
+        if queue:
+            self.end_turn(queue[0])  # The whole queue has one turn, however long it is.
+        else:
+            del self.queues[job.schedule]
+
     def _add_ended(self, job: StoredJob) -> None:
         self.ended[job.id] = job
         self._expiring[job.id] = job
@@ -472,6 +518,15 @@ class Jobs:
         del self.ended[job.id]
         self.debts.pop(job.id, None)
         self._expiring.pop(job.id, None)
+
+    def forget_schedules(self) -> None:
+        """Remove what cluster version 14 cannot store. Queued jobs then run side by side."""
+        for job in self:
+            job.schedule = b""
+            job.run_ns = 0
+            job.postponed_ids = []
+        self.queues.clear()
+        self.queued_keys = 0
 
     def as_in_version_8(self) -> "Jobs":
         """Return the jobs without what cluster version 8 cannot store."""

@@ -455,6 +455,12 @@ class Rules:
     """After a refusal, a pause resumes at the number of attempts that were accepted, and it ends with a
     step that uses less than half of its own (machine_state/effect_throttles.py). Before, it resumed at
     one and doubled, and ended with a step that left any attempt unused."""
+    jobs_follow_runs = Rule(15)
+    """A schedule's jobs wait for those of its earlier runs, and a timer that finds no room for a job
+    is postponed (machine/jobs/timer_jobs.py). Before, they interleaved, and the timer was dropped."""
+    leases_outlast_outages = Rule(15)
+    """After an outage or a late timer, any effect whose result may be on the way gets a few seconds
+    more (machine/requests/lease_grace.py). Before, only a lease with a heartbeat timeout did."""
 
 
 def __getattr__(name: str) -> int:

@@ -2,6 +2,7 @@
 
 starting.py    what `context.for_each` stores
 visits.py      applies a batch; visit_loop.c has the common case
+timer_jobs.py  the jobs of timers and schedules, and timers that wait for room
 waits.py       which jobs must not take a step
 pacing.py      chooses the next batch, outside of the state
 

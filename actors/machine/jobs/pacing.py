@@ -4,6 +4,7 @@ visits while an exporter is far behind.
 Nothing here is state. The leader writes its choice into the log, so it may depend on a clock.
 """
 
+from collections.abc import Callable, Iterator
 from math import ceil
 
 from attrs import Factory, define, frozen
@@ -88,12 +89,13 @@ class Pacer:
         bytes_max = min([BATCH_BYTES, *hold_shares])
         awaits_exporter = awaited_hold(waits.state) is not None
 
+        def is_held(job: StoredJob) -> bool:
+            return bool(job.waiting) and (awaits_exporter or (must_free and not _frees(app, job)))
+
         plan = Plan()
         output_bytes = 0.0
         filled = 0.0  # The part of the batch that is taken, from 0 to 1.
-        for job in waits.ready_jobs():
-            if job.waiting and (awaits_exporter or (must_free and not _frees(app, job))):
-                continue
+        for job in _in_turn(waits, is_held):
             cost = self._cost_of(job)
             pace = max(1, min(BATCH_NS / cost.time_ns, bytes_max / cost.output_bytes, PACE_MAX))
             steps = min(job.steps_left, int((1 - filled) * pace))
@@ -148,6 +150,25 @@ class Pacer:
     def _cost_of(self, job: StoredJob) -> StepCost:
         guess = self._command_costs.get(job.command.message_id, UNKNOWN_COST)
         return self._job_costs.get(job.id, guess)
+
+
+def _in_turn(waits: Waits, is_held: Callable[[StoredJob], bool]) -> Iterator[StoredJob]:
+    """Yield the jobs for a batch that takes each to its end before the next. So the later runs of a
+    schedule can follow in the same batch, or small jobs would need a commit each."""
+    jobs = waits.state.jobs
+    planned = set[int]()
+    for job in waits.ready_jobs():
+        if is_held(job):
+            continue
+        yield job
+        planned.add(job.id)
+        for queued in jobs.queues.get(job.schedule, ()):
+            if queued.id in planned:
+                continue
+            if not jobs.awaits_earlier_run(queued) or is_held(queued):
+                break
+            yield queued
+            planned.add(queued.id)
 
 
 def _frees(app: App, job: StoredJob) -> bool:

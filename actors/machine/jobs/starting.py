@@ -15,6 +15,7 @@ from ...limit_warnings import DEBTS_REMEDY, JOBS_REMEDY, near_limit
 from ...limits import DEBTS_MAX, JOBS_MAX
 from ...machine_state.jobs import MISSES_SHOWN, RUN_KEYS, Miss, StoredCall, StoredJob, runs_of
 from ...machine_state.state import State
+from ...machine_state.timers import Timer
 from ...message import as_inherited
 from ...protocol import wordings
 from ...protocol.error_texts import problem_of_lookup
@@ -22,6 +23,7 @@ from ...protocol.failure import Undecodable
 from ...protocol.rules import Rules
 from ...schema.routes import NO_KEY, ActorType, Route
 from ...table import Table
+from . import timer_jobs
 
 
 @define(eq=False, kw_only=True)
@@ -34,6 +36,7 @@ class JobStarter:
     running_message_id: int
     running_job: StoredJob | None
     """The job of which the handler is a visit or the final method, if any."""
+    running_timer: Timer | None
     position: tuple[int, int]
     time_ns: int
     actor: ActorType
@@ -74,7 +77,17 @@ class JobStarter:
         if self.rules.jobs_accounted:
             job.cause = self.cause_of(job.command.message_id)
             self._mark_if_backfill(job)
+        if self.rules.jobs_follow_runs:
+            self._mark_run(job)
         return job
+
+    def _mark_run(self, job: StoredJob) -> None:
+        if timer := self.running_timer:
+            job.schedule = timer_jobs.schedule_of(timer)
+            job.run_ns = timer.deadline_ns
+        elif parent := self.running_job:
+            job.schedule = parent.schedule
+            job.run_ns = parent.run_ns
 
     def _mark_if_backfill(self, job: StoredJob) -> None:
         migration_ids = [route.message_id for route in self.app.migrations.values()]
@@ -112,6 +125,8 @@ class JobStarter:
         return route
 
     def _check_room(self) -> None:
+        if self.running_timer and self.rules.jobs_follow_runs:
+            timer_jobs.check_room(self.state.jobs, self.running_timer)
         running = len(self.state.jobs.running)
         if running >= JOBS_MAX:
             raise Rejected(f"{JOBS_MAX} jobs are running: try again later, or {JOBS_REMEDY}")

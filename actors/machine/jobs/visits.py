@@ -27,6 +27,7 @@ from ..answers import SKIPPED_TEXT
 from ..execution import FATAL
 from ..targets import Target
 from ..transaction_executor import TransactionExecutor
+from . import timer_jobs
 from .waits import Waits
 
 RECENT_MAX = 256
@@ -194,6 +195,8 @@ class Visits:
         if job.then is not None and not job.then_ran_early:
             self._call_final_method(job, job.then)
         self.state.jobs.end(job, self.state.time_ns, self.rules)
+        if self.rules.jobs_follow_runs:
+            timer_jobs.wake_after(self.state, job)
 
     def _call_final_method(self, job: StoredJob, call: StoredCall) -> None:
         step = JobSteps(job, [job.then_key], self.next_ordinal, is_final=True)

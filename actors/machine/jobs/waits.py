@@ -1,14 +1,15 @@
 """Says which running jobs must not take a step, and why.
 
-A backfill waits for the earlier ones. A job whose visits add timers or effects waits while their table
-is nearly full, and one whose visits start jobs waits while many are running. All of this follows from
-the state alone, and a batch that names such a job leaves it alone. So it holds whatever the leader had
-planned, and in `Folded` too.
+A backfill waits for the earlier ones, and the job of a schedule for those of its earlier runs. A job
+whose visits add timers or effects waits while their table is nearly full, and one whose visits start
+jobs waits while many are running. All of this follows from the state alone, and a batch that names such
+a job leaves it alone. So it holds whatever the leader had planned, and in `Folded` too.
 """
 
 from bisect import bisect_right
 from collections.abc import Iterator
 from functools import cached_property
+from itertools import filterfalse
 from operator import attrgetter
 
 from attrs import define
@@ -48,10 +49,13 @@ class Waits:
     def _awaits_backfill(self, job: StoredJob) -> bool:
         return bool(job.migration_id) and job.backfill_rank > self._first_backfill.backfill_rank
 
+    def _jobs_of_current_runs(self) -> Iterator[StoredJob]:
+        jobs = self.state.jobs
+        return filterfalse(jobs.awaits_earlier_run, jobs.running.values())
+
     @cached_property
     def _active_jobs(self) -> list[StoredJob]:
-        running = self.state.jobs.running.values()
-        return [job for job in running if not self._awaits_backfill(job)]
+        return [job for job in self._jobs_of_current_runs() if not self._awaits_backfill(job)]
 
     @cached_property
     def _starter_ids(self) -> list[int]:
@@ -69,6 +73,9 @@ class Waits:
         if self._awaits_backfill(job):
             earlier = self._first_backfill
             return f"until job {earlier.id}, an earlier backfill, is complete or discarded"
+        if self.state.jobs.awaits_earlier_run(job):
+            earlier = self.state.jobs.queues[job.schedule][0]
+            return f"until job {earlier.id}, of an earlier run of its schedule, has ended"
         if job.starts_jobs and not self._has_job_room(job):
             return f"until fewer than {JOBS_SHARE:,} other jobs are running, since it starts more"
         if job.needs_timers and not self.has_timer_room:
@@ -80,4 +87,4 @@ class Waits:
 
     def ready_jobs(self) -> Iterator[StoredJob]:
         """Yield the running jobs that may take a step, in the order of their turns."""
-        return (job for job in self.state.jobs.running.values() if not self.reason(job))
+        return (job for job in self._jobs_of_current_runs() if not self.reason(job))

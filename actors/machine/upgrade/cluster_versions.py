@@ -21,6 +21,7 @@ from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import Rules
 from .. import adoption, lifetimes, quarantines
+from ..jobs import timer_jobs
 from .converting.stored_messages import UNREADABLE_VERSION
 from .inspecting.code_reading import applied_by
 
@@ -139,6 +140,11 @@ def _orphan_jobs_of_missing_actors(switch: Switch) -> None:
 
 def _store_jobs_as_in_version_8(switch: Switch) -> None:
     switch.state.jobs = switch.state.jobs.as_in_version_8()
+
+
+def _let_jobs_interleave(switch: Switch) -> None:
+    switch.state.jobs.forget_schedules()
+    timer_jobs.wake_all(switch.state.timers)
 
 
 def _forget_dropped_timers(switch: Switch) -> None:
@@ -292,6 +298,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("effects_throttled", When.ENDS, _forget_throttles),
         ("pauses_resume_near_limit", When.ENDS, _forget_ramps),
         ("leases_renewed", When.ENDS, _forget_end_of_outage),
+        ("jobs_follow_runs", When.ENDS, _let_jobs_interleave),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""
