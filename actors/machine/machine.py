@@ -26,7 +26,6 @@ from .. import _native
 from ..app import App
 from ..context import Context
 from ..determinism.secure_random import mix_entropy
-from ..effect import has_heartbeats
 from ..fields.text_keys import Key
 from ..indexes.indexes import index_one
 from ..limits import Limits
@@ -64,7 +63,7 @@ from .program import Program
 from .recording.observers import Observers, Watch
 from .recording.old_time import OLD_TIME
 from .recording.witness import Witness
-from .requests import inspection, system
+from .requests import inspection, lease_grace, system
 from .requests.access_verdicts import AccessRequests
 from .requests.web_requests import WebRequests
 from .session_slots import REFUSALS, SessionSlots
@@ -212,8 +211,7 @@ class Machine:
             sweeps.note_jump(state, index, time_ns)
             state.streams.note_term(index, time_ns, self.active_rules)
             state.jumps_ns += time_ns - state.time_ns
-            if self.active_rules.leases_renewed and has_heartbeats(self.app.messages):
-                state.resumed_ns = time_ns
+            lease_grace.note_election(self.app, state, time_ns, self.active_rules)
         state.index = index
         state.time_ns = time_ns
         self._cursor.slots.clear()

@@ -93,7 +93,7 @@ class State:
     time_ns: int = 0
     # The sum of the jumps of log time at term starts; they do not age sessions.
     jumps_ns: int = 0
-    # When the latest election or stall ended, if that mattered to effects with a heartbeat timeout.
+    # When the latest election or stall ended, if that mattered to effects (requests/lease_grace.py).
     resumed_ns: int = field(default=0, repr=False, kw_only=True)
     # CRC-32 chained over every output slot.
     digest: int = 0

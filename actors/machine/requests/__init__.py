@@ -2,6 +2,7 @@
 
 system.py         dispatches them, and handles holds and assigned ids
 effects.py        leases and results, for workers
+lease_grace.py    how long workers have to report after an outage
 effect_offers.py  which effects a worker should lease next
 effect_rows.py    effects as operators see them, one by one or counted by class
 given_up_effects.py  lists, retries and discards the effects that were given up

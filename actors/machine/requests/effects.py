@@ -12,7 +12,8 @@ method for it is kept for an operator (given_up_effects.py). A rate or a pause m
 ready from being leased (machine_state/effect_throttles.py).
 
 An effect with a heartbeat timeout gets a lease of only that length, which its worker renews until the
-attempt ends or has lasted for `lease_s`. A worker that does not offer this gets the whole lease.
+attempt ends or has lasted for `lease_s`. A worker that does not offer this gets the whole lease. After an
+outage, workers get some time to report before a lease ends (lease_grace.py).
 
 effect_calls.c repeats the common case of `lease` and `finish`, and a test compares the two.
 """
@@ -53,12 +54,11 @@ from ..execution import Executor
 from ..lifetimes import ORPHANED, is_orphaned
 from .effect_offers import KEYS_MAX, Offers
 from .effect_rows import class_names, count_effects, pending_row_of
+from .lease_grace import GRACE_NS, put_off
 from .pages import page_of
 
 ROWS_MAX = 64
 """This many fit in one answer."""
-STALL_NS = SECOND_NS // 4
-"""A timer that fires this late shows that the cluster has stalled, and renewals may be waiting."""
 LEASE_ENDED = "no worker reported a result before the lease ended"
 LEASES_ENDED = "no worker reported a result before the lease ended, several times in a row"
 TRIED_ALONE = "it is being tried alone, since its workers have died"
@@ -262,8 +262,10 @@ class Effects:
         effect = decode_effect(timer.body)
         if (timer.actor_type, timer.key) in self.state.quarantined:
             return  # Since an earlier timer of this entry. This one is woken with the actor.
-        if effect.phase is Phase.RUNNING:
-            self._end_lease(timer, effect)
+        if later_ns := self._put_off(timer, effect):
+            self._keep(timer, effect, later_ns)
+        elif effect.phase is Phase.RUNNING:
+            self._back_off(timer, effect, self._error_of_silence(effect))
         elif effect.phase is Phase.FINISHED:
             self._deliver(timer, effect, *self.app.decode_effect(timer.actor_type, effect))
         elif effect.give_up_ns <= self.state.time_ns:
@@ -276,20 +278,28 @@ class Effects:
         else:
             self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
 
-    def _end_lease(self, timer: Timer, effect: PendingEffect) -> None:
-        """No lease can be renewed during an outage, so its worker gets a whole timeout after one."""
-        options, now_ns = self._options(effect), self.state.time_ns
-        if options.heartbeat_timeout_s and self.executor.rules.leases_renewed:
-            timeout_ns = _lease_ns(options, is_renewed=True)
-            # Only a lease that was renewed since the last outage counts, or lateness could keep a dead
-            # worker's lease forever.
-            was_renewed = timer.deadline_ns - timeout_ns > self.state.resumed_ns
-            if was_renewed and now_ns - timer.deadline_ns > STALL_NS:
-                self.state.resumed_ns = now_ns
-            if (end_ns := self.state.resumed_ns + timeout_ns) > now_ns:
-                self._keep(timer, effect, end_ns)
-                return
-        self._back_off(timer, effect, self._error_of_silence(effect))
+    def _put_off(self, timer: Timer, effect: PendingEffect) -> int | None:
+        """Return the new deadline of a timer that is due, if a worker must get more time."""
+        if not (grace_ns := self._grace_ns(effect)):
+            return None
+        allows_backlog = self.executor.rules.leases_outlast_outages
+        return put_off(self.state, timer.deadline_ns, grace_ns, allows_backlog=allows_backlog)
+
+    def _grace_ns(self, effect: PendingEffect) -> int:
+        """How long a worker has to report on this effect after an outage; 0 if none is expected to."""
+        rules = self.executor.rules
+        if effect.phase is FINISHED:
+            return 0
+        timeout_ns = round((self._options(effect).heartbeat_timeout_s or 0) * SECOND_NS)
+        if effect.phase is RUNNING and timeout_ns and rules.leases_renewed:
+            return timeout_ns
+        if not rules.leases_outlast_outages:
+            return 0
+        # A worker that has missed its lease may still bring the result.
+        may_be_late = effect.last_error in DEATHS and effect.give_up_ns != CANCELLED_NS
+        if effect.phase is RUNNING or may_be_late:
+            return min(timeout_ns or GRACE_NS, GRACE_NS)
+        return 0
 
     def _error_of_silence(self, effect: PendingEffect) -> str:
         """The error of an attempt whose lease has ended. `effect` still has that of the one before."""
@@ -328,6 +338,10 @@ class Effects:
     ) -> None:
         backoff_ns = backoff_ns or self._options(effect).retry.backoff_ns(effect.attempts)
         until_ns = min(self.state.time_ns + backoff_ns, effect.give_up_ns)
+        if (
+            self.executor.rules.leases_outlast_outages
+        ):  # An earlier deadline would look like a stall.
+            until_ns = max(until_ns, self.state.time_ns)
         self._keep(timer, evolve(effect, phase=Phase.BACKOFF, last_error=error), until_ns)
 
     def _keep_error(self, timer: Timer, effect: PendingEffect) -> None:
