@@ -216,13 +216,22 @@ class Counters:
         if layout["histogram_bits"] != lib.HISTOGRAM_BITS:
             mapping.close()
             raise LayoutMismatch(f"{path} was laid out by another build of leftfold")
-        view = memoryview(mapping)[first_byte:].cast("Q")
+        if protected:
+            _, address, _ = pin(memoryview(mapping))
+            lib.keep_mapped(ffi.cast("void *", address), len(mapping), os.fsencode(path))
+        return cls._over(memoryview(mapping)[first_byte:], layout["roles"][role])
+
+    @classmethod
+    def private(cls, schema: Schema) -> Self:
+        """One role's metrics in this process's own memory, for a writer that has no file."""
+        layout, words = _lay_out({"private": schema})
+        return cls._over(memoryview(bytearray(8 * words)), layout["roles"]["private"])
+
+    @classmethod
+    def _over(cls, memory: memoryview, offsets: dict[str, Any]) -> Self:
+        view = memory.cast("Q")
         pinned, address, _ = pin(view)
         start = ffi.cast("uint64_t *", address)
-        if protected:
-            base = ffi.cast("void *", address - first_byte)
-            lib.keep_mapped(base, len(mapping), os.fsencode(path))
-        offsets = layout["roles"][role]
         return cls(
             {name: Counter(view[word : word + 1]) for name, word in offsets["counters"].items()},
             {name: Histogram(start + word, pinned) for name, word in offsets["histograms"].items()},

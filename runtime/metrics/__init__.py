@@ -8,6 +8,7 @@ histogram_tail.py  follows the slow end of a histogram
 member_rows.py  each member's round trip and sync time
 entry_times.py  when each of the last entries was sequenced, durable and applied
 hop_times.[ch], .py  when each of them passed each ring
+server_metrics.py  those of each web process and of the FIX acceptor, in files of their own
 
 Every latency includes the requests that wait. The gateway times requests from arrival to answer
 (runtime/gateway/request_times.c), and a ring stamps its runs (shm/ring.h). As a backlog grows, both

@@ -13,10 +13,16 @@ SERVERS = ("web", "fix")
 RECORD_S, STALE_S = 10.0, 120.0
 
 
+def replica_directory() -> Path | None:
+    """The directory of the replica that this server reports to, if any."""
+    name = os.environ.get(DIRECTORY_VARIABLE)
+    return Path(name) if name else None
+
+
 def record_certificate_end(server: str, end_s: int, now_s: float) -> None:
     """Call it every RECORD_S. It does nothing in a server that no replica has started."""
-    if directory := os.environ.get(DIRECTORY_VARIABLE):
-        path = _path(Path(directory), server)
+    if directory := replica_directory():
+        path = _path(directory, server)
         with suppress(OSError):  # A full disk must not disconnect the server's clients.
             path.with_suffix(".new").write_text(f"{end_s} {now_s:.0f}")
             path.with_suffix(".new").replace(path)

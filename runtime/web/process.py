@@ -22,6 +22,7 @@ from ..client.reconnecting.reconnect import Addresses, parse
 from ..client.transport.credentials import accepts_older_members
 from ..client.transport.greeting import Trust
 from ..errors import OperatorError
+from ..metrics.server_metrics import ServerMetrics
 from ..protocol import client_frames as frames
 from ..serving.certificate import Certificate
 from ..serving.token_bucket import Bucket
@@ -71,9 +72,10 @@ NOTICES = SlotType.QUEUED, SlotType.FRAME_LIMIT, SlotType.BUILD
 class WebServer:
     """It listens to the link. Every other part gets only the parts that it needs."""
 
-    def __init__(self, config: WebConfig, app: App) -> None:
+    def __init__(self, config: WebConfig, app: App, metrics: ServerMetrics | None = None) -> None:
         """Raises OperatorError."""
         self.config = config
+        self._metrics = metrics or ServerMetrics()
         self.welcome: frames.Welcome | None = None
         """From the last connection to the cluster."""
         self._writable = asyncio.Event()
@@ -117,7 +119,7 @@ class WebServer:
     def _add_pages(self, by_address: dict[bytes, BrowserConnection]) -> None:
         shared = self.gate, self.link, self.calls, self.replies, self.presence
         silence = SilenceWatch(self.config.limits)
-        self.pages = OpenPages(*shared, self.overload, silence, by_address)
+        self.pages = OpenPages(*shared, self.overload, silence, self._metrics, by_address)
         self._page_calls = PageCalls(*shared, self.dense_bodies, self._writable)
         sources = Sources(self.calls, self.feed, self.reader_checks, self.live, self.poll_soon)
         self.new_page = partial(BrowserConnection, self.gate, self.pages, self._page_calls, sources)
@@ -384,9 +386,10 @@ class WebServer:
         end_streams = partial(self._disconnect_all, "The web server is stopping.")
         try:
             async with listening(
-                self.routes, config, tls, self.overload.swamped, end_streams
+                self.routes, config, tls, self.overload.swamped, end_streams, self._metrics
             ) as port:
                 tasks += (asyncio.create_task(function()) for function in work)
+                self._metrics.listening()
                 ready(config.host, port, self.routes.api_port or 0)
                 # A cancelled `gather` would end the link, which the last requests still need.
                 done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)

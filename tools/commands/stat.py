@@ -19,7 +19,14 @@ from ..metrics.diagnosis import diagnosis
 from ..metrics.handler_times import measure_handlers, measure_logic
 from ..metrics.hdr_histogram import Interval, write
 from ..metrics.sample import Window, report_of, take_reading
-from ..metrics.tables import handlers_table, headline, hops_table, processes_table, rings_table
+from ..metrics.tables import (
+    handlers_table,
+    headline,
+    hops_table,
+    processes_table,
+    rings_table,
+    servers_table,
+)
 from ..replicas.event_text import slow_lines
 from ..replicas.find_cluster import find_cluster
 from ..terminal.console import stdout_console
@@ -63,10 +70,12 @@ def stat(
         }
         print(json_module.dumps(report, indent=2))
         return
+    servers = [servers_table(window)] if window.after.servers else []
     stdout_console().print(
         Group(
             headline(window),
             processes_table(window),
+            *servers,
             hops_table(window),
             rings_table(window),
             handlers_table(window),
@@ -87,7 +96,7 @@ def observe(directory: Path, seconds: float) -> Window:
 def _write_hdr(path: Path, window: Window) -> None:
     intervals = [
         Interval(f"{name}.{metric}", 0.0, window.seconds, window.histogram(name, metric))
-        for name in PROCESSES
+        for name in (*PROCESSES, *window.after.servers)
         if name in window.after.roles
         for metric in window.after.roles[name].histograms
     ]

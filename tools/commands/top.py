@@ -32,6 +32,7 @@ from ..metrics.tables import (
     hops_table,
     processes_table,
     rings_table,
+    servers_table,
     slow_table,
 )
 from ..replicas.find_cluster import find_cluster
@@ -46,8 +47,17 @@ SHORT_LINES = 40
 BUILD_POLL_S = 5.0
 """How often the replica is asked for its active build."""
 QUIT = b"qQ\x03\x1b"
-TABLES = {"h": "handlers", "w": "waits per hop", "s": "slow log", "p": "processes", "r": "rings"}
+TABLES = {
+    "h": "handlers",
+    "w": "waits",
+    "v": "servers",
+    "s": "slow log",
+    "p": "processes",
+    "r": "rings",
+}
 """The tables by their hotkeys, most important first."""
+OFTEN_EMPTY = ("v", "s")
+"""Without rows, these are shown only on request."""
 
 
 def top(
@@ -112,7 +122,7 @@ def render(console: Console, window: Window, chosen: str = "", build: str = "") 
         handlers = HANDLERS_SHOWN_SHORT if console.height < SHORT_LINES else HANDLERS_SHOWN
         rows = free_lines - 1 if key == chosen else min(handlers, free_lines - 1)
         table = _table(console, window, key, rows)
-        if key == "s" != chosen and not table.row_count:
+        if key in OFTEN_EMPTY and key != chosen and not table.row_count:
             continue
         if table.row_count < free_lines:
             free_lines -= table.row_count + 1
@@ -131,6 +141,7 @@ def _table(console: Console, window: Window, key: str, rows: int) -> Table:
     builders: dict[str, Callable[[bool], Table]] = {
         "h": lambda wide: handlers_table(window, max(1, rows), wide=wide),
         "w": lambda wide: hops_table(window, wide=wide),
+        "v": lambda wide: servers_table(window, wide=wide),
         "s": lambda wide: slow_table(window, max(1, rows), wide=wide),
         "p": lambda wide: processes_table(window, wide=wide),
         "r": lambda wide: rings_table(window, wide=wide),

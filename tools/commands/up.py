@@ -45,7 +45,7 @@ from ..replicas.local_cluster import (
     phase_of,
     pids_of,
 )
-from ..replicas.web_sidecar import has_web_section, web_sidecar
+from ..replicas.web_sidecar import has_web_section, reporting_environment, web_sidecar
 from ..terminal.background_output import BackgroundOutput
 from ..terminal.console import stdout_console
 from ..terminal.log_lines import INFO, NOTICE, LogLines, time_text
@@ -146,11 +146,13 @@ def up(
         members = Members(layout, arguments, errors, resp)
         runner = ClusterRunner(members, restart_s, as_json=json)
         addresses, report = ",".join(map(address_text, layout.addresses)), runner.on_sidecar_event
+        first = layout.replicas[min(layout.replicas)].directory
         with contextlib.ExitStack() as sidecars:
             if web is not None or has_web_section():
-                sidecars.enter_context(web_sidecar(app, addresses, web, report))
+                web_server = web_sidecar(app, addresses, web, report)
+                web_server.environment = reporting_environment(first)
+                sidecars.enter_context(web_server)
             if "fix" in SettingsFile.find().tables:
-                first = layout.replicas[min(layout.replicas)].directory
                 sidecars.enter_context(fix_sidecar(app, addresses, first, report))
             return runner.run()
 

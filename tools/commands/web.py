@@ -16,7 +16,9 @@ from cyclopts import Parameter
 
 from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
+from ...runtime.metrics.server_metrics import ServerMetrics, web_process_name
 from ...runtime.missing_packages import how_to_install
+from ...runtime.replica.certificate_records import replica_directory
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.reporting import reporting
 from ...runtime.web.access.policy import Policy
@@ -79,6 +81,7 @@ def web(
     listening_fd: Descriptors = (),
     http_fd: Descriptors = (),
     like_parent: Annotated[bool, Parameter(show=False)] = False,
+    process_number: Annotated[Processes, Parameter(show=False)] = 1,
 ) -> int:
     """Serve an app to browsers, until Ctrl-C.
 
@@ -178,6 +181,9 @@ def web(
     connect = find_cluster(directory, connect, config).awaited_address_list()
     if end_with is not None:
         die_with_parent(end_with)
+    # Before the app is loaded, so that a start which fails there counts as a restart too.
+    report_to = replica_directory() if processes == 1 else None
+    metrics = ServerMetrics.reporting_to(report_to, web_process_name(process_number))
     try:
         from ...runtime.web.process import WebServer
         from ..replicas.web_processes import WebProcesses
@@ -236,7 +242,7 @@ def web(
             user_reserve_percent=user_reserve_percent,
         ),
     )
-    server = WebServer(options, loaded)
+    server = WebServer(options, loaded, metrics)
     raise_file_limit()
 
     def report(event: str, message: str, **fields: object) -> None:

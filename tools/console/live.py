@@ -10,9 +10,10 @@ from attrs import define, field
 
 from ...runtime.errors import OperatorError
 from ...runtime.logic.jobs import job_lines
+from ...runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS
 from ...runtime.metrics.slow_events import latest_events
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, LOGIC, PROCESSES
-from ..metrics.diagnosis import UNSEEN, busy_share, diagnosis, longest_request_ns
+from ..metrics.diagnosis import UNSEEN, busy_share, diagnosis, longest_seen_ns
 from ..metrics.durations import NOTICEABLE_NS, SLOW_NS
 from ..metrics.handler_times import measure_logic
 from ..metrics.sample import HOPS, Hop, Reading, Window, take_reading
@@ -82,9 +83,7 @@ class Live:
             now, status = window.after, window.after.status
             before = min([window.before, *self._recent], key=lambda reading: reading.at_ns)
             recent = Window(before, now)
-            is_busy = (
-                any(not row.is_activity for row in measure_logic(recent)) and before is not now
-            )
+            is_busy = before is not now and _has_traffic(recent)
             return {
                 "replicas": [
                     row
@@ -109,6 +108,8 @@ class Live:
                     }
                     for name in PROCESSES
                 ],
+                "servers_s": recent.seconds,
+                "servers": [_server(recent, name) for name in now.servers],
                 "slow": [
                     {
                         "began_s": event.began_s,
@@ -147,18 +148,40 @@ class Live:
         } | _web_load(now)
 
 
+def _has_traffic(window: Window) -> bool:
+    """A server may be busy with requests that reach no handler, such as those for files."""
+    has_calls = any(not row.is_activity for row in measure_logic(window))
+    answers = (window.histogram(name, REQUEST_NS).count for name in window.after.servers)
+    return has_calls or any(answers)
+
+
 def _times(window: Window) -> Row:
     """Where the time went."""
     rows = [attrs.asdict(row) | {"label": row.label} for row in measure_logic(window)]
     return {
         "timed_s": window.seconds,
         "diagnosis": diagnosis(window),
-        "longest_ns": longest_request_ns(window),
+        "longest_ns": longest_seen_ns(window),
         "unseen": UNSEEN,
         "highlights": {"slow": SLOW_NS, "noticeable": NOTICEABLE_NS},
         "hops": [_hop(window, hop) for hop in HOPS],
         "handlers": [row for row in rows if not row["is_activity"]][:HANDLERS_SHOWN],
         "activities": [row for row in rows if row["is_activity"]],
+    }
+
+
+def _server(window: Window, name: str) -> Row:
+    times = window.histogram(name, REQUEST_NS)
+    return {
+        "name": name,
+        "is_running": name in window.after.cpu_ns,
+        "cpu_percent": window.cpu_percent(name),
+        "core_wait_percent": window.core_wait_percent(name),
+        "restarts": window.after.counter(name, "restarts"),
+        "requests": {outcome: window.count(name, outcome) for outcome in OUTCOMES},
+        "p50_ns": times.p50,
+        "p99_ns": times.p99,
+        "max_ns": times.max,
     }
 
 

@@ -78,6 +78,19 @@ groups:
         annotations:
           summary: "The {{ $labels.server }} server of {{ $labels.instance }} does not start, or keeps exiting."
           runbook: docs/operations/monitoring.md#leftfoldserverdown
+      # A server has one thread, so it is at its limit if it nearly always runs or waits for a core.
+      - alert: LeftfoldServerSaturated
+        expr: >-
+          rate(leftfold_cpu_seconds_total{process=~"web-.*|fix"}[5m])
+          + rate(leftfold_core_wait_seconds_total[5m]) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The server {{ $labels.process }} of {{ $labels.instance }} is saturated.
+            {{ if eq $labels.process "fix" }}Spread the members over more acceptors{{ else }}Run more
+            web processes, with --processes{{ end }}, or add cores if it waits for one.
+          runbook: docs/operations/monitoring.md#leftfoldserversaturated
       # A release's new handler may fail before its first scrape, which `increase` would miss.
       - alert: LeftfoldHandlerFailing
         expr: >-

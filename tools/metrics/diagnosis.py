@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterator
 
+from ...runtime.metrics.server_metrics import FIX, REQUEST_NS
 from ...runtime.metrics.slow_events import LARGE_ANSWER_BYTES
 from ...runtime.replica.config import KIB, MIB
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
@@ -21,6 +22,9 @@ STARVED_PERCENT = 30
 """Shorter waits for a core are usual wherever processes share cores."""
 RECENT_RELEASE_S = 3600
 FAST_GROWTH_MIB_PER_S = 2
+MORE_WEB_PROCESSES = "run more web processes, with --processes"
+MORE_ACCEPTORS = "spread the members over more acceptors"
+MORE_CORES = "give the machine more cores, or move this server to another"
 
 
 def longest_request_ns(window: Window) -> int:
@@ -28,9 +32,15 @@ def longest_request_ns(window: Window) -> int:
     return max(window.histogram(GATEWAY, name).max for name in LATENCIES.values())
 
 
+def longest_seen_ns(window: Window) -> int:
+    """As `longest_request_ns`, but also as the replica's web server and FIX acceptor saw it."""
+    in_servers = (window.histogram(name, REQUEST_NS).max for name in window.after.servers)
+    return max([longest_request_ns(window), *in_servers])
+
+
 def diagnosis(window: Window) -> str:
     """One sentence on the slowest requests, and one for each unusual circumstance."""
-    return " ".join([_slowest_requests(window), *_circumstances(window)])
+    return " ".join([_slowest_requests(window), *_servers(window), *_circumstances(window)])
 
 
 def _slowest_requests(window: Window) -> str:
@@ -60,6 +70,40 @@ def _slowest_requests(window: Window) -> str:
     if measure_logic(window)[0].is_activity or (process == JOURNAL and 2 * delay_ns >= longest_ns):
         return f"{took}: {cause}; {in_logic}."
     return f"{took}: {in_logic}; {cause}."
+
+
+def _servers(window: Window) -> Iterator[str]:
+    """The replica may look idle while its users wait for a server in front of it."""
+    web = [name for name in window.after.servers if name != FIX]
+    fix = [name for name in window.after.servers if name == FIX]
+    for title, names, remedy in (
+        ("The web server", web, MORE_WEB_PROCESSES),
+        ("The FIX acceptor", fix, MORE_ACCEPTORS),
+    ):
+        if not names:
+            continue
+        longest_ns = max(window.histogram(name, REQUEST_NS).max for name in names)
+        if longest_ns >= max(NOTICEABLE_NS, 2 * longest_request_ns(window)):
+            yield f"{title} took up to {format_ns(longest_ns)} to answer."
+        busiest = max(names, key=lambda name: _demand_percent(window, name))
+        if _demand_percent(window, busiest) >= 100 * SATURATED_SHARE:
+            yield f"{title} is saturated: {_saturation(window, busiest, remedy)}."
+
+
+def _demand_percent(window: Window, server: str) -> float:
+    """How much of the time a server ran, or wanted to. One that is starting does not count."""
+    has_restarted = window.count(server, "restarts") > 0
+    if has_restarted or not window.before.counter(server, "is_listening"):
+        return 0.0
+    return (window.cpu_percent(server) or 0.0) + (window.core_wait_percent(server) or 0.0)
+
+
+def _saturation(window: Window, server: str, remedy: str) -> str:
+    used = f"{server} used {window.cpu_percent(server) or 0.0:.0f} % of a core"
+    waited = window.core_wait_percent(server) or 0.0
+    if waited >= STARVED_PERCENT:
+        return f"{used}, and waited for one {waited:.0f} % of the time; {MORE_CORES}"
+    return f"{used}; {remedy}"
 
 
 def _circumstances(window: Window) -> Iterator[str]:

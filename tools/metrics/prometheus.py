@@ -17,6 +17,7 @@ from attrs import define
 from ...actors.machine.recording.activities import ACTIVITY_NAMES
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.recording import DOORBELL
+from ...runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS
 from ...runtime.protocol.oldest_copy import Keeper
 from ...runtime.replica.config import NS_PER_S, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
@@ -226,7 +227,9 @@ class Collector:
         if reading is None:
             return
         cpu = CounterMetricFamily(
-            "leftfold_cpu_seconds", "CPU time of the running processes.", labels=["process"]
+            "leftfold_cpu_seconds",
+            "CPU time of the running processes, including web processes and the FIX acceptor.",
+            labels=["process"],
         )
         for name, spent_ns in reading.cpu_ns.items():
             cpu.add_metric([name], spent_ns / NS_PER_S)
@@ -243,6 +246,7 @@ class Collector:
         yield from _members(reading)
         yield from _backups(self.directory)
         yield _servers(reading)
+        yield from _server_processes(reading)
         yield from _fix(self.directory)
         yield from _oldest_copies(reading)
         yield from backlog_metrics(reading, time.time())
@@ -336,6 +340,34 @@ def _servers(reading: Reading) -> "Metric":
         for server, listens in listening_servers(reading.directory).items():
             up.add_metric([server], int(listens))
     return up
+
+
+def _server_processes(reading: Reading) -> "Iterator[Metric]":
+    """No samples unless the replica has a web server or a FIX acceptor."""
+    from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
+
+    restarts = CounterMetricFamily(
+        "leftfold_server_restarts",
+        "How often a web process or the FIX acceptor was replaced since the replica started.",
+        labels=["process"],
+    )
+    requests = CounterMetricFamily(
+        "leftfold_server_requests",
+        "Requests of a web process or the FIX acceptor, by outcome.",
+        labels=["process", "outcome"],
+    )
+    seconds = HistogramMetricFamily(
+        "leftfold_server_request_seconds",
+        "Time from reading a request to writing its answer, in a web process or the FIX acceptor.",
+        labels=["process"],
+    )
+    for name in reading.servers:
+        restarts.add_metric([name], reading.counter(name, "restarts"))
+        for outcome in OUTCOMES:
+            requests.add_metric([name, outcome], reading.counter(name, outcome))
+        times = reading.histogram(name, REQUEST_NS)
+        seconds.add_metric([name], buckets_of(times, NS_BITS, NS_PER_S), times.sum / NS_PER_S)
+    yield from (restarts, requests, seconds)
 
 
 def _fix(directory: Path) -> "Iterator[Metric]":

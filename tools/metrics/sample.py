@@ -13,6 +13,7 @@ from attrs import field, frozen
 
 from ...runtime.metrics.member_rows import MemberRow, read_rows
 from ...runtime.metrics.recording import DOORBELL
+from ...runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS, read_servers
 from ...runtime.replica.config import TransportLimits
 from ...runtime.replica.cpu_time import core_wait_ns
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
@@ -67,6 +68,8 @@ class Reading:
     """The CPU time of each process that is alive."""
     core_wait_ns: dict[str, int] = field(factory=dict[str, int])
     """How long each of them has waited for a core."""
+    servers: tuple[str, ...] = ()
+    """The replica's web processes and FIX acceptor. The fields above include them."""
 
     @property
     def alive(self) -> bool:
@@ -110,11 +113,15 @@ def take_reading(directory: Path) -> Reading:
     status = read_status(directory)
     at_ns = time.monotonic_ns()  # Taken first, so that a running call is never overstated.
     roles = read_counters(directory)
-    cpu_ns = {
-        name: spent for name, pid in status["pids"].items() if (spent := cpu_of(pid)) is not None
-    }
-    waits_ns = {name: core_wait_ns(status["pids"][name]) for name in cpu_ns}
-    return Reading(directory, at_ns, status, roles, cpu_ns, waits_ns)
+    pids: dict[str, int] = dict(status["pids"])
+    servers = read_servers(directory)
+    for name, server in servers.items():
+        roles[name] = server.snapshot
+        if server.is_running:
+            pids[name] = server.snapshot.counters["pid"]
+    cpu_ns = {name: spent for name, pid in pids.items() if (spent := cpu_of(pid)) is not None}
+    waits_ns = {name: core_wait_ns(pids[name]) for name in cpu_ns}
+    return Reading(directory, at_ns, status, roles, cpu_ns, waits_ns, tuple(servers))
 
 
 def cpu_of(pid: int) -> int | None:
@@ -150,12 +157,14 @@ class Window:
             return after
         return after.since(before)
 
+    def count(self, process: str, name: str) -> int:
+        """How much a counter grew."""
+        earlier = 0 if self.before is self.after else self.before.counter(process, name)
+        return max(0, self.after.counter(process, name) - earlier)
+
     def rate(self, process: str, name: str) -> float:
         """How much a counter grew per second."""
-        if not self.seconds:
-            return 0.0
-        increase = self.after.counter(process, name) - self.before.counter(process, name)
-        return max(0, increase) / self.seconds
+        return self.count(process, name) / self.seconds if self.seconds else 0.0
 
     def cpu_percent(self, process: str) -> float | None:
         """CPU time as a percentage of one core; None if the process is gone."""
@@ -220,6 +229,7 @@ def report_of(window: Window) -> dict[str, Any]:
         "error": after.status.get("error"),
         "window_s": round(window.seconds, 3),
         "processes": {name: _process(window, name) for name in PROCESSES},
+        "servers": {name: _server(window, name) for name in after.servers},
         "hops": [_hop(window, hop) for hop in HOPS],
         "whole": {name: _times(window, process, metric) for name, process, metric in END_TO_END},
         "rings": [
@@ -253,6 +263,21 @@ def _process(window: Window, name: str) -> dict[str, Any]:
         else {},
         "doorbell": dict(zip(DOORBELL, snapshot.words.get("doorbell", ()), strict=False)),
         "histograms": {metric: _times(window, name, metric) for metric in snapshot.histograms},
+    }
+
+
+def _server(window: Window, name: str) -> dict[str, Any]:
+    after = window.after
+    rates = {outcome: round(window.rate(name, outcome), 1) for outcome in OUTCOMES}
+    return {
+        "pid": after.counter(name, "pid"),
+        "alive": name in after.cpu_ns,
+        "cpu_percent": _rounded(window.cpu_percent(name)),
+        "core_wait_percent": _rounded(window.core_wait_percent(name)),
+        "restarts": after.counter(name, "restarts"),
+        "requests": {outcome: after.counter(name, outcome) for outcome in OUTCOMES},
+        "rates_per_s": rates if window.seconds else {},
+        REQUEST_NS: _times(window, name, REQUEST_NS),
     }
 
 

@@ -12,6 +12,7 @@ from rich.text import Text
 from ...actors.protocol.plain_text import one_line
 from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.jobs import job_lines
+from ...runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS
 from ...runtime.metrics.slow_events import latest_events
 from ...runtime.replica.config import KIB, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, RINGS
@@ -20,7 +21,7 @@ from ..replicas.backlog_lines import effect_lines
 from ..replicas.event_text import quarantine_lines
 from ..replicas.health import lag_line, memory_line, overload_line
 from ..replicas.status_file import ring_used_bytes
-from .diagnosis import UNSEEN, diagnosis, longest_request_ns
+from .diagnosis import UNSEEN, diagnosis, longest_seen_ns
 from .durations import format_ns, highlighted, style_of
 from .handler_times import measure_logic
 from .sample import END_TO_END, HOPS, Window
@@ -62,7 +63,7 @@ def headline(window: Window) -> Text:
         lines.append("  ".join(rates))
     style = "bold" if after.alive else "bold red"
     text = Text("\n".join(map(one_line, lines)), style=style)
-    text.append(f"\n{one_line(diagnosis(window))}", style_of(longest_request_ns(window)))
+    text.append(f"\n{one_line(diagnosis(window))}", style_of(longest_seen_ns(window)))
     text.append(f"\n{UNSEEN}", "not bold dim")
     return text
 
@@ -87,6 +88,30 @@ def processes_table(window: Window, *, wide: bool = True) -> Table:
             *((_time(awake, 50), _time(awake, 99)) if wide else ()),
             f"{collections.count:,}",
             highlighted(collections.max) if collections.count else "-",
+        )
+    return table
+
+
+def servers_table(window: Window, *, wide: bool = True) -> Table:
+    """Each web process and the FIX acceptor: CPU time, requests by outcome, and their times."""
+    outcomes = OUTCOMES if wide else ("ok", "not ok")
+    times = ("p50", "p99", "max") if wide else ("p99", "max")
+    names = ("server", "pid") if wide else ("server",)
+    table = _table(*names, numeric=("CPU", "no core", "restarts", *outcomes, *times))
+    after = window.after
+    for name in after.servers:
+        gone = "" if name in after.cpu_ns else " (gone)"
+        labels = (name, f"{after.counter(name, 'pid')}{gone}") if wide else (f"{name}{gone}",)
+        ok, *others = (window.count(name, outcome) for outcome in OUTCOMES)
+        counts = (ok, *others) if wide else (ok, sum(others))
+        p50, p99, _, longest = _percentile_cells(window.histogram(name, REQUEST_NS))
+        table.add_row(
+            *labels,
+            _percent(window.cpu_percent(name)),
+            _percent(window.core_wait_percent(name)),
+            f"{after.counter(name, 'restarts'):,}",
+            *(f"{count:,}" for count in counts),
+            *((p50, p99, longest) if wide else (p99, longest)),
         )
     return table
 

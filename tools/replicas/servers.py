@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Any, Self
 
 from attrs import define, field
 
+from ...runtime.metrics.server_metrics import forget_ended_servers
+
 if TYPE_CHECKING:
     from .sidecar import Sidecar
 
@@ -39,6 +41,7 @@ class Servers:
 
     def record(self) -> None:
         """Replace the files of an earlier run. The replica must hold the directory's lock."""
+        forget_ended_servers(self._directory)
         for command in NAMES:
             with suppress(OSError):
                 _path(self._directory, command, True).unlink(missing_ok=True)

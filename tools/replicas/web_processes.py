@@ -72,6 +72,7 @@ class WebProcesses:
         main_fds = tuple(bound.fileno() for bound in main)
         api_fds = tuple(bound.fileno() for bound in api)
         options = {**self.options, "listening_fd": main_fds, "http_fd": api_fds}
+        options["process_number"] = number
         sidecar = Sidecar(
             ["web", self.config.app, "--like-parent"],
             restart_s=RESTART_S,

@@ -102,6 +102,11 @@ def replica_web_sidecar(
     return sidecar
 
 
+def reporting_environment(directory: Path) -> dict[str, str]:
+    """Makes a sidecar appear in the status and the metrics of the replica in this directory."""
+    return {DIRECTORY_VARIABLE: str(directory.absolute())}
+
+
 def gateway_environment(config: ReplicaConfig) -> dict[str, str]:
     """The replica's credentials, for a sidecar that acts on behalf of its users."""
     return {
@@ -109,7 +114,7 @@ def gateway_environment(config: ReplicaConfig) -> dict[str, str]:
         TOKEN_VARIABLE: config.token_for("gateway"),
         # No tunnel lies between a sidecar and its replica, so an address means the same to both.
         OLDER_MEMBERS_VARIABLE: "1",
-        DIRECTORY_VARIABLE: str(config.directory.absolute()),
+        **reporting_environment(config.directory),
     }
 
 

@@ -15,6 +15,7 @@ from typing import Protocol, cast
 from attrs import define, field
 from multidict import CIMultiDict
 
+from ...metrics.server_metrics import ServerMetrics
 from ...replica.server_socket import unmapped
 from ..config import BODIES_BYTES_MAX, SMALL_BODY_BYTES, WebLimits
 from ..wire.http_messages import (
@@ -26,6 +27,7 @@ from ..wire.http_messages import (
     no_room_for_body,
     unknown_outcome,
 )
+from ..wire.outcomes import OUTCOMES
 from .open_sockets import OpenSockets
 from .proxies import TrustedProxies
 from .request_reader import SLICE_BYTES, RequestReader
@@ -70,6 +72,7 @@ class HttpServer:
     handler: Handler
     limits: WebLimits
     proxies: TrustedProxies
+    metrics: ServerMetrics = field(factory=ServerMetrics)
     loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
     context: contextvars.Context = field(factory=contextvars.copy_context, init=False)
     connections: set["HttpConnection"] = field(factory=set, init=False)
@@ -135,6 +138,7 @@ class HttpConnection(asyncio.Protocol):
         self._is_chunked = False
         self._reserved_bytes = 0
         self._is_abandoned = False
+        self._owes_response = False
         self._idle_since_s = server.loop.time()
         # What the last check has seen, unless there has been a response since.
         self._was_within_request = False
@@ -167,6 +171,8 @@ class HttpConnection(asyncio.Protocol):
         self.reserve_body(0)
         self._timer.cancel()
         self.closed.set_result(None)
+        if self._owes_response:
+            self._server.metrics.abandoned()
         if self._successor is None:
             self._reader.close()
         else:
@@ -221,6 +227,7 @@ class HttpConnection(asyncio.Protocol):
                 self._respond(request, no_room_for_body().response())
             else:
                 server.sockets.idle.pop(self, None)
+                self._owes_response = True
                 context = server.context.copy()
                 self._task = server.loop.create_task(self._answer(request), context=context)
         if reader.unread or not self._is_reading:
@@ -311,6 +318,7 @@ class HttpConnection(asyncio.Protocol):
             self.transport.write(head + b"\r\n" + body)
         else:  # Joining them would copy a file for each client.
             self.transport.writelines((head + b"\r\n", body))
+        self._count(request, response)
         self._idle_since_s = self._server.loop.time()
         self._was_within_request = False
         self._traffic = None
@@ -318,6 +326,10 @@ class HttpConnection(asyncio.Protocol):
             self._linger()
         elif is_last:
             self.transport.close()
+
+    def _count(self, request: Request, response: Response) -> None:
+        self._owes_response = False
+        self._server.metrics.answered(OUTCOMES.get(response.status, "failed"), request.read_ns)
 
     def _linger(self) -> None:
         self._is_lingering = True
@@ -333,7 +345,9 @@ class HttpConnection(asyncio.Protocol):
         self._is_chunked = request.version == "1.1"
         if self._is_chunked:
             head += b"Transfer-Encoding: chunked\r\n"
-        self._write(head + b"Connection: close\r\n\r\n")
+        if not self.transport.is_closing():
+            self.transport.write(head + b"Connection: close\r\n\r\n")
+            self._count(request, response)
 
     async def stream(self, data: bytes) -> None:
         """Send a piece of the body, and wait until the client has room for more. Raises
@@ -362,6 +376,7 @@ class HttpConnection(asyncio.Protocol):
         """Pass everything that follows the current request to another protocol."""
         self._set_reading(True)
         self._successor = protocol
+        self._owes_response = False
         self._reader.close()
         protocol.connection_made(self.transport)
         protocol.data_received(first_data + self._reader.unread)

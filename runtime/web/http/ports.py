@@ -13,6 +13,7 @@ from struct import Struct
 from attrs import define, field
 
 from ...errors import OperatorError
+from ...metrics.server_metrics import ServerMetrics
 from ...replica.host_address import address_text
 from ...replica.server_socket import ANY_HOST, bound_socket, refuse_connections
 from ..config import WebConfig
@@ -43,9 +44,11 @@ async def listening(
     tls: ssl.SSLContext | None,
     on_swamped: Callable[[], None],
     end_streams: Callable[[], None],
+    metrics: ServerMetrics | None = None,
 ) -> AsyncGenerator[int]:
     """Serve during the block. Yields the main port, and sets `api_port`. Raises OperatorError."""
-    server = HttpServer(routes, config.limits, TrustedProxies(config.trusted_proxies))
+    proxies = TrustedProxies(config.trusted_proxies)
+    server = HttpServer(routes, config.limits, proxies, metrics or ServerMetrics())
     protocol = partial(HttpConnection, server)
     own_listeners: list[Listener] = []
 

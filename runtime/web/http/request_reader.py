@@ -6,6 +6,7 @@ large comes out with a `problem`, and nothing after it is read, so no part of it
 """
 
 from http import HTTPStatus
+from time import monotonic_ns
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -66,6 +67,7 @@ class RequestReader:
             return
         request = self._request or Request(self._connection, "GET", "", "", self._headers, "")
         request.problem = problem
+        request.read_ns = monotonic_ns()
         request.is_last = self.has_ended = True
         self.body.clear()
         self._complete.append(request)
@@ -164,6 +166,7 @@ class RequestReader:
             request.body = bytes(self.body) if request.method == "POST" else b""
             self.body.clear()
         request.awaits_continue = self.awaits_continue
+        request.read_ns = monotonic_ns()
         self._complete.append(request)
         self.has_ended = request.is_last
         self.is_within_request = self.awaits_continue = False

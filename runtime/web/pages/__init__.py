@@ -11,5 +11,6 @@ page_failures.py       the errors of the commands that were not passed on
 page_subscriptions.py  what a page follows
 page_events.py         its subscriptions to events
 page_spans.py          OpenTelemetry spans for its commands and queries
+page_times.py          counts and times them
 presence.py            tells the cluster who is connected
 """

@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from functools import partial
+from time import monotonic_ns
 from typing import Any
 
 from aiohttp import WSCloseCode, WSMsgType
@@ -61,6 +62,7 @@ from .page_failures import PageFailures
 from .page_requests import PageRequests
 from .page_spans import PageSpans
 from .page_subscriptions import PageSubscriptions, Sources
+from .page_times import PageTimes
 from .presence import owner_of, page_owners
 from .websocket import WebSocket
 
@@ -82,7 +84,7 @@ class BrowserConnection:
         *("_gate", "_pages", "_calls", "_sources", "socket", "_request", "_flush_soon"),
         *("client", "caller", "_login", "is_revoked", "presence_owners", "follows_builds"),
         *("visitor", "session", "address", "mark", "_has_used_alias", "_session_changes"),
-        *("requests", "failures", "spans", "events", "_answers", "subscriptions"),
+        *("requests", "failures", "spans", "_times", "events", "_answers", "subscriptions"),
         *("_out", "_sync", "_reads_slowly", "_is_late", "_closing", "_reading"),
     )
 
@@ -122,6 +124,7 @@ class BrowserConnection:
         self.requests = PageRequests(pages.overload.pages, calls.link.send)
         self.failures = PageFailures()
         self.spans = PageSpans() if tracing.is_on() else None
+        self._times = PageTimes(pages.metrics)
         self.events = PageEvents(socket, self.send_text, self._flush_soon, sources.reader_checks)
         self._answers = LiveAnswers(sources.patches)
         self.subscriptions = PageSubscriptions(self, gate, sources, self.events, self._answers)
@@ -260,6 +263,7 @@ class BrowserConnection:
 
     def _leave(self) -> None:
         self.requests.leave()
+        self._times.abandon()
         self.subscriptions.stop_all()
         if self.presence_owners is not None:
             self._pages.presence.disconnect(self.presence_owners[0])
@@ -280,7 +284,9 @@ class BrowserConnection:
             if isinstance(message, str):
                 await self._spend(await self._take_text(message))
                 continue
+            read_ns = monotonic_ns()
             requests = self._calls.frames_in(self, message)
+            self._times.begin(requests, read_ns)
             for at in range(0, len(requests), FRAMES_PER_STEP):
                 batch = requests[at : at + FRAMES_PER_STEP]
                 # Large answers may have arrived since the last request.
@@ -345,6 +351,7 @@ class BrowserConnection:
         self.failures = PageFailures()
         self._pages.moved(self, former)
         self.send_text(UseSession(session.hex()))
+        self._times.abandon()
 
     def _name_page(self, id: bytes) -> None:
         if self.presence_owners is not None:
@@ -446,7 +453,9 @@ class BrowserConnection:
             out, self._out = self._out, []
             if self.spans is not None:
                 self.spans.end(out)
-            self._send(WSMsgType.BINARY, b"".join(out))
+            if self._closing is None:
+                self.socket.send(WSMsgType.BINARY, b"".join(out))
+                self._times.end(out)
 
     def _send(self, kind: WSMsgType, message: bytes) -> None:
         if self._closing is None:

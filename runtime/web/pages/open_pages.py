@@ -12,6 +12,7 @@ from attrs import define, field
 
 from ....actors.protocol.slot_layout import REPLY, SlotType, Status
 from ....actors.system_messages.web_requests import Changes, Outcome
+from ...metrics.server_metrics import ServerMetrics
 from ...protocol import client_frames as frames
 from ..access.gate import NO_ROOM_FOR_GUESTS, Gate
 from ..cluster.cluster_calls import ClusterCalls
@@ -41,6 +42,7 @@ class OpenPages:
     presence: Presence
     overload: Overload
     silence: SilenceWatch
+    metrics: ServerMetrics
     by_address: dict[bytes, "BrowserConnection"]
     """By session in the cluster."""
     build: int | None = field(default=None, init=False)

@@ -41,6 +41,8 @@ class Request(msgspec.Struct, eq=False):
     """Why it could not be read. Such a request reaches no route."""
     awaits_continue: bool = False
     """Whether it has arrived without the "100 Continue" that it asked for."""
+    read_ns: int = 0
+    """When its end was read, by the monotonic clock."""
 
     def __repr__(self) -> str:
         """Any part of it may hold a credential."""

@@ -23,6 +23,7 @@ from leftfold import ActorFailed, BlockingClient
 from leftfold.actors.protocol.slot_layout import HANDLER_WORDS
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.metrics.recording import DOORBELL, VARIABLE
+from leftfold.runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS, ROLE, SCHEMA
 from leftfold.runtime.replica.topology import LOGIC, PROCESSES
 from leftfold.shm import Counters
 from leftfold.tools.benchmarks.load import frames_load as load
@@ -245,6 +246,11 @@ def busy(tmp_path_factory: pytest.TempPathFactory) -> Reading:
                 for row in range(20):
                     at = HANDLER_WORDS * row
                     words[at : at + 4] = array("Q", [row + 1, 10**9, 10**15, 10**9])
+    Counters.create(tmp_path / "web-1.counters", {ROLE: SCHEMA})
+    with Counters.attach(tmp_path / "web-1.counters", ROLE) as counters:
+        counters.histograms[REQUEST_NS].record_n(888_000_000, 10**9)
+        for name, count in (dict.fromkeys(OUTCOMES, 10**6) | {"ok": 10**9}).items():
+            counters.counters[name].add(count)
     pids = dict.fromkeys(("supervisor", *PROCESSES), 4_000_000)
     status = {"state": "ready", "generation": 1, "app": "shop:app", "pids": pids}
     (tmp_path / "replica.json").write_text(json.dumps(status))
@@ -263,13 +269,14 @@ def test_top_truncates_no_number_and_keeps_the_handlers_visible(
         console.print(render(console, Window(busy, busy), chosen))
     lines = captured.get().splitlines()
     first = {"h": "handler ", "w": "hop ", "p": "process ", "r": "ring ", "s": "slow log"}
+    first["v"] = "server "
     headings = [line for line in lines if line.startswith(tuple(first.values()))]
 
     assert len(lines) <= rows and max(map(len, lines)) <= columns
     assert not re.search(r"[\d.]…", captured.get())
     assert headings[0].startswith(first[chosen or "h"])
     assert size != (80, 24) or chosen not in ("", "h", "p") or "message 1 " in captured.get()
-    assert size != (200, 80) or len(headings) == 4 + (chosen == "s")
+    assert size != (200, 80) or len(headings) == 5 + (chosen == "s")
 
 
 @pytest.mark.campaign

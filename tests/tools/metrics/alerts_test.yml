@@ -279,3 +279,31 @@ tests:
         eval_time: 90s
         exp_samples:
           - {labels: '{alertname="LeftfoldOverloaded", job="peak"}', value: 1}
+  - name: a server that always runs or waits for a core is saturated, unlike one that has only started
+    interval: 1m
+    input_series:
+      - {series: 'leftfold_cpu_seconds_total{job="shop", instance="1", process="web-1"}', values: "0+57x15"}
+      - {series: 'leftfold_core_wait_seconds_total{job="shop", instance="1", process="web-1"}', values: "0x15"}
+      - {series: 'leftfold_cpu_seconds_total{job="shop", instance="1", process="web-2"}', values: "0+30x7 2+30x7"}
+      - {series: 'leftfold_core_wait_seconds_total{job="shop", instance="1", process="web-2"}', values: "0+1x15"}
+      - {series: 'leftfold_cpu_seconds_total{job="shop", instance="1", process="fix"}', values: "0+30x15"}
+      - {series: 'leftfold_core_wait_seconds_total{job="shop", instance="1", process="fix"}', values: "0+27x15"}
+      - {series: 'leftfold_cpu_seconds_total{job="shop", instance="1", process="logic"}', values: "0+60x15"}
+      - {series: 'leftfold_core_wait_seconds_total{job="shop", instance="1", process="logic"}', values: "0x15"}
+    alert_rule_test:
+      - {alertname: LeftfoldServerSaturated, eval_time: 5m, exp_alerts: []}
+      - alertname: LeftfoldServerSaturated
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, instance: "1", process: web-1}
+            exp_annotations:
+              summary: >-
+                The server web-1 of 1 is saturated. Run more web processes, with --processes, or add
+                cores if it waits for one.
+              runbook: docs/operations/monitoring.md#leftfoldserversaturated
+          - exp_labels: {severity: warning, job: shop, instance: "1", process: fix}
+            exp_annotations:
+              summary: >-
+                The server fix of 1 is saturated. Spread the members over more acceptors, or add
+                cores if it waits for one.
+              runbook: docs/operations/monitoring.md#leftfoldserversaturated

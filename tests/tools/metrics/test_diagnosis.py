@@ -8,6 +8,7 @@ import pytest
 from leftfold.actors.machine.recording.activities import Activity, TimeRow
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.metrics.member_rows import MemberRow, write_rows
+from leftfold.runtime.metrics.server_metrics import REQUEST_NS, SCHEMA
 from leftfold.shm import Counters
 from leftfold.tools.metrics.diagnosis import diagnosis
 from leftfold.tools.metrics.sample import Reading, Window
@@ -119,3 +120,58 @@ def test_it_mentions_other_replicas_only_if_there_are_any(tmp_path, count):
     reading = Reading(tmp_path, 0, STATUS, Counters.read(path), {"supervisor": 0})
 
     assert ("other replicas" in diagnosis(Window(reading, reading))) == (count > 1)
+
+
+@pytest.mark.parametrize(
+    ("server", "cpu_ms", "wait_ms", "state", "remark"),
+    [
+        (
+            "web-2",
+            950,
+            10,
+            "listens",
+            (
+                "The web server is saturated: web-2 used 95 % of a core; run more web processes, with "
+                "--processes."
+            ),
+        ),
+        (
+            "fix",
+            900,
+            0,
+            "listens",
+            (
+                "The FIX acceptor is saturated: fix used 90 % of a core; spread the members over more "
+                "acceptors."
+            ),
+        ),
+        (
+            "web-1",
+            450,
+            500,
+            "listens",
+            (
+                "The web server is saturated: web-1 used 45 % of a core, and waited for one 50 % of the "
+                "time; give the machine more cores, or move this server to another."
+            ),
+        ),
+        ("web-1", 600, 100, "listens", ""),
+        ("web-1", 1000, 0, "starts", ""),
+        ("web-1", 1000, 0, "restarts", ""),
+        ("web-2", 10, 0, "is slow", "The web server took up to 300 ms to answer."),
+    ],
+)
+def test_it_names_a_saturated_server_and_its_remedy(
+    tmp_path, server, cpu_ms, wait_ms, state, remark
+):
+    path, servers = tmp_path / "counters", ("fix", "web-1", "web-2")
+    Counters.create(path, dict.fromkeys(servers, SCHEMA))
+    metrics, idle = Counters.attach(path, server), dict.fromkeys(servers, 0)
+    metrics.counters["is_listening"].set(state != "starts")
+    before = Reading(tmp_path, 0, STATUS, Counters.read(path), idle, idle, servers)
+    metrics.counters["restarts"].set(state == "restarts")
+    metrics.histograms[REQUEST_NS].record(300 * MS if state == "is slow" else MS)
+    spent, waited = idle | {server: cpu_ms * MS}, idle | {server: wait_ms * MS}
+    after = Reading(tmp_path, 1000 * MS, STATUS, Counters.read(path), spent, waited, servers)
+
+    assert diagnosis(Window(before, after)).partition("idle.")[2].strip() == remark

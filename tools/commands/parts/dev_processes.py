@@ -30,7 +30,7 @@ from ....runtime.replica.server_socket import local_host
 from ...replicas.fix_sidecar import fix_sidecar
 from ...replicas.fork_server import ForkServer
 from ...replicas.sidecar import Sidecar
-from ...replicas.web_sidecar import web_sidecar
+from ...replicas.web_sidecar import reporting_environment, web_sidecar
 from .dev_routes import DevRoutes
 from .run_display import Display
 
@@ -225,7 +225,7 @@ class Processes:
         if self.has_fix:
             servers.append(self._new_acceptor())
         for server in servers:
-            server.environment = {TOKEN_VARIABLE: ""}
+            server.environment = {TOKEN_VARIABLE: "", **reporting_environment(self.directory)}
             server.interpreter = self._interpreters[server.arguments[0]]
         return servers
 

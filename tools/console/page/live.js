@@ -21,6 +21,7 @@ export function liveCards(live, failures, openStep) {
     replicasCard(live.replicas),
     latencyCard(live, since),
     handlersCard(live, since),
+    live.servers.length > 0 && serversCard(live),
     live.slow.length > 0 && slowCard(live.slow),
     cpuCard(live.processes),
     live.members.length > 1 && membersCard(live.members),
@@ -99,6 +100,21 @@ function handlersCard(live, since) {
 function cpuCard(processes) {
   const rows = processes.map((each) => [each.name, percent(each.cpu_percent), percent(each.core_wait_percent)]);
   return tableCard("CPU", ["Process", "Share of a core", "Waiting for a core"], rows);
+}
+
+function serversCard(live) {
+  const outcomes = { ok: "OK", rejected: "Rejected", refused: "Refused", failed: "Failed", abandoned: "Abandoned" };
+  const rows = live.servers.map((server) => [
+    server.is_running ? server.name : `${server.name} (gone)`,
+    percent(server.cpu_percent),
+    percent(server.core_wait_percent),
+    count(server.restarts),
+    ...Object.keys(outcomes).map((outcome) => count(server.requests[outcome])),
+    ...[server.p50_ns, server.p99_ns, server.max_ns].map((ns) => highlighted(live, ns)),
+  ]);
+  const since = live.servers_s ? `last ${Math.round(live.servers_s)} s` : "since the start";
+  const headings = ["Server", "Share of a core", "Waiting for a core", "Restarts", ...Object.values(outcomes), "p50", "p99", "Max"];
+  return h("div.whole-row", {}, tableCard(`Servers, ${since}`, headings, rows));
 }
 
 function membersCard(members) {

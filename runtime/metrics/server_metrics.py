@@ -1,0 +1,132 @@
+"""The metrics of one web process or FIX acceptor, in a file of its replica's directory.
+
+Each has a counters file of its own, such as `web-1.counters`, since it outlives the replica's four
+processes and their file. A process that replaces another continues its counts.
+
+Guarantees: a file has one writer. A server that has no replica, or cannot write the file, serves all
+the same. Nothing in a file comes from a request: no user, key or path.
+"""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from time import monotonic_ns
+from typing import Literal, Self, get_args
+
+from attrs import frozen
+
+from ...shm import Counters, Schema, ShmError, Snapshot
+from ..replica.identity import IDENTITY_NAME
+
+Outcome = Literal["ok", "rejected", "refused", "failed", "abandoned"]
+"""How a request has ended. It is *rejected* for what it asks, and *refused* for lack of room, so that
+a retry may succeed. It is *abandoned* if its connection ends before the answer."""
+OUTCOMES: tuple[Outcome, ...] = get_args(Outcome)
+REQUEST_NS = "request_ns"
+SCHEMA = Schema(
+    counters=("pid", "started_ticks", "is_listening", "restarts", *OUTCOMES),
+    histograms=(REQUEST_NS,),
+)
+FIX = "fix"
+SUFFIX = ".counters"
+ROLE = "server"
+START_TIME_FIELD = 19
+"""In /proc/PID/stat, counted from the state."""
+
+
+def web_process_name(number: int) -> str:
+    """The name of one of a web server's processes, which count from 1."""
+    return f"web-{number}"
+
+
+class ServerMetrics:
+    """What a server records."""
+
+    def __init__(self, counters: Counters | None = None) -> None:
+        """Without `counters`, no other process can read them."""
+        counters = counters or Counters.private(SCHEMA)
+        self._counters = counters.counters
+        self._request_ns = counters.histograms[REQUEST_NS]
+
+    @classmethod
+    def reporting_to(cls, directory: Path | None, name: str) -> Self:
+        """The metrics of this process, under this name among the servers of a replica."""
+        # A replica refuses to begin in a directory that is not empty.
+        if directory is not None and (directory / IDENTITY_NAME).exists():
+            with suppress(OSError, ShmError):
+                return cls(_take_over(directory / f"{name}{SUFFIX}"))
+        return cls()
+
+    def listening(self) -> None:
+        """The server has started. Until now, its CPU time went into imports."""
+        self._counters["is_listening"].set(1)
+
+    def answered(self, outcome: Outcome, read_ns: int) -> None:
+        """The answer to a request is being written. `read_ns` is by the monotonic clock."""
+        self._request_ns.record(monotonic_ns() - read_ns)
+        self._counters[outcome].add()
+
+    def abandoned(self, count: int = 1) -> None:
+        """So many requests will get no answer."""
+        self._counters["abandoned"].add(count)
+
+
+@frozen
+class ServerReading:
+    """The metrics of one server's process, as a tool sees them."""
+
+    snapshot: Snapshot
+    is_running: bool
+
+
+def read_servers(directory: Path) -> dict[str, ServerReading]:
+    """The servers that have reported to a replica since it started, by name."""
+    paths = sorted(directory.glob(f"*{SUFFIX}"), key=lambda path: (len(path.name), path.name))
+    return {path.stem: reading for path in paths if (reading := _read(path)) is not None}
+
+
+def forget_ended_servers(directory: Path) -> None:
+    """Remove the files of an earlier run. A server that `leftfold up` has started may still run."""
+    for name, reading in read_servers(directory).items():
+        if not reading.is_running:
+            with suppress(OSError):
+                (directory / f"{name}{SUFFIX}").unlink()
+
+
+def _take_over(path: Path) -> Counters:
+    """Raises OSError and ShmError."""
+    former = _read(path)
+    is_restart = former is not None and not former.is_running and _has_layout(former.snapshot)
+    if not is_restart:
+        Counters.create(path, {ROLE: SCHEMA})
+    attached = Counters.attach(path, ROLE, protected=True)
+    counters = attached.counters
+    counters["is_listening"].set(0)
+    counters["pid"].set(os.getpid())
+    counters["started_ticks"].set(_started_ticks(os.getpid()) or 0)
+    if is_restart:
+        counters["restarts"].add()
+    return attached
+
+
+def _has_layout(snapshot: Snapshot) -> bool:
+    """leftfold may have been upgraded under a running replica."""
+    return (*snapshot.counters, *snapshot.histograms) == SCHEMA.counters + SCHEMA.histograms
+
+
+def _read(path: Path) -> ServerReading | None:
+    with suppress(OSError, ShmError, KeyError):
+        snapshot = Counters.read(path)[ROLE]
+        # The id alone may belong to another process by now, above all in a container.
+        is_running = _started_ticks(snapshot.counters["pid"]) == snapshot.counters["started_ticks"]
+        return ServerReading(snapshot, is_running)
+    return None
+
+
+def _started_ticks(pid: int) -> int | None:
+    """When a process started, in clock ticks since the boot; None if it has exited."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except OSError:
+        return None
+    return None if fields[0] in (b"Z", b"X") else int(fields[START_TIME_FIELD])
