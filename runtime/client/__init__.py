@@ -7,6 +7,7 @@ errors.py               what a call can raise
 outcomes.py             the outcomes that an exception kept a call from returning
 cluster_client.py       what both clients have in common
 service_client.py       the client of workers, exporters and importers
+eager_client.py         the FIX acceptor's client, which saves turns of the event loop
 folded_client.py        the asyncio client's interface in front of a `Folded`, for tests
 session.py              opens, renews and resumes a session; no I/O
 session_states.py       its states, and the table of their transitions

@@ -493,7 +493,7 @@ class Client(ClusterClient):
 
     def _received(self, connection: Connection, count: int) -> None:
         self._begin_step()
-        session, loop = self.session, asyncio.get_running_loop()
+        session, loop = self.session, connection.loop
         if connection.departure is None:
             departure = self._take(connection.link, count, loop.time())
             if departure is None and session.refusal is not None:
@@ -509,14 +509,18 @@ class Client(ClusterClient):
         if self.session.opened or self.session.dead is not None:
             self._opened.set()
         self._in_step = False
-        if session.woken and not self._flushing:
+        self._pass_on()
+
+    def _pass_on(self) -> None:
+        """Let those who wait have what a read has brought."""
+        if self.session.woken and not self._flushing:
             # Resume the tasks now: their next requests leave one loop iteration earlier.
             try:
                 self._flushing = True
                 self._flush()
             except (KeyboardInterrupt, SystemExit) as error:
                 # It must stop the event loop, but uvloop would only log it and close the transport.
-                loop.call_soon(_raise, error)
+                asyncio.get_running_loop().call_soon(_raise, error)
             finally:
                 self._flush_again()
         else:

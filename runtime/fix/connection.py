@@ -3,6 +3,9 @@
 One batch of commands is in flight at a time, while the next is being read. A member that sends too
 fast is served more slowly, and one that does not read is disconnected, so neither delays the others.
 While the cluster is slow, batches shrink, since other members and heartbeats wait behind them.
+
+A lone message leaves for the cluster in the callback that read it, and its answer leaves in the
+callback that read the event.
 """
 
 import asyncio
@@ -17,6 +20,7 @@ from attrs import define, field
 from ...actors.errors import Rejected
 from ...actors.fix.records import FixHangUp, FixOutgoing
 from ..client import Client, ClientError, MemoryFull, Overloaded, RequestFailed
+from ..client.transport.wakeup import Wakeup
 from ..replica.host_address import address_text
 from ..serving.token_bucket import Bucket
 from .conversation import Admission, Conversation, Refused
@@ -58,7 +62,7 @@ class Connection(asyncio.BufferedProtocol):
     """The same member's connection that is still ending."""
     _credentials: Credentials | None = field(default=None, init=False)
     _rate: int = field(default=0, init=False)
-    _has_work: asyncio.Event = field(factory=asyncio.Event, init=False)
+    _work: Wakeup = field(factory=Wakeup, init=False)
     _output: list[bytes] = field(factory=list[bytes], init=False)
     _opened_s: float = field(factory=time.monotonic, init=False)
     _throttled_until_s: float = field(default=0.0, init=False)
@@ -134,13 +138,21 @@ class Connection(asyncio.BufferedProtocol):
         count = self.conversation.feed(data, now_s, time.time())
         if self._transcript is not None:
             self._transcript.received(self.conversation.member, data)
-        self._has_work.set()
+        self._resume_task()
         self.acceptor.counters["received"] += count
         if delay_s := self._bucket.borrow(max(count, nbytes / MESSAGE_BYTES), now_s):
             self.acceptor.counters["throttled"] += 1
             self._throttled_until_s = now_s + delay_s
             asyncio.get_running_loop().call_later(delay_s + 0.002, self._control_flow)
         self._control_flow()
+
+    def _resume_task(self) -> None:
+        client = self.acceptor.client
+        # A TLS transport delivers its last bytes when the task closes it, and not from a callback.
+        if client is None or self.conversation.is_over:
+            self._work.notify()
+        else:
+            client.send_at_once(self._work.notify_now)
 
     def _control_flow(self) -> None:
         is_full = len(self.conversation.waiting) >= self.acceptor.limits.waiting_max
@@ -164,12 +176,12 @@ class Connection(asyncio.BufferedProtocol):
 
     def resume_writing(self) -> None:
         self._backlog_since_s = None
-        self._has_work.set()
+        self._work.notify()
 
     def close(self, reason: str, *, log_out: bool = False, at_once: bool = False) -> None:
         """As `Conversation.close`."""
         self.conversation.close(reason, log_out=log_out, at_once=at_once)
-        self._has_work.set()
+        self._work.notify()
 
     def drop(self, reason: str) -> None:
         """Close the socket now, and tell the session afterwards."""
@@ -179,15 +191,14 @@ class Connection(asyncio.BufferedProtocol):
     # Events
 
     def write(self, event: FixOutgoing | FixHangUp, time_ns: int) -> None:
-        """Queue an event's bytes. All that arrive together leave in one write."""
+        """Queue an event's bytes until `flush`."""
         if data := self.conversation.write(event, time_ns, time.monotonic()):
-            if not self._output:
-                asyncio.get_running_loop().call_soon(self._flush)
             self._output.append(data)
         else:
-            self._has_work.set()
+            self._work.notify()
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
+        """Send all that is queued, in one write."""
         output, self._output = self._output, []
         if output and not self._transport.is_closing():
             self.acceptor.counters["sent"] += len(output)
@@ -209,7 +220,7 @@ class Connection(asyncio.BufferedProtocol):
             self.drop("It does not read")
         conversation.tick(now_s)
         if conversation.has_work:
-            self._has_work.set()
+            self._work.notify()
 
     # The cluster
 
@@ -222,7 +233,6 @@ class Connection(asyncio.BufferedProtocol):
             self.acceptor.ended(self)
             await self._until(lambda: conversation.has_hung_up or self._is_lost, LINGER_S)
             conversation.has_hung_up = True
-            self._flush()
             is_open = not self._transport.is_closing()
             if conversation.member and is_open and self._transport.can_write_eof():
                 with contextlib.suppress(OSError):
@@ -240,8 +250,7 @@ class Connection(asyncio.BufferedProtocol):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while not condition():
-                    self._has_work.clear()
-                    await self._has_work.wait()
+                    await self._work.wait()
 
     async def _converse(self) -> None:
         conversation = self.conversation
@@ -251,12 +260,11 @@ class Connection(asyncio.BufferedProtocol):
                 self._previous = None
             client = await self.acceptor.leave_wills(conversation)
             while not conversation.is_over:
-                self._has_work.clear()
                 now_s, may_resend = time.monotonic(), self._backlog_since_s is None
                 allowed = self._turns.available(now_s) if conversation.waiting else 0
                 room = min(allowed, self._batch_max)
                 if not (batch := conversation.next_batch(may_resend=may_resend, room=room)):
-                    await self._has_work.wait()
+                    await self._work.wait()
                     continue
                 self._turns.borrow(len(conversation.in_flight), now_s)
                 if self._is_paused:

@@ -10,7 +10,7 @@ import contextlib
 import secrets
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -26,12 +26,12 @@ from ..client import (
     Disconnected,
     EventsLost,
     Forbidden,
-    Position,
     SessionExpired,
     WrongCluster,
 )
 from ..client.cluster_client import inherit_addresses
-from ..client.codec import call
+from ..client.codec import Event, EventFilter, call
+from ..client.eager_client import EagerClient
 from ..client.service_client import Outage
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
@@ -74,7 +74,8 @@ class Acceptor:
         self.by_member: dict[str, Connection] = {}
         """From a connection's admission until its session has heard of its end."""
         self._strangers: dict[int, Connection] = {}
-        self._client: Client | None = None
+        self.client: EagerClient | None = None
+        """None until the cluster can take the members' messages."""
         self._ids: dict[str, int] = {}
         self._changed = asyncio.Event()
         """Set and replaced when there is a client, and when a connection has ended."""
@@ -146,9 +147,9 @@ class Acceptor:
         """Returns the client for the connection's commands. Raises ClientError or Rejected."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.limits.logon_s):
-                while self._client is None:
+                while self.client is None:
                     await self._changed.wait()
-        if (client := self._client) is None:
+        if (client := self.client) is None:
             raise Disconnected("there is no connection to it")
         wills = [
             SetWill(
@@ -181,7 +182,7 @@ class Acceptor:
         last: Client | None = None
         while True:
             try:
-                client = Client.connect(self.config.connect, cluster=cluster, **options)
+                client = EagerClient.connect(self.config.connect, cluster=cluster, **options)
                 inherit_addresses(client, last)
                 async with client:
                     cluster, last = client.cluster_id, client
@@ -200,42 +201,46 @@ class Acceptor:
             except ClientError as error:
                 await outage.wait(error)
 
-    async def _serve_with(self, client: Client, reporter: Client, outage: Outage) -> None:
+    async def _serve_with(self, client: EagerClient, reporter: Client, outage: Outage) -> None:
         names = [message_names(type(will))[0] for will in self._wills(1)]
         ids, position = await client.query_with_position(NO_KEY, ReadIds(names))
         if not ids.assigned.keys() >= {*names}:
             raise Disconnected(f"its active build has no {self.translator.session.__name__}")
         outage.end()
-        self._client, self._ids = client, ids.assigned
+        self.client, self._ids = client, ids.assigned
         self._announce_change()
         reports = asyncio.create_task(
             keep_reporting(lambda: self._report_presence(reporter), self.config.grace_s)
         )
         try:
             while True:
+                wanted = EventFilter.of(self.translator.session, None, (FixOutgoing, FixHangUp))
                 try:
-                    await self._deliver_events(client, position)
+                    await client.listen(wanted, position, self._deliver)
                 except EventsLost as lost:
                     position = lost.floor
                     for connection in self.by_member.values():
                         connection.conversation.events_lost()
         finally:
             reports.cancel()
-            self._client = None
+            self.client = None
             for connection in self.by_member.values():
                 connection.drop("The acceptor has lost its session with the cluster")
 
-    async def _deliver_events(self, client: Client, after: Position) -> None:
-        connections, wanted = self.connections, (FixOutgoing, FixHangUp)
-        session = self.translator.session
-        async for event in client.subscribe(
-            actor=session, message=wanted, after=after, all_private=True
-        ):
-            message = event.message
-            if (connection := connections.get(message.connection)) is not None:
-                connection.write(message, event.time_ns)
-            elif message.connection == NOBODY and isinstance(message, FixHangUp):
-                self._notify(str(event.key), message.reason)
+    def _deliver(self, events: Iterable[Event[Any]]) -> None:
+        """A connection's events leave in one write."""
+        addressed: dict[int, Connection] = {}
+        try:
+            for event in events:
+                message = event.message
+                if (connection := self.connections.get(message.connection)) is not None:
+                    connection.write(message, event.time_ns)
+                    addressed[connection.id] = connection
+                elif message.connection == NOBODY and isinstance(message, FixHangUp):
+                    self._notify(str(event.key), message.reason)
+        finally:
+            for connection in addressed.values():
+                connection.flush()
 
     def _notify(self, member: str, sentence: str) -> None:
         """What a session tells the operator. At the end of a day, all may do so at once."""

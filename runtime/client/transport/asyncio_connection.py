@@ -21,8 +21,9 @@ class Connection(asyncio.BufferedProtocol):
         self.link = Link()
         self.transport: asyncio.Transport | None = None
         self._is_paused = False
-        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.greeted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.loop = asyncio.get_running_loop()
+        self.lost: asyncio.Future[None] = self.loop.create_future()
+        self.greeted: asyncio.Future[None] = self.loop.create_future()
         self.departure: Departure | None = None
         """Why the connection ends; the first cause takes precedence."""
 
