@@ -3,7 +3,7 @@
     /livez    200 as long as the replica's supervisor answers, so a restart would not help
     /readyz   200 if clients are served: by this replica, or by the leader whose address it gives;
               and if its web server and FIX acceptor listen, where it has them
-    /leader   200 if this replica is the leader
+    /leader   200 if this replica is the leader; during a planned stop, until it has handed over
 
 Otherwise the answer is 503, with the reason as a line of text. A replica whose logic or disk has
 stalled or whose gateway spins, or a follower that is far behind, does not count as serving. Nor, for
@@ -66,8 +66,14 @@ def health_of(directory: Path) -> Health:
     if record.get("stuck") and state not in FINAL_STATES:
         stuck = record["stuck"]  # Omit its message: it has a path, and anyone may ask.
         return Health(True, False, False, f"stuck in {position_name(stuck)}")
+    if state == "draining":  # It keeps the lead until its servers have stopped.
+        return Health(True, False, _health_after_start(directory, record).is_leader, state)
     if state != "ready":
         return Health(state not in FINAL_STATES, False, False, state)
+    return _health_after_start(directory, record)
+
+
+def _health_after_start(directory: Path, record: Mapping[str, Any]) -> Health:
     if record.get("gateway_spins"):
         return Health(True, False, False, "the gateway runs without serving")
     consensus = take_sample(directory).roles.get(CONSENSUS)

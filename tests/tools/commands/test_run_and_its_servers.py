@@ -75,8 +75,8 @@ def running(*options: object):
 @pytest.mark.campaign
 def test_the_web_server_serves_from_the_ready_signal_to_its_last_request(systemd):
     Path("login.py").write_text(PATIENT_STOP + SLOW_LOGIN)
-    (port,) = free_ports("127.0.0.1", 1)
-    with running("--web", port, "--caller", "login:who") as process:
+    port, health = free_ports("127.0.0.1", 2)
+    with running("--web", port, "--caller", "login:who", "--health", health) as process:
         expect(systemd, b"READY=1")
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, DEADLINE_S)) as link:
             link.request("POST", "/ask/Tally/a/add", "{}")
@@ -85,6 +85,8 @@ def test_the_web_server_serves_from_the_ready_signal_to_its_last_request(systemd
             process.terminate()
             wait_until(lambda: not listens(port), "the web server is stopping")
             assert json.loads(Path("leftfold-data/replica.json").read_text())["state"] == "draining"
+            wait_until(lambda: probe(health, "/readyz") == (503, "draining"), "probes see the stop")
+            assert probe(health, "/leader") == (200, "draining")
             Path("answer").touch()
 
             response = link.getresponse()
@@ -92,9 +94,16 @@ def test_the_web_server_serves_from_the_ready_signal_to_its_last_request(systemd
         assert process.wait(DEADLINE_S) == 0
 
 
+def probe(port: int, path: str) -> tuple[int, str]:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, DEADLINE_S)) as link:
+        link.request("GET", path)
+        response = link.getresponse()
+        return response.status, response.read().decode().strip()
+
+
 def listens(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+    with socket.socket() as link:
+        return link.connect_ex(("127.0.0.1", port)) == 0
 
 
 @pytest.mark.campaign

@@ -48,7 +48,8 @@ def test_the_health_in_each_state(tmp_path: Path, publish: Publish) -> None:
     assert after("ready") == Health(True, False, False, "no leader is known")
     assert after("ready", leader=2) == Health(True, True, False, "follows replica 2")
     assert after("ready", leader=1, role=LEADER) == Health(True, True, True, "leads")
-    assert after("draining", leader=1, role=LEADER) == Health(True, False, False, "draining")
+    assert after("draining", leader=1, role=LEADER) == Health(True, False, True, "draining")
+    assert after("draining", leader=2) == Health(True, False, False, "draining")
     assert after("stopped", pid=1) == Health(False, False, False, "stopped")
     assert after("ready", leader=1, role=LEADER, pid=1) == Health(
         False, False, False, "dead (it was ready)"
