@@ -41,6 +41,7 @@ async def service(scope, receive, send):
     await send({"type": "http.response.body", "body": json.dumps(seen).encode()})
 """
 VISITOR = "127.0.0.2"
+COOKIES = [f"part{number}={'x' * 4000}" for number in range(7)]
 
 
 @pytest.fixture(autouse=True)
@@ -105,7 +106,7 @@ def test_a_wrong_setting_of_the_web_server_is_named(setting, capsys):
 
 class Recorder(BaseHTTPRequestHandler):
     """Stands in for a web server. It crashes on /crash, after it has read the request, and never
-    answers /files/slow."""
+    answers /files/slow. /files/stream never ends, and /auth/login sets large cookies."""
 
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
@@ -113,12 +114,16 @@ class Recorder(BaseHTTPRequestHandler):
     def do_GET(self):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.requests.append((self.path, self.client_address, self.headers))
-        self.close_connection = self.path in ("/crash", "/files/slow")
-        if self.path == "/files/slow":
+        self.close_connection = self.path in ("/crash", "/files/slow", "/files/stream")
+        if self.path == "/files/stream":
+            self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\ndata: first\n\n")
+        if self.path in ("/files/slow", "/files/stream"):
             with contextlib.suppress(OSError):
                 self.rfile.read()  # Until nginx hangs up.
         if not self.close_connection:
             self.send_response(200)
+            for cookie in COOKIES if self.path == "/auth/login" else ():
+                self.send_header("Set-Cookie", cookie)
             self.send_header("Content-Length", "0")
             self.end_headers()
 
@@ -161,12 +166,17 @@ class Site(contextlib.ExitStack):
         self.enter_context(server)
         self.callback(server.shutdown)
 
-    def fetch(self, method: str, path: str, body=None, headers=None) -> tuple[int, bytes]:
+    @contextlib.contextmanager
+    def open(self, method: str, path: str, body=None, headers=None):
         plain = socket.create_connection(("127.0.0.1", self.port), DEADLINE_S, (VISITOR, 0))
         with contextlib.closing(http.client.HTTPConnection("bank.example")) as connection:
             connection.sock = self.tls.wrap_socket(plain, server_hostname="bank-1")
             connection.request(method, path, body, headers or {})
-            response = connection.getresponse()
+            with connection.getresponse() as response:
+                yield response
+
+    def fetch(self, method: str, path: str, body=None, headers=None) -> tuple[int, bytes]:
+        with self.open(method, path, body, headers) as response:
             return response.status, response.read()
 
     def post(self, path: str = "/ask") -> int:
@@ -216,6 +226,22 @@ def test_a_request_that_a_route_is_too_slow_for_is_not_repeated():
 
     # On a busy machine, nginx may give up before the server has read the request.
     assert status == 504 and len(site.requests) <= 1
+
+
+@pytest.mark.campaign
+def test_a_routes_stream_and_its_large_cookies_pass():
+    Path("leftfold.toml").write_text(ROUTES)
+    cookies = {"Cookie": "; ".join(COOKIES)}
+    with Site() as site:
+        site.serve(0)
+        site.listen(site.routes_port, "d/certificates/routes/routes")
+
+        with site.open("GET", "/files/stream") as stream:
+            assert stream.readline() == b"data: first\n"
+        with site.open("POST", "/auth/login") as login:
+            assert (login.status, login.headers.get_all("Set-Cookie")) == (200, COOKIES)
+        for path in "/files/a", "/query":
+            assert site.fetch("GET", path, headers=cookies) == (200, b"")
 
 
 @pytest.mark.campaign
