@@ -13,6 +13,7 @@ import secrets
 import shutil
 import sys
 from collections.abc import Iterator
+from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -183,6 +184,8 @@ def deploy(
         routes=routes,
         site=site,
     )
+    if to is not None and worker is None and not wants_worker:
+        _refuse_broken_app(app)
     left_out = _left_out(settings, deployment)
     warnings = [*_warnings_about(app), *_warnings_about_proxy(deployment, platform, proxy)]
     if not backup:
@@ -272,6 +275,21 @@ def _warnings_about_proxy(
             "The proxy's address is unknown, so all visitors will seem to have that address, and a "
             "release may cost requests. Pass it with --proxy."
         )
+
+
+def _refuse_broken_app(app: str) -> None:
+    """Only the app shows whether it needs a worker, and a folder is never written twice. An app whose
+    code is elsewhere only gets a warning."""
+    try:
+        with contextlib.redirect_stdout(sys.stderr):
+            load_app(app)
+    except OperatorError as error:
+        package = app.partition(":")[0].partition(".")[0]
+        if PathFinder.find_spec(package) is not None:
+            raise OperatorError(
+                f"Nothing was written, since it is unknown whether {app} needs a worker. {error} "
+                "To deploy it without importing it, pass --worker or --no-worker."
+            ) from None
 
 
 def _warnings_about(app: str) -> list[str]:

@@ -430,3 +430,15 @@ def test_one_option_sets_both_grace_periods_and_a_longer_lease_is_named(capsys, 
     assert setting.format(27) in text and re.search(r"--grace-s\W+17", text)
     assert re.search("lease_s of Letter .* --worker-grace-s 30", short["warnings"][-1])
     assert not any("lease_s" in warning for warning in enough["warnings"])
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("choice", ["--worker", "--no-worker"])
+def test_a_broken_app_gets_files_only_if_its_need_for_a_worker_is_stated(choice, capsys) -> None:
+    Path("broken_bank.py").write_text("import a_missing_library")
+    command = ["deploy", "systemd", "broken_bank:app", "--to=d"]
+
+    assert call(command) == 1
+    assert "needs a_missing_library" in capsys.readouterr().err and not Path("d").exists()
+    assert call([*command, choice]) == 0
+    assert Path("d/broken-bank-worker.service").exists() == (choice == "--worker")
