@@ -14,7 +14,9 @@ places.py           the function and the line where a call waits
 watchdog.py         ends the process if its event loop is blocked, or if it cannot exit in time
 trials.py           runs an effect that may kill workers in a second process
 webhook.py          the function of the effect that comes with leftfold
-fast_http.py        its HTTP client, if aiohttp is installed
+plain_http.py       its HTTP client
+fast_http.py        the same, but faster, if aiohttp is installed
+transcripts.py      finds the status in a response that those refuse
 webhook_secrets.py  the keys that sign a webhook, by its receiver
 
 A worker is stateless: a pending effect is stored as a timer of its actor. The worker's requests have

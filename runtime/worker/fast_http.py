@@ -5,21 +5,27 @@ that it creates, direct or for one proxy, gets a twin that takes the same route.
 stays with httpx's own: a proxy that speaks TLS or SOCKS, and a request that the two might frame or
 judge differently. If httpx stops calling the methods that are overridden here, it is only slower.
 
-No error quotes a URL or a header.
+Each response is copied into the current transcript (transcripts.py). No error quotes a URL or a header.
 """
 
+import asyncio
 import re
 import ssl
 import time
 from collections.abc import AsyncIterator
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 import aiohttp
 import httpx
+from aiohttp.client_proto import ResponseHandler
+from aiohttp.connector import Connection
 from aiohttp.http import HttpProcessingError
 from attrs import define, field
 from yarl import URL
+
+from .plain_http import PlainClient
+from .transcripts import Transcript, current_transcript
 
 KEEP_ALIVE_S = 5.0
 KEPT_HOSTS_MAX = 100
@@ -44,7 +50,7 @@ class _NoCookies(httpx.Cookies):
         pass
 
 
-class FastClient(httpx.AsyncClient):
+class FastClient(PlainClient):
     """It must be used by one event loop, and keeps no cookies."""
 
     def __init__(self, **options: Any) -> None:
@@ -112,7 +118,8 @@ class _Transport(httpx.AsyncBaseTransport):
 
     def _new_session(self) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0, ssl=self.tls, keepalive_timeout=KEEP_ALIVE_S),
+            connector=_Connector(self.tls),
+            request_class=_Request,
             timeout=aiohttp.ClientTimeout(),
             cookie_jar=aiohttp.DummyCookieJar(),
             auto_decompress=False,
@@ -128,6 +135,46 @@ class _Transport(httpx.AsyncBaseTransport):
         if len(self._kept_hosts) < KEPT_HOSTS_MAX:
             self._kept_hosts.add(host)
         return host in self._kept_hosts
+
+
+class _Connector(aiohttp.TCPConnector):
+    """Its connections keep transcripts."""
+
+    def __init__(self, tls: ssl.SSLContext) -> None:
+        super().__init__(limit=0, ssl=tls, keepalive_timeout=KEEP_ALIVE_S)  # pyright: ignore[reportUnknownMemberType]
+        self._factory = partial(_Protocol, loop=asyncio.get_running_loop())
+
+    def _update_proxy_auth_header_and_build_proxy_req(
+        self, req: aiohttp.ClientRequest
+    ) -> aiohttp.ClientRequest:
+        """The `Host` of a CONNECT must have the port, which aiohttp leaves out if it is 443."""
+        connect = super()._update_proxy_auth_header_and_build_proxy_req(req)
+        connect.headers["Host"] = f"{req.url.host_subcomponent}:{req.url.port}"
+        return connect
+
+
+class _Protocol(ResponseHandler):
+    """A connection, which the event loop reads outside of any task."""
+
+    transcript: Transcript | None = None
+    """That of the last request."""
+
+    def data_received(self, data: bytes) -> None:
+        if self.transcript is not None:
+            self.transcript.add(data)
+        super().data_received(data)
+        body = self._payload
+        if self.exception() is not None and body is not None and not body.is_eof():
+            body.feed_eof()  # After a broken chunk, aiohttp would leave its reader waiting.
+
+
+class _Request(aiohttp.ClientRequest):
+    """aiohttp does not use this class for a CONNECT."""
+
+    async def send(self, conn: Connection) -> aiohttp.ClientResponse:
+        if isinstance(conn.protocol, _Protocol):
+            conn.protocol.transcript = current_transcript.get()
+        return await super().send(conn)
 
 
 @define(eq=False)
@@ -148,11 +195,15 @@ class _Body(httpx.AsyncByteStream):
 
 
 def _is_plain(request: httpx.Request) -> bool:
-    return request.method in METHODS and all(
-        PLAIN_NAME.fullmatch(name)
-        and PLAIN_VALUE.fullmatch(value)
-        and name.lower() not in FRAMING_HEADERS
-        for name, value in request.headers.raw
+    """aiohttp would drop an empty query, and one of two headers whose names differ only in case."""
+    if request.method not in METHODS or request.url.raw_path.endswith(b"?"):
+        return False
+    headers = request.headers.raw
+    names = {name.lower() for name, _ in headers}
+    if len(names) < len(headers) or names & FRAMING_HEADERS:
+        return False
+    return all(
+        PLAIN_NAME.fullmatch(name) and PLAIN_VALUE.fullmatch(value) for name, value in headers
     )
 
 

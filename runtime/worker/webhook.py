@@ -2,8 +2,8 @@
 
 Each attempt has the effect's key in `Idempotency-Key`. With a secret it is signed as Standard Webhooks
 specifies, so that the receiver can check it with one of their libraries. Secrets are the worker's,
-and never get into the log. Redirects are not followed. A body that is cut short, or that stalls,
-causes no further attempt.
+and never get into the log. Redirects are not followed. Once a status has arrived, it alone decides
+whether there is another attempt, whatever follows it (transcripts.py).
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from ...actors.effect import RECEIVER_SCOPE, PermanentError, RetryAfter, options
 from ...actors.webhook import Response, Webhook
 from ..errors import OperatorError
 from ..protocol.release import VERSION
+from .transcripts import Transcript, current_transcript
 from .webhook_secrets import Secrets
 
 USER_AGENT = f"leftfold/{VERSION}"
@@ -34,7 +35,7 @@ JSON_HEADERS = {"Content-Type": "application/json"} | HEADERS
 BODY_BYTES_MAX = 32 << 10
 TRY_AGAIN = frozenset((408, 425, 429))
 BODY_END_S = options_of(Webhook).lease_s - 5
-"""This long after an attempt has begun, it takes the body as it is, to report it within the lease."""
+"""This long after an attempt has begun, it takes the response as it is, to report it within the lease."""
 AIOHTTP_MIN = (3, 14)
 PAUSE_MIN_S = 1.0
 """A 429 pauses its receiver for at least this long."""
@@ -47,14 +48,13 @@ def new_client() -> httpx.AsyncClient:
             f"Webhooks need an async client, which httpx {httpx.__version__} lacks: install "
             "'httpx<1', or leftfold with its extra [webhooks]."
         )
-    cls = httpx.AsyncClient
     if has_aiohttp():
-        from .fast_http import FastClient
-
-        cls = FastClient
+        from .fast_http import FastClient as Client
+    else:
+        from .plain_http import PlainClient as Client
     limits, hooks = httpx.Limits(max_connections=None), {"response": [_drop_location]}
     try:
-        return cls(timeout=None, limits=limits, event_hooks=hooks)
+        return Client(timeout=None, limits=limits, event_hooks=hooks)
     except ImportError:
         raise OperatorError(
             "The environment names a SOCKS proxy for webhooks: install 'httpx[socks]'."
@@ -92,7 +92,7 @@ class WebhookSender:
         """One attempt. Raises if there has to be another, or PermanentError if none can succeed."""
         body_end_s = asyncio.get_running_loop().time() + BODY_END_S
         try:
-            response = await self.client.send(self._request(effect, key), stream=True)
+            response = await self._exchange(self._request(effect, key), body_end_s)
         except (httpx.InvalidURL, httpx.UnsupportedProtocol, UnicodeError):
             raise PermanentError("the URL or a header is invalid") from None
         except httpx.LocalProtocolError:  # Its text may quote an Authorization header.
@@ -104,6 +104,27 @@ class WebhookSender:
             return Response(response.status_code, await _body_of(response, body_end_s))
         finally:
             await response.aclose()
+
+    async def _exchange(self, request: httpx.Request, end_s: float) -> httpx.Response:
+        """Returns as soon as the head is complete. One that has a status ends at `end_s` at the latest."""
+        transcript, wait = Transcript(), asyncio.timeout(None)
+
+        def end_if_answered() -> None:
+            if transcript.has_status:
+                wait.reschedule(0)
+
+        timer = asyncio.get_running_loop().call_at(end_s, end_if_answered)
+        token = current_transcript.set(transcript)
+        try:
+            async with wait:
+                return await self.client.send(request, stream=True)
+        except (httpx.TransportError, OSError):  # That includes TimeoutError.
+            if not transcript.has_status:
+                raise
+            return transcript.response(request)
+        finally:
+            current_transcript.reset(token)
+            timer.cancel()
 
     def _request(self, effect: Webhook, key: str) -> httpx.Request:
         url, body = _parse_url(effect.url), effect.body.encode()

@@ -8,14 +8,16 @@ import base64
 import contextlib
 import gzip
 import os
+import random
 import ssl
 import struct
 import sys
 
 import httpx
 import pytest
+from campaign_length import in_campaign, in_long, rounds
 
-from leftfold import PermanentError
+from leftfold import PermanentError, RetryAfter
 from leftfold.actors.webhook import Response, Webhook
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.worker import fast_http, webhook
@@ -71,18 +73,23 @@ class Mock:
         with contextlib.suppress(OSError, EOFError), contextlib.closing(writer):
             while True:
                 first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
-                headers = {
-                    line.partition(":")[0].lower(): line.partition(": ")[2] for line in lines
-                }
+                headers = httpx.Headers([line.partition(": ")[::2] for line in lines])
                 body = await reader.readexactly(int(headers.get("content-length", 0)))
-                self.requests.append((first, headers, body))
+                self.requests.append((first, dict(headers), body))
                 if self.tunnels and first.startswith("CONNECT"):
                     writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
                     await writer.start_tls(self.tunnels)
                     continue
-                writer.write(self.answer)
+                await self._write(writer)
                 if self.closes:
                     return
+
+    async def _write(self, writer):
+        """An answer that is a list arrives in those parts."""
+        for part in self.answer if isinstance(self.answer, list) else [self.answer]:
+            writer.write(part)
+            for _ in range(10):  # The client shares the event loop.
+                await asyncio.sleep(0)
 
 
 async def send(*effects):
@@ -91,7 +98,7 @@ async def send(*effects):
         for effect in effects:
             try:
                 outcome = await webhook.WebhookSender(client, Secrets()).send(effect, "key")
-            except (httpx.TransportError, PermanentError) as error:
+            except (httpx.TransportError, PermanentError, RetryAfter) as error:
                 outcome = error
         return outcome
 
@@ -155,6 +162,124 @@ def test_a_status_is_the_result_whatever_follows_it(answer, closes, result, monk
     mock = Mock(b"HTTP/1.1 " + answer, closes=closes)
 
     assert exchange(mock) == result and len(mock.requests) == 1
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.parametrize(
+    ("answer", "result"),
+    [
+        (b"204 No Content\r\nContent-Length: 2\r\n\r\nok", Response(204)),
+        (b"200 OK\r\nContent-Length: 2\r\n\r\nokay", Response(200, b"ok")),
+        (b"200 OK\r\nContent-Length: 2\r\n\r\nok\n", Response(200, b"ok")),
+        (b"200 OK\r\nContent-Length: 2\r\nContent-Length: 2\r\n\r\nok", Response(200, b"ok")),
+        (b"200 OK\r\nContent-Length: 2\r\nContent-Length: 3\r\n\r\nok", Response(200, b"ok")),
+        (
+            b"200 OK\r\nContent-Length: 9\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n",
+            Response(200, b"ok"),
+        ),
+    ],
+    ids=["204", "short", "newline", "twice", "two lengths", "length and chunks"],
+)
+def test_a_wrongly_framed_body_harms_neither_its_webhook_nor_the_next(answer, result, scheme, tls):
+    for times in 1, 2:
+        mock = Mock(b"HTTP/1.1 " + answer, closes=False, tls=tls if scheme == "https" else None)
+
+        assert exchange(mock, scheme + "://{}/", times) == result and len(mock.requests) == times
+
+
+def test_a_head_that_stalls_after_its_status_ends_within_the_lease(monkeypatch):
+    async def main():
+        async with mock, webhook.new_client() as client:
+            sender = webhook.WebhookSender(client, Secrets())
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(2 * webhook.BODY_END_S + 1):
+                    return await sender.send(Webhook(f"http://{mock.address}/"), "key")
+
+    mock, outcome, end_s = Mock(b"HTTP/1.1 201 Created\r\nX-Cut: a", closes=False), None, 0.1
+    while outcome is None and end_s < 10:  # On a busy machine, the status may take longer.
+        monkeypatch.setattr(webhook, "BODY_END_S", end_s)
+        outcome, end_s = asyncio.run(main()), 4 * end_s
+
+    assert outcome == Response(201)
+
+
+BEFORE_STATUS = [b""] * 6 + [b"\r\n", b'"surplus"}', b"HTTP/1.1 103 Early Hints\r\nLink: a\r\n\r\n"]
+STATUS_LINES = [b"HTTP/1.1 %d OK"] * 4 + [
+    *(b"HTTP/1.0 %d OK", b"HTTP/1.1 %d", b"HTTP/1.1  %d  OK", b"http/1.1 %d ok", b"HTTP/2 %d"),
+    b"HTTP/1.1 %d \xe4\x00",
+]
+HEADERS = [
+    *(
+        b"Content-Length: %s" % text
+        for text in (b"0", b"2", b"4", b"99", b"-1", b"4, 4", b"", b"x")
+    ),
+    *(b"Transfer-Encoding: %s" % text for text in (b"chunked", b"gzip, chunked", b"identity")),
+    *(b"Connection: close", b"Connection: upgrade", b"Upgrade: h2c", b"Content-Encoding: br"),
+    *(b"No colon", b"Space : a", b" folded", b": a", b"X: \x00", b"X: a\rb", b"\xe4: \xff"),
+    *(b"Set-Cookie: =;\xff;expires=x", b"Location: //[", b"Content-Type: a; charset=\xff"),
+    b"Content-Length: " + b"9" * 30,
+    b"X-Long: " + b"x" * 200_000,
+    b"\r\n".join([b"X-Many: a"] * 300),
+]
+BODIES = [b"", b"body", b"4\r\nbody\r\n0\r\n\r\n", b"4\r\nbody\r\nzz\r\n", b"-4\r\nbody", OK]
+
+
+def sloppy_response(rng, status):
+    """The parts in which it arrives."""
+    newline = rng.choice([b"\r\n"] * 4 + [b"\n"])
+    start = rng.choice(BEFORE_STATUS) + rng.choice(STATUS_LINES) % status + newline
+    start += b"Retry-After: 7" + newline + b"Server: mock" + newline
+    headers = b"".join(header + newline for header in rng.sample(HEADERS, rng.randrange(4)))
+    rest = headers + newline + rng.choice(BODIES)
+    if rng.random() < 0.1:
+        rest = rest[: rng.randrange(len(rest))]
+    first, second = sorted(rng.randrange(len(rest) + 1) for _ in range(2))
+    parts = [start + rest[:first], rest[first:second], rest[second:]]
+    return rng.choice([parts, [b"".join(parts)]])
+
+
+@pytest.mark.parametrize("seed", [*in_campaign(0), *in_long(*range(1, 6))])
+def test_the_status_decides_in_generated_responses(seed):
+    async def main():
+        async with webhook.new_client() as client:
+            for _ in range(rounds(2_000)):
+                status = rng.choice([200, 200, 204, 304, 307, 404, 429, 503])
+                await check(webhook.WebhookSender(client, Secrets()), status)
+
+    async def check(sender, status):
+        async with Mock(sloppy_response(rng, status)) as mock, asyncio.timeout(20):
+            print([part[:200] for part in mock.answer])
+            effect = Webhook(f"http://{mock.address}/")
+            if status in (429, 503):
+                with pytest.raises(RetryAfter, match=f"answered {status}; retry after 7 s"):
+                    await sender.send(effect, "key")
+            else:
+                assert (await sender.send(effect, "key")).status == status
+            assert len(mock.requests) == 1
+
+    rng = random.Random(seed)
+    asyncio.run(main())
+
+
+def test_an_empty_query_and_headers_that_differ_only_in_case_are_sent():
+    exchange(mock := Mock(), "http://{}/a?")
+    assert mock.requests[0][0] == "POST /a? HTTP/1.1"
+    exchange(mock := Mock(), headers={"X-Tag": "a", "x-tag": "b"})
+    assert mock.requests[0][1]["x-tag"] == "a, b"
+
+
+@pytest.mark.parametrize("answer", [OK, b"HTTP/1.1 200 OK\r\nNo colon\r\n\r\n", REFUSED])
+def test_a_proxys_answer_to_connect_is_no_result(answer, monkeypatch):
+    async def main():
+        async with proxy:
+            monkeypatch.setenv("HTTPS_PROXY", f"http://{proxy.address}")
+            return await send(Webhook("https://hooks.test/"))
+
+    proxy = Mock(answer)
+
+    assert isinstance(asyncio.run(main()), httpx.TransportError)
+    [(line, headers, _)] = proxy.requests
+    assert (line, headers["host"]) == ("CONNECT hooks.test:443 HTTP/1.1", "hooks.test:443")
 
 
 @pytest.mark.parametrize(
