@@ -190,9 +190,8 @@ def web(
     except ModuleNotFoundError as error:
         if error.name not in ("aiohttp", "httptools", "multidict"):
             raise
-        raise OperatorError(
-            f"{error.name} is not installed: {how_to_install(error.name)}."
-        ) from None
+        remedy = how_to_install("aiohttp", "httptools", "uvloop")
+        raise OperatorError(f"The web server needs the extra `web`: {remedy}.") from None
     if processes > 1:
         _require_rereadable(token_file)
         code.keep_for_children()
