@@ -2,7 +2,10 @@
 working."""
 
 import json
+import os
+import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from paths import ROOT, TESTS
@@ -22,6 +25,28 @@ def test_each_benchmark_is_run_by_a_test(name: str) -> None:
     text = test.read_text()
 
     assert any(f"{name}{call}" in text for call in (".main(", ".run(", '", "--json')), text
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(
+    ("name", "module", "package"),
+    [
+        ("export", "nats", "nats-py"),
+        ("browsers", "picows", "picows"),
+        ("failover", "httptools", "httptools"),
+    ],
+)
+def test_a_benchmark_says_which_package_it_lacks(
+    name: str, module: str, package: str, tmp_path: Path
+) -> None:
+    (tmp_path / "sitecustomize.py").write_text(f"import sys; sys.modules[{module!r}] = None")
+    command = [sys.executable, "-P", "-m", f"leftfold.tools.benchmarks.{name}"]
+    environment = os.environ | {"PYTHONPATH": str(tmp_path)}
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+    assert result.returncode == 1
+    (line,) = result.stderr.splitlines()
+    assert line.startswith("This benchmark needs ") and package in line
 
 
 @pytest.mark.sampled

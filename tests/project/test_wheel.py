@@ -2,6 +2,7 @@
 error says why."""
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -52,6 +53,11 @@ def test_every_file_of_the_packages_is_in_the_wheel() -> None:
     built = {str(Path(name).relative_to("built")) for name in result.stdout.splitlines()}
 
     assert wanted - built == set()
+    # A benchmark compiles the ring, where it is installed.
+    for source in (name for name in built if name.endswith((".c", ".h"))):
+        text = (ROOT / source.removeprefix("leftfold/")).read_text()
+        for header in re.findall(r'^#include "(.+)"', text, re.MULTILINE):
+            assert f"leftfold/shm/{header}" in built, source
 
 
 BUILD_SCRIPT = """

@@ -56,3 +56,10 @@ Alternate the systems under comparison within one run, and report any that are n
 benchmark has a pass/fail threshold. Publish the results in docs/benchmarks.md with their command. A
 test runs a short form of each program.
 """
+
+import sys
+
+if sys.argv[0] == "-m":  # Python is importing this package to run one of its programs.
+    from .measure.missing_packages import explain_missing_package
+
+    sys.excepthook = explain_missing_package

@@ -30,6 +30,7 @@ from ...runtime.errors import OperatorError
 from ..replicas.child_process import Child, tied_to_parent
 from ..replicas.web_sidecar import web_sidecar
 from ..terminal.console import stdout_console
+from .measure.missing_packages import WEB_SERVER, require_modules
 from .measure.report import Flag, machine, program
 
 APP = "leftfold.tools.benchmarks.load.click_room:app"
@@ -115,6 +116,7 @@ def run(
     """The results of each run by system, and why a system was not measured."""
     if players < 2 or min(clicks, runs) < 1:
         raise OperatorError("Give at least two players, one click and one run.")
+    require_modules(*WEB_SERVER)
     node = Node(shutil.which("node") or "", npm.absolute() / "node_modules")
     absent: dict[str, str] = {}
     for system, packages in PACKAGES.items():

@@ -22,6 +22,7 @@ from rich.table import Table
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import ELECTION_MS
+from .measure.missing_packages import WEB_SERVER, require_modules
 from .measure.report import Directory, Flag, check_baseline, machine, program
 
 WORKER = Path(__file__).parent / "load" / "failover_worker.py"
@@ -60,6 +61,7 @@ def run(
 ) -> dict[str, Any]:
     """The waits in milliseconds, by release and row."""
     check_baseline(baseline)
+    require_modules(*WEB_SERVER)
     waits = {"this": waits_ms(None, kills, freezes, parent)}
     if baseline is not None:
         waits["baseline"] = waits_ms(baseline, kills, freezes, parent)

@@ -40,6 +40,7 @@ from .load import tenants_app
 from .load.bank_client import succeeded
 from .load.provider import CLIENT, TEXTS_PER_S, Provider
 from .measure.cpu_time import tree_cpu_ns
+from .measure.missing_packages import require_modules
 from .measure.report import Directory, Flag, machine, program
 from .rivals import task_queues
 from .rivals.bank_interface import Server, server
@@ -249,6 +250,8 @@ def run(
             f"--mails and --webhooks must be above 0, and --texts above {TEXTS_PER_S}."
         )
     wanted, remedy = only or SYSTEMS, _missing_for_celery()
+    if "leftfold" in wanted and "webhooks" in (parts or PARTS):
+        require_modules("httpx", "aiohttp")
     absent = {"celery": remedy} if remedy and "celery" in wanted else {}
     results = {name: dict[str, float]() for name in wanted if name not in absent}
     counts = {"turns": mails, "rate": texts, "webhooks": webhooks}

@@ -24,7 +24,7 @@ def test_a_rival_that_is_not_installed_is_named(monkeypatch, capsys):
     monkeypatch.setattr(task_queues, "find_spec", lambda _: None)
     effects.main(["--only", "dramatiq"])
 
-    assert "dramatiq is not installed: pip install --group task-queues" in capsys.readouterr().out
+    assert "dramatiq is not installed: pip install dramatiq redis" in capsys.readouterr().out
 
 
 def test_an_empty_measurement_is_refused():

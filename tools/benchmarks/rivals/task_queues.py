@@ -14,6 +14,7 @@ from typing import Any
 
 from attrs import frozen
 
+from ....runtime.missing_packages import how_to_install
 from .redis_server import LOOPBACK, synced_server
 
 CELERY = """
@@ -51,7 +52,7 @@ class TaskQueue:
 def missing(name: str) -> str | None:
     """A message that says what to install; None if nothing is missing."""
     if not (find_spec(name) and find_spec("redis")):
-        return f"{name} is not installed: pip install --group task-queues"
+        return f"{name} is not installed: {how_to_install(name, 'redis')}"
     if not shutil.which("redis-server"):
         return "redis-server is not installed: apt install redis-server"
     return None
