@@ -1,6 +1,7 @@
 """The worker: a separate process that runs effects, as a client of the replicas.
 
 process.py          leases effects, calls their functions, and reports how they ended
+attempts.py         the record of one attempt, and its phases
 functions.py        finds the functions that are marked with @runs
 leased_effects.py   reads an effect with this worker's classes, and refuses one that does not fit
 missing_functions.py  warns of effects that wait, and that this worker cannot run

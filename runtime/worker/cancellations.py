@@ -4,8 +4,9 @@ It asks with a query, and only while attempts are running, so it writes nothing 
 """
 
 import asyncio
+from collections.abc import Callable, Iterable
 
-from attrs import define, field
+from attrs import define
 
 from ...actors.effect import Attempt
 from ...actors.system_messages.system_requests import FindCancelled
@@ -22,14 +23,14 @@ class Cancellations:
     """The attempts of one worker."""
 
     cluster: ServiceClient
-    running: set[Attempt] = field(factory=set[Attempt], init=False)
-    """The attempts that are kept informed."""
+    running: Callable[[], Iterable[Attempt]]
+    """Returns the attempts that are kept informed."""
 
     async def watch(self) -> None:
         """Poll until the task is cancelled."""
         while True:
             await asyncio.sleep(POLL_S)
-            waiting = [attempt for attempt in self.running if not attempt.is_cancelled]
+            waiting = [attempt for attempt in self.running() if not attempt.is_cancelled]
             for start in range(0, len(waiting), KEYS_MAX):
                 await self._update(waiting[start : start + KEYS_MAX])
 

@@ -24,7 +24,6 @@ from attrs import define, evolve, field
 
 from ...actors.app import App
 from ...actors.effect import (
-    Attempt,
     EffectOptions,
     PermanentError,
     RetryAfter,
@@ -53,6 +52,7 @@ from ..client.service_client import Poll, ServiceClient
 from ..error_log import ErrorLog, ErrorReport
 from ..redaction import redact
 from ..trackers.sentry_scopes import own_scopes
+from .attempts import IN_FUNCTION, WITH_SLOT, AttemptPhase, LeasedAttempt
 from .cancellations import Cancellations
 from .held_leases import HeldLease
 from .hung_calls import (
@@ -96,14 +96,10 @@ class Worker:
     concurrency_per_host: int | None = None
     trials: Trials = field(factory=Trials)
     finished: int = field(default=0, init=False)
-    _attempts: dict[asyncio.Task[None], HeldLease] = field(
-        factory=dict[asyncio.Task[None], HeldLease], init=False
+    _attempts: dict[asyncio.Task[None], LeasedAttempt] = field(
+        factory=dict[asyncio.Task[None], LeasedAttempt], init=False
     )
-    """Each from its lease until the cluster has its report, unless it hangs."""
-    _calls: dict[asyncio.Task[None], Slot] = field(
-        factory=dict[asyncio.Task[None], Slot], init=False
-    )
-    """The attempts whose function has not ended."""
+    """Each from its lease until its task ends."""
     _watching: asyncio.Task[None] = field(init=False)
     _is_leasing: bool = field(default=False, init=False)
     """Whether a request for leases awaits its reply."""
@@ -112,28 +108,21 @@ class Worker:
     """The effects that it is waiting for, and the means to end that wait."""
     _failure: BaseException | None = field(default=None, init=False)
     """What an attempt has raised that must stop the worker."""
-    _overdue: dict[Attempt, asyncio.Task[None]] = field(
-        factory=dict[Attempt, asyncio.Task[None]], init=False
-    )
-    """The tasks that follow the attempts which have outlived their leases."""
-    _awaited: dict[Attempt, object] = field(factory=dict[Attempt, object], init=False)
-    """The coroutines of the async functions that are running."""
     _hung: HungCalls = field(init=False)
     _threads: Threads = field(factory=Threads, init=False)
     _slots: Slots = field(init=False)
     _ids: LogIds = field(init=False)
-    _cancellations: Cancellations = field(init=False)
     _by_class: dict[type, Function] = field(init=False)
     _options: dict[int, EffectOptions] = field(factory=dict[int, EffectOptions], init=False)
     """By the ids of the cluster's log, including those that it had earlier."""
     _error_log: ErrorLog = field(factory=ErrorLog, init=False)
     _unknown: str = field(default="", init=False)
     _passed: tuple[tuple[int, str], ...] = field(default=(), init=False)
-    """What the last offer had that must not hide other effects: a query cannot leave it all out."""
+    """The class and the name of each receiver that the last offer held in vain. The next query moves
+    them behind the other receivers, since it can leave out only FULL_MAX names."""
 
     def __attrs_post_init__(self) -> None:
         self._ids = LogIds(self.app)
-        self._cancellations = Cancellations(self.cluster)
         self._by_class = {
             self.app.messages[id]: function for id, function in self.functions.items()
         }
@@ -150,7 +139,14 @@ class Worker:
     def leases(self) -> list[HeldLease]:
         """The leases of its attempts that have not ended. Any thread may call this."""
         now_s = time.monotonic()
-        return [lease for lease in self._attempts.copy().values() if lease.end_s > now_s]
+        leases = (attempt.lease for attempt in self._attempts.copy().values())
+        return [lease for lease in leases if lease.end_s > now_s]
+
+    def _attempts_in_functions(self) -> list[LeasedAttempt]:
+        return [attempt for attempt in self._attempts.values() if attempt.phase in IN_FUNCTION]
+
+    def _attempts_not_hung(self) -> list[LeasedAttempt]:
+        return [each for each in self._attempts.values() if each.phase is not AttemptPhase.HUNG]
 
     @property
     def _is_ending(self) -> bool:
@@ -180,7 +176,8 @@ class Worker:
         attempts that have begun, unless it is cancelled again. With `source`, it leases nothing, and
         runs only what that passes to `run_leased`."""
         asyncio.get_running_loop().set_task_factory(_new_task)
-        self._watching = asyncio.create_task(self._cancellations.watch())
+        cancellations = Cancellations(self.cluster, self._attempts_in_functions)
+        self._watching = asyncio.create_task(cancellations.watch())
         self._is_leasing = self._is_stopping = False
         leasing = asyncio.create_task((source or self._lease_effects)())
         try:
@@ -202,9 +199,9 @@ class Worker:
         await self._refresh_ids()
         finished = self.finished
         [slot] = self._slots.take([ReadyGroup(0, "", [pending.key])])
-        task = self._begin(pending, slot, is_renewed=False)
-        while task in self._attempts:  # One that hangs leaves them without ending.
-            await asyncio.wait([task], timeout=LEASE_MIN_S)
+        attempt = self._begin(pending, slot, is_renewed=False)
+        while not attempt.task.done() and attempt.phase is not AttemptPhase.HUNG:
+            await asyncio.wait([attempt.task], timeout=LEASE_MIN_S)
         if self._failure is not None:
             raise self._failure
         return self.finished > finished
@@ -218,13 +215,13 @@ class Worker:
         leasing.cancel()
 
     async def _finish_attempts(self) -> None:
-        if self._attempts:
-            notice = f"Waiting for {len(self._attempts)} effects; Ctrl-C again stops immediately."
+        if attempts := self._attempts_not_hung():
+            notice = f"Waiting for {len(attempts)} effects; Ctrl-C again stops immediately."
             self.cluster.report("info", notice)
-            await asyncio.wait(self._attempts, timeout=self.lease_s)
-        if self._attempts:
+            await asyncio.wait([attempt.task for attempt in attempts], timeout=self.lease_s)
+        if attempts := self._attempts_not_hung():
             warning = (
-                f"The cluster has no result for {len(self._attempts)} effects that this worker "
+                f"The cluster has no result for {len(attempts)} effects that this worker "
                 "began: they may run again."
             )
             self.cluster.report("warning", warning)
@@ -257,7 +254,8 @@ class Worker:
         self._is_leasing = False
         for slot, lease in zip(taken, leases, strict=True):
             if lease.effect is None:
-                self._release(slot)
+                self._slots.release(slot)
+                self.trials.end(slot.key)
                 continue
             if slot.key == self.trials.running:
                 self._announce_trial(lease.effect)
@@ -266,12 +264,19 @@ class Worker:
                 self.cluster.report("warning", warning)
             self._begin(lease.effect, slot, is_renewed=slot.message_id in renewed)
 
-    def _begin(self, pending: PendingEffect, slot: Slot, *, is_renewed: bool) -> asyncio.Task[None]:
-        task = asyncio.create_task(self._attempt(pending))
+    def _begin(self, pending: PendingEffect, slot: Slot, *, is_renewed: bool) -> LeasedAttempt:
         end_s = time.monotonic() + self._options[pending.message_id].lease_s
-        self._attempts[task] = HeldLease(pending, end_s, is_renewed)
-        self._calls[task] = slot
-        return task
+        is_delegated = pending.key == self.trials.running and not self.trials.obstacle
+        attempt = LeasedAttempt(
+            pending.key,
+            number=pending.attempts,
+            lease=HeldLease(pending, end_s, is_renewed),
+            slot=slot,
+            phase=AttemptPhase.DELEGATED if is_delegated else AttemptPhase.CALLING,
+        )
+        attempt.task = asyncio.create_task(self._make_attempt(attempt))
+        self._attempts[attempt.task] = attempt
+        return attempt
 
     def _announce_trial(self, pending: PendingEffect) -> None:
         how = "alone, in a second process."
@@ -286,9 +291,9 @@ class Worker:
     async def _wait_for_effects(self) -> Keys | None:
         """The ready effects for which there is room. None if the worker has to look again first."""
         slots, wait_s = self._slots, IDS_S if self._unknown else WAIT_S
-        classes, full_hosts = slots.open_classes(), slots.full_hosts()
+        classes, full = slots.open_classes(), slots.full_names()
         wait_ms = round(wait_s * 1e3)
-        request = ReadyEffects(classes, self.concurrency, full_hosts, True, wait_ms, self._passed)
+        request = ReadyEffects(classes, self.concurrency, full, True, wait_ms, self._passed)
         wait = asyncio.timeout(None)
         try:
             async with wait:
@@ -317,41 +322,38 @@ class Worker:
         self._passed = (*((group.message_id, group.receiver or group.host) for group in passed),)
         return taken
 
-    def _release(self, slot: Slot) -> None:
-        self._slots.release(slot)
-        self.trials.end(slot.key)
-
-    def _free_slot(self, task: asyncio.Task[None]) -> None:
-        """A call has ended. That may make room for effects which the held query leaves out."""
-        if slot := self._calls.pop(task, None):
-            self._slots.release(slot)
-        elif task in self._hung.by_task:
-            self._hung.remove(task)
+    def _end_call(self, attempt: LeasedAttempt) -> None:
+        """Its function has ended. That may make room for effects which the held query leaves out."""
+        if attempt.phase in WITH_SLOT:
+            self._slots.release(attempt.slot)
         else:
-            return
+            self._hung.remove(attempt.task)
+        attempt.phase = AttemptPhase.REPORTING
         if self._waiting is not None:
             request, _ = self._waiting
             if self._slots.has_more_room(request.message_ids, request.full_hosts):
                 self._end_wait()
 
-    async def _attempt(self, pending: PendingEffect) -> None:
-        task = asyncio.current_task()
-        assert task is not None
+    async def _make_attempt(self, attempt: LeasedAttempt) -> None:
         try:
-            run = self._run_in_span if tracing.is_on() else self._run_and_report
-            if pending.key == self.trials.running and not self.trials.obstacle:
-                run = self._run_in_second_process
             with own_scopes():
-                await run(pending, task)
+                if attempt.phase is AttemptPhase.DELEGATED:
+                    await self._run_in_second_process(attempt.pending)
+                elif tracing.is_on():
+                    await self._run_in_span(attempt)
+                else:
+                    await self._run_and_report(attempt)
         except Exception as error:  # noqa: BLE001 (the main task raises it)
             self._failure = self._failure or error
             self._end_wait()
         finally:
-            self._free_slot(task)
-            if self._attempts.pop(task, None):
-                self.trials.end(pending.key)
+            if attempt.phase is not AttemptPhase.REPORTING:
+                self._end_call(attempt)
+            del self._attempts[attempt.task]
+            if attempt.follower is None:  # An overdue attempt's trial has ended with its lease.
+                self.trials.end(attempt.key)
 
-    async def _run_in_second_process(self, pending: PendingEffect, _: asyncio.Task[None]) -> None:
+    async def _run_in_second_process(self, pending: PendingEffect) -> None:
         """After a crash, the lease runs out as usual: the function's own children may still be at work."""
         lease_s = self._options[pending.message_id].lease_s
         try:
@@ -366,42 +368,38 @@ class Worker:
         else:
             self.finished += has_finished
 
-    async def _run_in_span(self, pending: PendingEffect, task: asyncio.Task[None]) -> None:
-        name = self.app.messages[pending.message_id].__name__
-        attributes = {"leftfold.effect_key": pending.key, "leftfold.attempt": pending.attempts}
+    async def _run_in_span(self, attempt: LeasedAttempt) -> None:
+        name = self.app.messages[attempt.pending.message_id].__name__
+        attributes = {"leftfold.effect_key": attempt.key, "leftfold.attempt": attempt.number}
         with tracing.current(name, "CONSUMER", attributes):
-            await self._run_and_report(pending, task)
+            await self._run_and_report(attempt)
 
-    async def _run(
-        self, pending: PendingEffect, attempt: Attempt, task: asyncio.Task[None]
-    ) -> Outcome | BaseException:
+    async def _run(self, attempt: LeasedAttempt) -> Outcome | BaseException:
         """What the effect's function returns or raises, whatever that is."""
-        lease_s = self._options[pending.message_id].lease_s
-        lease = LeaseTimer(task, lease_s, partial(self._note_overdue, pending, attempt, task))
-        self._cancellations.running.add(attempt)
+        lease_s = self._options[attempt.pending.message_id].lease_s
+        timer = LeaseTimer(attempt.task, lease_s, partial(self._note_overdue, attempt))
         try:
             # Tasks and threads inherit the same mutable context, which a function may change.
             with decimal.localcontext():
-                return await self._outcome(pending, attempt, lease)
+                return await self._outcome(attempt, timer)
         except BaseException as error:
             if self._is_ending:
                 raise
             return _cause_of(error)
         finally:
-            self._cancellations.running.remove(attempt)
-            lease.stop()
-            if follower := self._overdue.pop(attempt, None):
-                follower.cancel()
+            timer.stop()
+            if attempt.follower is not None:
+                attempt.follower.cancel()
 
-    async def _run_and_report(self, pending: PendingEffect, task: asyncio.Task[None]) -> None:
-        attempt = Attempt(pending.key, number=pending.attempts)
-        slot, began_s = self._calls[task], time.monotonic()
-        outcome = await self._run(pending, attempt, task)
-        if slot.host:
+    async def _run_and_report(self, attempt: LeasedAttempt) -> None:
+        pending, task, began_s = attempt.pending, attempt.task, time.monotonic()
+        outcome = await self._run(attempt)
+        if attempt.slot.group:
             has_failed = isinstance(outcome, BaseException)
-            self._slots.note_duration(slot, time.monotonic() - began_s, has_failed=has_failed)
+            took_s = time.monotonic() - began_s
+            self._slots.note_duration(attempt.slot, took_s, has_failed=has_failed)
         # The next lease is answered after this report, so reports cannot pile up.
-        self._free_slot(task)
+        self._end_call(attempt)
         if isinstance(outcome, BaseException) and attempt.is_cancelled:
             reason = shortened(redact(describe_error(outcome)))
             self.cluster.report(
@@ -435,17 +433,15 @@ class Worker:
                 if self._is_ending or not task.cancelling():
                     raise
 
-    def _note_overdue(
-        self, pending: PendingEffect, attempt: Attempt, task: asyncio.Task[Any]
-    ) -> None:
-        self.trials.end(pending.key)
-        self._slots.note_duration(self._calls[task], inf, has_failed=True)
-        self._overdue[attempt] = asyncio.create_task(self._follow_overdue(pending, attempt, task))
+    def _note_overdue(self, attempt: LeasedAttempt) -> None:
+        attempt.phase = AttemptPhase.OVERDUE
+        attempt.follower = asyncio.create_task(self._follow_overdue(attempt))
+        self.trials.end(attempt.key)
+        self._slots.note_duration(attempt.slot, inf, has_failed=True)
 
-    async def _follow_overdue(
-        self, pending: PendingEffect, attempt: Attempt, task: asyncio.Task[Any]
-    ) -> None:
+    async def _follow_overdue(self, attempt: LeasedAttempt) -> None:
         """Follow a call that outlives its lease (hung_calls.py). This is cancelled when it ends."""
+        pending = attempt.pending
         cls = self.app.messages[pending.message_id]
         function, lease_s = self._by_class[cls], options_of(cls).lease_s
         place = self._place_of(attempt, function)
@@ -457,25 +453,25 @@ class Worker:
         lease_s = max(lease_s, LEASE_MIN_S)
         await asyncio.sleep((HUNG_LEASES - 1) * lease_s)
         place, limit = self._place_of(attempt, function), concurrency_of(function, cls)
-        self._release(self._calls.pop(task))
-        del self._attempts[task]
-        self._hung.add(task, HungCall(pending.message_id, cls.__name__, place, limit))
+        attempt.phase = AttemptPhase.HUNG
+        self._slots.release(attempt.slot)
+        self._hung.add(attempt.task, HungCall(pending.message_id, cls.__name__, place, limit))
         self._end_wait()
         warning = f"{self._name(pending)} hangs in {place}, and loses its slot: give it a timeout."
         self.cluster.report("warning", warning)
 
         await asyncio.sleep((LOST_LEASES - HUNG_LEASES) * lease_s)
-        self._hung.lose(task)
+        self._hung.lose(attempt.task)
         self._end_wait()
 
-    def _place_of(self, attempt: Attempt, function: Function) -> str:
-        stack = stack_of_coroutine(self._awaited.get(attempt)) or stack_of_thread(
+    def _place_of(self, attempt: LeasedAttempt, function: Function) -> str:
+        stack = stack_of_coroutine(attempt.awaited) or stack_of_thread(
             self._threads.thread_with(running_attempt, attempt)
         )
         return place_of(stack, [function])
 
     async def _call(
-        self, function: Function, effect: object, attempt: Attempt, lease: LeaseTimer
+        self, function: Function, effect: object, attempt: LeasedAttempt, timer: LeaseTimer
     ) -> object:
         """Call an effect's function. A thread cannot be cancelled when its lease expires, and its
         result is still used if it is the first."""
@@ -486,19 +482,18 @@ class Worker:
             else:
                 result = await self._threads.call(function, effect, attempt.key)
             if inspect.isawaitable(result):
-                self._awaited[attempt] = result
+                attempt.awaited = result
                 interrupt = is_interruptible(function, type(effect))
-                return await lease.limit(result, attempt, interrupt=interrupt)
+                return await timer.limit(result, attempt, interrupt=interrupt)
             return result
         finally:
-            self._awaited.pop(attempt, None)
+            attempt.awaited = None
             running_attempt.reset(token)
 
-    async def _outcome(
-        self, pending: PendingEffect, attempt: Attempt, lease: LeaseTimer
-    ) -> Outcome:
+    async def _outcome(self, attempt: LeasedAttempt, timer: LeaseTimer) -> Outcome:
+        pending = attempt.pending
         effect = read_effect(self.app, pending)
-        result = await self._call(self.functions[pending.message_id], effect, attempt, lease)
+        result = await self._call(self.functions[pending.message_id], effect, attempt, timer)
         await self._ids.refresh(self.cluster)  # The class of the result may be new.
         app = self._ids.app
         try:
@@ -539,7 +534,7 @@ class Worker:
 
     def _name_users_of_files(self) -> None:
         """Nothing shows which function has opened a file, so the busiest classes are the likely cause."""
-        running = Counter(lease.effect.message_id for lease in self._attempts.values())
+        running = Counter(each.pending.message_id for each in self._attempts_not_hung())
         busiest = (
             f"{count} {self.app.messages[id].__name__}" for id, count in running.most_common(3)
         )

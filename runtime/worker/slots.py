@@ -45,7 +45,8 @@ class Delay(Enum):
     SLOW = auto()
     TIMED_OUT = auto()
     NEIGHBOR_TIMED_OUT = auto()
-    """That of a host, which holds for those of its receivers that have no delay of their own."""
+    """A host's delay after one of its receivers has timed out. It applies to each receiver on that host
+    that has no delay of its own."""
 
 
 class Slot(NamedTuple):
@@ -54,12 +55,12 @@ class Slot(NamedTuple):
     key: str
     message_id: int
     """0 if the cluster's release does not report it."""
-    host: str
-    """The name of its group, if it has one."""
+    group: str
+    """Empty if it has none."""
     receiver: str = ""
     """Empty unless the group is a host, and the cluster's release tells its receivers apart."""
     delay: Delay | None = None
-    """That of the last attempt of its receiver or group, when this one began."""
+    """The delay of its receiver's or group's last attempt, when this one began."""
     is_first: bool = False
     """Whether its receiver ran few others, and had no delay of its own."""
 
@@ -78,9 +79,9 @@ class Slots:
     used: int = field(default=0, init=False)
     by_key: Counter[str] = field(factory=Counter[str], init=False)
     _by_class: Counter[int] = field(factory=Counter[int], init=False)
-    _by_host: Counter[str] = field(factory=Counter[str], init=False)
+    _by_group: Counter[str] = field(factory=Counter[str], init=False)
     _by_receiver: Counter[tuple[str, str]] = field(factory=Counter[tuple[str, str]], init=False)
-    """By host and receiver."""
+    """By group and receiver."""
     _firsts_by_host: Counter[str] = field(factory=Counter[str], init=False)
     _by_delay: Counter[tuple[int, Delay]] = field(factory=Counter[tuple[int, Delay]], init=False)
     _delays: OrderedDict[str, tuple[int, Delay]] = field(
@@ -92,43 +93,43 @@ class Slots:
         """The classes for which another effect may start."""
         return [id for id in self.limits if self._free_for(id) > 0]
 
-    def full_hosts(self) -> list[str]:
+    def full_names(self) -> list[str]:
         """The groups and receivers for which no further effect may start."""
         free = self.total - self.used
         full = [host for host in self._firsts_by_host if self._is_full(host, free)]
-        for host, receiver in self._by_receiver:
-            if not self._admits(host, receiver, free):
-                full.append(receiver or host)
+        for group, receiver in self._by_receiver:
+            if not self._admits(group, receiver, free):
+                full.append(receiver or group)
         if not (spent := self._spent_shares()):
             return full[:FULL_MAX]
         delayed = (name for name, share in self._delays.items() if share in spent)
         return [*dict.fromkeys(islice(chain(full, delayed), FULL_MAX))]
 
-    def has_more_room(self, open_classes: Sequence[int], full_hosts: Sequence[str] | None) -> bool:
+    def has_more_room(self, open_classes: Sequence[int], full_names: Sequence[str] | None) -> bool:
         """Whether there is room for a class, a group or a receiver that had none when these were
         listed."""
         if any(self._free_for(id) > 0 for id in self.limits if id not in open_classes):
             return True
-        return bool(full_hosts) and not set(self.full_hosts()).issuperset(full_hosts)
+        return bool(full_names) and not set(self.full_names()).issuperset(full_names)
 
-    def take(self, groups: Sequence[ReadyGroup]) -> Iterator[Slot]:
+    def take(self, offers: Sequence[ReadyGroup]) -> Iterator[Slot]:
         """Occupy a slot for as many ready effects as may begin. The least busy groups come first."""
-        ranked = sorted(groups, key=self._load_of)
-        for keys in zip_longest(*(group.keys for group in ranked)):
+        ranked = sorted(offers, key=self._load_of)
+        for keys in zip_longest(*(offer.keys for offer in ranked)):
             if self.used >= self.total:
                 return
-            for group, key in zip(ranked, keys, strict=True):
+            for offer, key in zip(ranked, keys, strict=True):
                 if key is None or self.by_key.get(key, 0) >= SAME_EFFECT_MAX:
                     continue
-                if slot := self._slot_for(key, group):
+                if slot := self._slot_for(key, offer):
                     self._count(slot, 1)
                     yield slot
 
-    def is_held_back(self, group: ReadyGroup) -> bool:
+    def is_held_back(self, offer: ReadyGroup) -> bool:
         """Whether these effects wait because they are slow, while others of their class could start."""
-        if (group.receiver or group.host) not in self._delays and group.host not in self._delays:
+        if (offer.receiver or offer.host) not in self._delays and offer.host not in self._delays:
             return False
-        return self._free_for(group.message_id) > 0 and self._slot_for("", group) is None
+        return self._free_for(offer.message_id) > 0 and self._slot_for("", offer) is None
 
     def release(self, slot: Slot) -> None:
         """The attempt has ended, or another worker has leased it."""
@@ -136,37 +137,37 @@ class Slots:
 
     def note_duration(self, slot: Slot, seconds: float, *, has_failed: bool) -> None:
         """Remember how an attempt of a group has ended."""
-        self._delays.pop(slot.host, None)
+        self._delays.pop(slot.group, None)
         self._delays.pop(slot.receiver, None)
-        if not slot.host or seconds <= SLOW_S:
+        if not slot.group or seconds <= SLOW_S:
             return
         has_timed_out = has_failed and seconds >= TIMEOUT_MIN_S
         delay = Delay.TIMED_OUT if has_timed_out else Delay.SLOW
-        self._delays[slot.receiver or slot.host] = slot.message_id, delay
+        self._delays[slot.receiver or slot.group] = slot.message_id, delay
         if slot.receiver:
             delay = Delay.NEIGHBOR_TIMED_OUT if has_timed_out else Delay.SLOW
-            self._delays[slot.host] = slot.message_id, delay
+            self._delays[slot.group] = slot.message_id, delay
         while len(self._delays) > DELAYS_MAX:
             self._delays.popitem(last=False)
 
-    def _load_of(self, group: ReadyGroup) -> tuple[int, int]:
-        if not group.host:
+    def _load_of(self, offer: ReadyGroup) -> tuple[int, int]:
+        if not offer.host:
             return 0, 0
-        return self._by_host[group.host], self._by_receiver[group.host, group.receiver]
+        return self._by_group[offer.host], self._by_receiver[offer.host, offer.receiver]
 
-    def _slot_for(self, key: str, group: ReadyGroup) -> Slot | None:
+    def _slot_for(self, key: str, offer: ReadyGroup) -> Slot | None:
         """None if this effect may not begin."""
-        id, host, receiver = group.message_id, group.host, group.receiver
+        id, group, receiver = offer.message_id, offer.host, offer.receiver
         if (free := self._free_for(id)) <= 0:
             return None
-        if not host:
-            return Slot(key, id, host)
-        _, delay = self._delays.get(receiver) or self._delays.get(host) or (id, None)
-        if not self._admits(host, receiver, free):
+        if not group:
+            return Slot(key, id, group)
+        _, delay = self._delays.get(receiver) or self._delays.get(group) or (id, None)
+        if not self._admits(group, receiver, free):
             return None
         if delay is not None and not self._has_share(id, delay, free):
             return None
-        return Slot(key, id, host, receiver, delay, self._is_first(host, receiver))
+        return Slot(key, id, group, receiver, delay, self._is_first(group, receiver))
 
     def _free_for(self, id: int) -> int:
         if id not in self.limits:
@@ -181,22 +182,22 @@ class Slots:
                 free -= max(0, min(reserve, limit) - running)
         return free
 
-    def _admits(self, host: str, receiver: str, free: int) -> bool:
-        if is_declared(host):
-            return free > min(self._by_host[host], self.total // SPARE_SHARE)
-        if self._is_first(host, receiver):
-            return not self._is_full(host, free)
-        return self._by_host[host] < (self.per_host or free)
+    def _admits(self, group: str, receiver: str, free: int) -> bool:
+        if is_declared(group):
+            return free > min(self._by_group[group], self.total // SPARE_SHARE)
+        if self._is_first(group, receiver):
+            return not self._is_full(group, free)
+        return self._by_group[group] < (self.per_host or free)
 
-    def _is_first(self, host: str, receiver: str) -> bool:
+    def _is_first(self, group: str, receiver: str) -> bool:
         if not receiver or receiver in self._delays:
             return False
-        return self._by_receiver[host, receiver] < max(1, self.total // SPARE_SHARE)
+        return self._by_receiver[group, receiver] < max(1, self.total // SPARE_SHARE)
 
     def _is_full(self, host: str, free: int) -> bool:
         """Whether not even a receiver that runs nothing may start on this host."""
         if self.per_host is not None:
-            return self._by_host[host] >= self.per_host
+            return self._by_group[host] >= self.per_host
         return self._firsts_by_host[host] >= free
 
     def _has_share(self, id: int, delay: Delay, free: int) -> bool:
@@ -217,11 +218,11 @@ class Slots:
         self.used += change
         self._by_class[slot.message_id] += change
         _add(self.by_key, slot.key, change)
-        if slot.host:
-            _add(self._by_host, slot.host, change)
-            _add(self._by_receiver, (slot.host, slot.receiver), change)
+        if slot.group:
+            _add(self._by_group, slot.group, change)
+            _add(self._by_receiver, (slot.group, slot.receiver), change)
         if slot.is_first:
-            _add(self._firsts_by_host, slot.host, change)
+            _add(self._firsts_by_host, slot.group, change)
         if slot.delay is not None:
             _add(self._by_delay, (slot.message_id, slot.delay), change)
 

@@ -2,7 +2,7 @@
 
 They are used again, so a function can keep a database connection in a `threading.local`. Such a
 connection may break, or be closed while it is idle. So all threads are replaced after a function has
-raised, and after a pause: a retry never inherits what made its last attempt fail.
+raised, and after an idle time: a retry never inherits what made its last attempt fail.
 
 A call never waits for a thread, so a function that hangs delays no other. The worker limits its slots
 and its hung calls, and with them the threads and both queues. `ThreadPoolExecutor` would not do,
@@ -21,7 +21,7 @@ from typing import Any
 
 from attrs import define, field
 
-PAUSE_MAX_S = 10.0
+IDLE_MAX_S = 10.0
 """Servers keep idle connections for longer, and one new thread in this time costs nothing."""
 
 
@@ -63,7 +63,7 @@ class Threads:
     async def call(self, function: Callable[..., object], *arguments: object) -> object:
         """Call a function with the task's context variables, such as the precision of `decimal`."""
         now_s = time.monotonic()
-        if now_s - self._last_call_s > PAUSE_MAX_S:
+        if now_s - self._last_call_s > IDLE_MAX_S:
             self.retire()
         self._last_call_s = now_s
 

@@ -16,6 +16,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from math import ceil, inf
+from typing import NamedTuple
 
 from attrs import define, field
 
@@ -36,10 +37,21 @@ LOOP_REMEDY = (
     "All other effects wait for it. Make blocking calls in a `def` function, and run effects that "
     "keep a core busy in workers of their own."
 )
+GIL_REMEDY = (
+    "All other effects wait while its threads hold the GIL. Run fewer at once, as with "
+    "@runs(concurrency=2), or run effects that keep a core busy in workers of their own."
+)
 POOL_REMEDY = (
     "Other async functions, and lookups of host names, wait for it. Give such calls a timeout, or "
     "make fewer at once."
 )
+
+
+class _Cause(NamedTuple):
+    """Why a probe does not answer."""
+
+    stack: Stack
+    remedy: str
 
 
 @define(eq=False)
@@ -47,9 +59,7 @@ class _Probe:
     """Something that all async functions share."""
 
     what: str
-    stack: Callable[[], Stack]
-    """Returns a stack that shows why it does not answer."""
-    remedy: str
+    find_cause: Callable[[], _Cause]
     has_room: Callable[[], bool] = lambda: False
     """Whether it could take more work, so that a late answer only shows a wait for the GIL."""
     silent_ticks: int = 0
@@ -89,10 +99,8 @@ class Watchdog:
     @asynccontextmanager
     async def watching(self) -> AsyncGenerator[None]:
         """Watch while the block runs. After that, the process has EXIT_S to end."""
-        loop = _Probe("The event loop", self._stack_that_delays_the_loop, LOOP_REMEDY)
-        pool = _Probe(
-            "Every thread of asyncio.to_thread", _stack_in_pool, POOL_REMEDY, _pool_has_room
-        )
+        loop = _Probe("The event loop", self._cause_in_loop)
+        pool = _Probe("Every thread of asyncio.to_thread", _cause_in_pool, _pool_has_room)
         self._probes = [loop, pool]
         tasks = (
             asyncio.create_task(loop.repeat(lambda: asyncio.sleep(0))),
@@ -130,7 +138,9 @@ class Watchdog:
             self._check_probes()
         if self._failure:
             _exit(1, self._failure)
-        blocked = [self._describe(probe) for probe in self._probes if probe.is_blocked][:1]
+        blocked = [
+            self._describe(probe, probe.find_cause()) for probe in self._probes if probe.is_blocked
+        ][:1]
         notice = "The worker exits without waiting for the calls that hang or need more time."
         _exit(0, ". ".join([*blocked, notice]), self.before_exit)
 
@@ -141,23 +151,24 @@ class Watchdog:
             if probe.is_blocked and probe.has_room():
                 probe.silent_ticks = 0
             if probe.silent_ticks > USUAL_TICKS + LOST_LEASES * lease_ticks:
-                _exit(1, str(WorkerHangs(self._describe(probe))))
+                _exit(1, str(WorkerHangs(self._describe(probe, probe.find_cause()))))
             probe.ticks_since_warning += 1
             if probe.silent_ticks > USUAL_TICKS and probe.ticks_since_warning >= WARNING_TICKS:
                 probe.ticks_since_warning = 0
-                self.report("warning", f"{self._describe(probe)}. {probe.remedy}")
+                cause = probe.find_cause()
+                self.report("warning", f"{self._describe(probe, cause)}. {cause.remedy}")
             if probe.is_blocked:
                 break  # A blocked loop cannot probe its threads.
 
-    def _stack_that_delays_the_loop(self) -> Stack:
+    def _cause_in_loop(self) -> _Cause:
         """Unless the loop is in an effect's function, it is waiting for the GIL."""
         main = stack_of_thread(threading.main_thread().ident)
-        if is_in(main, self.functions):
-            return main
-        return busiest_stack(self.functions) or main
+        if not is_in(main, self.functions) and (busiest := busiest_stack(self.functions)):
+            return _Cause(busiest, GIL_REMEDY)
+        return _Cause(main, LOOP_REMEDY)
 
-    def _describe(self, probe: _Probe) -> str:
-        place = place_of(probe.stack(), self.functions)
+    def _describe(self, probe: _Probe, cause: _Cause) -> str:
+        place = place_of(cause.stack, self.functions)
         return f"{probe.what} has been blocked for {probe.silent_ticks * TICK_S:.0f} s, in {place}"
 
 
@@ -173,9 +184,9 @@ def _stacks_of_pool() -> list[Stack]:
     return [stack for thread, stack in stacks.items() if thread.name.startswith(POOL_NAME)]
 
 
-def _stack_in_pool() -> Stack:
+def _cause_in_pool() -> _Cause:
     stacks = _stacks_of_pool()
-    return stacks[0] if stacks else []
+    return _Cause(stacks[0] if stacks else [], POOL_REMEDY)
 
 
 def _pool_has_room() -> bool:

@@ -12,7 +12,7 @@ from leftfold.runtime.worker.threads import Threads
 
 @pytest.fixture
 def pool(monkeypatch):
-    monkeypatch.setattr(threads, "PAUSE_MAX_S", float("inf"))
+    monkeypatch.setattr(threads, "IDLE_MAX_S", float("inf"))
     pool = Threads()
     yield pool
     pool.retire()
@@ -47,7 +47,7 @@ def test_threads_whose_connections_may_be_broken_are_replaced(pool, monkeypatch,
             with pytest.raises(ZeroDivisionError):
                 await pool.call(divmod, 1, 0)
         else:
-            monkeypatch.setattr(threads, "PAUSE_MAX_S", -1)
+            monkeypatch.setattr(threads, "IDLE_MAX_S", -1)
         assert first.isdisjoint(await threads_of(pool, 3))
         for thread in first:
             thread.join(30)

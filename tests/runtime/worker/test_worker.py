@@ -183,7 +183,7 @@ def test_a_function_that_cancels_its_task_afterwards_does_not_stop_the_report():
 
 def test_an_attempt_reports_nothing_when_its_event_loop_ends():
     worker = worker_with(hangs, 1)
-    run_until(worker, lambda: worker._awaited)
+    run_until(worker, lambda: any(each.awaited for each in worker._attempts.values()))
 
     assert (rows(worker)[0].phase, rows(worker)[0].last_error) == ("running", "")
 
@@ -327,7 +327,7 @@ def test_each_class_keeps_a_reserve_and_stays_within_its_limit():
 
     slots = Slots(60, {1: 60, 2: 60, 3: 4}, per_host=3)
 
-    assert len(take(1, "h")) == 3 and slots.full_hosts() == ["h"]
+    assert len(take(1, "h")) == 3 and slots.full_names() == ["h"]
     assert [len(take(1)), len(take(2)), slots.open_classes()] == [43, 10, [3]]
     for slot in (last := take(3)):
         slots.release(slot)

@@ -41,7 +41,7 @@ def test_a_tenant_that_is_alone_leaves_only_a_small_reserve():
     slots = Slots(100, {1: 100}, per_host=2)
 
     assert [len(take(slots, f"1/{team}")) for team in "abc"] == [90, 5, 3]
-    assert slots.full_hosts() == ["1/a", "1/b", "1/c"]
+    assert slots.full_names() == ["1/a", "1/b", "1/c"]
 
 
 def test_greedy_tenants_end_up_with_equal_shares():
@@ -51,7 +51,7 @@ def test_greedy_tenants_end_up_with_equal_shares():
         end(slots, [running.pop(0)], 0.1)
         running += take(slots, "1/a", "1/b", each=3)
 
-    assert [slot.host for slot in running].count("1/b") in range(44, 47)
+    assert [slot.group for slot in running].count("1/b") in range(44, 47)
 
 
 @pytest.mark.parametrize(("has_failed", "used"), [(True, 50), (False, 90)])
@@ -59,7 +59,7 @@ def test_dead_or_slow_hosts_leave_room_for_a_healthy_one(has_failed, used):
     slots = after_one_attempt_each(Slots(100, {1: 100}), HOSTS, 30, has_failed=has_failed)
     running = take(slots, *HOSTS)
 
-    assert len(running) == used and {*slots.full_hosts()} == {*HOSTS}
+    assert len(running) == used and {*slots.full_names()} == {*HOSTS}
     assert not slots.has_more_room([1], HOSTS)
     assert len(take(slots, "healthy", each=5)) == 5
     end(slots, running[:9], 30, has_failed=has_failed)
@@ -71,7 +71,7 @@ def test_dead_hosts_leave_room_for_a_slow_one_and_for_another_class():
     after_one_attempt_each(slots, ["slow"], 2, has_failed=False)
     take(slots, *HOSTS)
 
-    assert {*slots.full_hosts()} == {*HOSTS}
+    assert {*slots.full_names()} == {*HOSTS}
     assert len(take(slots, "slow")) > 10 and len(take(slots, "", id=2)) >= 25
 
 
@@ -94,14 +94,14 @@ def test_one_bad_moment_does_not_put_a_host_among_the_dead():
 def test_a_receiver_that_has_its_hosts_share_leaves_a_little_for_the_others():
     slots = Slots(100, {1: 100})
 
-    assert len(call(slots, "host", "slow")) == 50 and slots.full_hosts() == ["#slowhost"]
+    assert len(call(slots, "host", "slow")) == 50 and slots.full_names() == ["#slowhost"]
     assert len(call(slots, "host", "healthy")) == 10
 
 
 def test_a_fixed_limit_holds_for_all_receivers_of_a_host():
     slots = Slots(100, {1: 100}, per_host=3)
 
-    assert len(call(slots, "host", *"abcde")) == 3 and "host" in slots.full_hosts()
+    assert len(call(slots, "host", *"abcde")) == 3 and "host" in slots.full_names()
 
 
 @pytest.mark.parametrize("has_failed", [True, False])

@@ -78,7 +78,7 @@ OUTCOMES = {
     "pool": "healthy;",
     "whole_pool": r"Every thread of asyncio.to_thread .* threads \(callers.py.* Give such calls a",
     "loop": r"The event loop .* loop \(callers.py.* Make blocking calls in a `def` function",
-    "gil": r"The event loop .* gil \(callers.py.* in workers of their own",
+    "gil": r"The event loop .* gil \(callers.py.* hold the GIL.* @runs\(concurrency=2\)",
     "files": r"no file descriptors left.* \d+ Neighbor.* Raise its limit",
 }
 

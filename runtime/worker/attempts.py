@@ -1,0 +1,57 @@
+"""What a worker keeps of each attempt, from its lease until its task ends. No I/O.
+
+    calling ──the lease ends──► overdue ──HUNG_LEASES──► hung
+       │                           │                      │
+       └───────────────────────────┴──the function ends───┴──► reporting
+
+An attempt in the second process (trials.py) is *delegated* throughout: that process has its own record.
+"""
+
+import asyncio
+from enum import Enum, auto
+
+from attrs import define, field
+
+from ...actors.effect import Attempt
+from ...actors.machine_state.pending_effects import PendingEffect
+from .held_leases import HeldLease
+from .slots import Slot
+
+
+class AttemptPhase(Enum):
+    """How far an attempt has come."""
+
+    CALLING = auto()
+    """Its function runs, within the lease."""
+    OVERDUE = auto()
+    """The function has outlived the lease. The attempt counts as failed, but its result is still used."""
+    HUNG = auto()
+    """The function has lost its slot, and a worker that stops does not wait for it (hung_calls.py)."""
+    REPORTING = auto()
+    """The function has ended, and the cluster has yet to confirm the report."""
+    DELEGATED = auto()
+    """The second process makes the attempt, while this one keeps a slot and the lease."""
+
+
+WITH_SLOT = (AttemptPhase.CALLING, AttemptPhase.OVERDUE, AttemptPhase.DELEGATED)
+IN_FUNCTION = (AttemptPhase.CALLING, AttemptPhase.OVERDUE, AttemptPhase.HUNG)
+
+
+@define(eq=False, kw_only=True)
+class LeasedAttempt(Attempt):
+    """One attempt. Its function sees only the fields of `Attempt`."""
+
+    lease: HeldLease
+    slot: Slot
+    phase: AttemptPhase
+    task: asyncio.Task[None] = field(init=False)
+    """Calls the function, and then reports."""
+    awaited: object = field(default=None, init=False)
+    """The coroutine of an async function, while it runs."""
+    follower: asyncio.Task[None] | None = field(default=None, init=False)
+    """Takes an overdue attempt through its further phases. None if it has never been overdue."""
+
+    @property
+    def pending(self) -> PendingEffect:
+        """Its effect, as it was leased."""
+        return self.lease.effect
