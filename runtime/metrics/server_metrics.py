@@ -46,6 +46,7 @@ class ServerMetrics:
         """Without `counters`, no other process can read them."""
         counters = counters or Counters.private(SCHEMA)
         self._counters = counters.counters
+        self._words = {outcome: counters.counters[outcome].word for outcome in OUTCOMES}
         self._request_ns = counters.histograms[REQUEST_NS]
 
     @classmethod
@@ -64,7 +65,7 @@ class ServerMetrics:
     def answered(self, outcome: Outcome, read_ns: int) -> None:
         """The answer to a request is being written. `read_ns` is by the monotonic clock."""
         self._request_ns.record(monotonic_ns() - read_ns)
-        self._counters[outcome].add()
+        self._words[outcome][0] += 1  # `Counter.add` would cost each request another call.
 
     def abandoned(self, count: int = 1) -> None:
         """So many requests will get no answer."""

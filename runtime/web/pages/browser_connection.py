@@ -307,7 +307,8 @@ class BrowserConnection:
             await asyncio.sleep(wait_s)
         if self.socket.draining is not None:
             await asyncio.shield(self.socket.draining)
-        await self._calls.writable.wait()
+        if not self._calls.writable.is_set():
+            await self._calls.writable.wait()
 
     async def _take_text(self, text: str) -> int:
         """Returns how many requests it counts as."""

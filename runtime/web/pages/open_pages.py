@@ -167,13 +167,14 @@ class OpenPages:
         """Pass on a REPLY or an ANSWER."""
         _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)
         self.newest_index = max(self.newest_index, index)
-        if kind == SlotType.REPLY and number:
+        is_of_command = kind == SlotType.REPLY
+        if is_of_command and number:
             self.gate.command_answered(page.client)
         visible = frame
         if status or id:
             outcome = Outcome(status, id, version, frame[REPLY.size :])
             visible = self._visible(kind, number, (index, ordinal), outcome)
-        if visible and kind == SlotType.REPLY:
+        if visible and is_of_command:
             page.send_reply(visible)
         elif visible:
             page.send_query_answer(visible)

@@ -27,6 +27,7 @@ from ..wire.http_messages import Problem, Request, header_lines
 
 FINAL = 0x80
 MEDIUM_HEAD, LONG_HEAD = Struct(">BBH"), Struct(">BBQ")
+WITH_DATA = WSMsgType.BINARY, WSMsgType.TEXT
 CLOSE_S = 2.0
 CORKED_BYTES_MAX = 4 * 1024
 """More is written at once, so that `draining` is up to date."""
@@ -108,12 +109,14 @@ class WebSocket:
             self._silent_checks = 0
             message = await self.response.receive()
             self._silent_checks = None
+            if message.type in WITH_DATA:
+                return message.data
             if message.type is WSMsgType.PING:
                 self.send(WSMsgType.PONG, bytes(message.data))
                 if self.draining is not None:
                     await asyncio.shield(self.draining)
             elif message.type is not WSMsgType.PONG:
-                return message.data if message.type in (WSMsgType.TEXT, WSMsgType.BINARY) else None
+                return None
 
     def check_silence(self) -> None:
         """Call this SILENCE_CHECKS times in `silence_s_max`. A backlog has a limit of its own."""

@@ -57,6 +57,10 @@ PATCHED = 71
 CHECKED_AS = dict.fromkeys((LIVE, PATCHED), SlotType.QUERY) | dict.fromkeys(
     (WILL, CANCEL_WILL, PRESENT, ABSENT), SlotType.COMMAND
 )
+IN_SESSION = frozenset(
+    (SlotType.OPEN, SlotType.COMMAND, SlotType.CLOSE, SlotType.QUERY, *CHECKED_AS)
+)
+"""The frames of a browser that name its session."""
 TOO_MANY_REQUESTS = 429
 """The status of a request that exceeds a limit of the web server."""
 EVENTS_HEAD = Struct("<IHHII")
@@ -303,11 +307,11 @@ def frames_of(
         if not is_whole or lib.wire_check(checked, length, bytes_max, key_bytes_max):
             raise Violation(f"This is not a leftfold frame, or it has more than {bytes_max} bytes.")
         at += length
-        if kind == SlotType.PING:
+        if kind not in IN_SESSION:
+            if kind != SlotType.PING:
+                raise Violation("Browsers do not send such frames.")
             requests.append(Frame(kind, tag, 0, 0, 0, b"", frame[HEADER.size :]))
             continue
-        if kind not in CHECKED_AS and not SlotType.OPEN <= kind <= SlotType.QUERY:
-            raise Violation("Browsers do not send such frames.")
         _, _, _, session, number, unanswered, key_bytes, version = COMMAND.unpack_from(frame)
         if session != own_session:
             raise Violation("A page may use only its own session.")
