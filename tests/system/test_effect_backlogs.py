@@ -87,6 +87,19 @@ def test_an_operator_sees_a_pause_and_ends_it(tmp_path):
         assert effects().count("waits for a worker") == 2
 
 
+def test_an_operator_learns_of_the_header_that_tells_recipients_apart(tmp_path):
+    directory, url = tmp_path / "data", "https://chat.test/send"
+    with replica(directory, "neighbors:app") as running:
+        with BlockingClient.connect(f"127.0.0.1:{running.port}") as client:
+            key, _ = client.at(Team, "acme").call(url, {"X-Recipient": "ann"}, 2)
+            client.at(Team, "acme").call(url, {"X-Recipient": "bob"})
+            client.ask(NO_KEY, FailEffect(key, 1, "429", 0, False, "url", 300 * 10**9))
+        listing = leftfold("effects", "--dir", directory).stdout
+
+    assert listing.count("waits for a pause of its URL") == 2
+    assert listing.count("waits for a worker") == listing.count("X-Recipient") == 1
+
+
 @pytest.mark.sampled
 def test_the_console_shows_why_effects_wait(tmp_path):
     with replica(tmp_path / "data", "neighbors:app") as running:

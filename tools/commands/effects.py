@@ -9,6 +9,7 @@ from typing import Annotated
 import attrs
 from cyclopts import Parameter
 
+from ...actors.effect import RECEIVER_SCOPE
 from ...actors.errors import Rejected
 from ...actors.limits import SECOND_NS
 from ...actors.machine.requests.effect_rows import backlog_warning
@@ -36,7 +37,15 @@ WAITS_FOR = {
     "finished": "its actor, which is quarantined or has failed to take the result (`leftfold parked`)",
     "given up": "--retry or --discard",
 }
-PAUSED_SCOPES = {"class": "its class", "group": "its group", "url": "its URL, which answered 429"}
+PAUSED_SCOPES = {
+    "class": "its class",
+    "group": "its group",
+    RECEIVER_SCOPE: "its URL, which answered 429",
+}
+RECIPIENT_ADVICE = (
+    "A 429 pauses all webhooks with the same URL and headers. If the provider limits each recipient, "
+    'have the app name the recipient in a header, as in `headers={"X-Recipient": id}`.'
+)
 MAY_HAVE_RUN = "may already have run: an attempt can reach the other side and still fail."
 
 Bulk = Callable[[list[str]], Command[Affected]]
@@ -211,6 +220,8 @@ def _list(
     if not rows and not (only_given_up and kept):
         print("No given-up effects are kept." if only_given_up else "No effects are pending.")
     _show(rows, total, "are pending")
+    if any(row.held_by == RECEIVER_SCOPE for row in rows):
+        print(RECIPIENT_ADVICE)
     if kept:
         print(f"Given up. Each {MAY_HAVE_RUN}")
         _show(kept, kept_total, "were given up")
