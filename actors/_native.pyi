@@ -528,6 +528,39 @@ def submit_pairs(
 def take_replies(requests: Iterable[Request], replies: list[Any], /) -> None: ...
 def set_deadlines(requests: list[Request], deadline_s: float, /) -> None: ...
 def wake(requests: list[Request], limit: int, /) -> None: ...
+def write_fix_body(layout: Any, instance: object, /) -> str | None: ...
+def split_fix(
+    data: bytes,
+    data_tags: dict[int, int],
+    body_bytes_max: int,
+    frame: type,
+    invalid: Callable[[int, int | None], Exception],
+    /,
+) -> tuple[list[Any], bytes]: ...
+def check_fix_order(
+    fields: Iterable[tuple[int, str]],
+    header_tags: frozenset[int],
+    invalid: Callable[[int, int | None], Exception],
+    /,
+) -> None: ...
+def read_fix_message(
+    layout: Any,
+    fields: Iterable[tuple[int, str]],
+    invalid: Callable[[int, int | None], Exception],
+    /,
+) -> Any: ...
+def read_fix_value(kind: type | dict[str, Any], text: str, /) -> Any: ...
+def frame_fix(
+    type: str,
+    number: int,
+    sender: str,
+    target: str,
+    time_ns: int,
+    body: str,
+    first_sent_ns: int | None = None,
+    microseconds: bool = False,
+    /,
+) -> bytes: ...
 def read_events(
     frames: Iterable[Any],
     frame: type,

@@ -2,7 +2,8 @@
 
 tags.py      the names of the session layer's tags and MsgTypes
 values.py    the text of each type of field
-messages.py  `@message`, `@group` and `tag`, and how such classes are read and written
+messages.py  `@message`, `@group` and `tag`, and how such classes are written
+body.c       writes the messages that have no mistake
 hours.py     `Hours`: the trading day
 records.py   a session's state, and what it exchanges with the acceptors
 outbox.py    numbering, keeping and queuing what is sent
@@ -12,7 +13,7 @@ handlers.py  `@on`
 
 This is the replicated half. Sockets, framing and the measuring of silence are in runtime/fix/.
 
-The log keeps this package's sources with each build that uses it, so it imports only public names.
+The log keeps this package's sources with each build that uses it, so it needs only public names.
 A change in behavior needs a new number in SHIPPED (runtime/builds/code_hash.py).
 """
 

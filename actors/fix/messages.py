@@ -1,4 +1,4 @@
-"""FIX messages as classes, and how they are read from fields and written as text.
+"""FIX messages as classes, and how they are written as text.
 
 A class declares the tags that the app cares about, and reading skips all others, or only those that
 the class names. Writing follows the order of the class, with header fields first. The instances are
@@ -23,8 +23,9 @@ from typing import (
 import attrs
 
 from leftfold import DefinitionError, state
+from leftfold.actors import _native
 
-from .values import FORMATS, MICROSECONDS, SOH, Format, Invalid, Reason, format_of
+from .values import FORMATS, MICROSECONDS, SOH, Format, format_of
 
 C = TypeVar("C", bound=type)
 Fields = Sequence[tuple[int, str]]
@@ -45,9 +46,12 @@ REFERENCE_TAGS = (11, 262, 131, 117)
 for a quote, and a quote."""
 SUPPORTED = "str, int, bool, Decimal, datetime, date, bytes, an Enum or a Literal"
 
+_write_body = getattr(_native, "write_fix_body", None)
+"""None in release 0.9 and earlier, whose replicas may load this file from the log of a mixed cluster."""
+
 
 class Tagged(NamedTuple):
-    """One field of a class."""
+    """One field of a class. C takes the items by position (fix_layout.h)."""
 
     name: str
     tag: int
@@ -74,52 +78,6 @@ class Layout:
     allowed: frozenset[int] | None
     """The tags that a received message may have; None for any."""
 
-    def read(self, fields: Fields) -> Any:
-        """The message that these fields hold. Raises Invalid."""
-        if (allowed := self.allowed) is not None:
-            for tag, _ in fields:
-                if tag not in allowed:
-                    raise Invalid(Reason.NOT_IN_MESSAGE, tag)
-        return self._read(fields, 0, frozenset())[0]
-
-    def _read(self, fields: Fields, start: int, outer: frozenset[int]) -> tuple[Any, int]:
-        """A message or one entry of a group, and where it ends. `outer`: the tags that end a group."""
-        tagged, values, at = self.tagged, dict[str, Any](), start
-        delimiter = None if self.type else self.first_tag
-        while at < len(fields):
-            tag, text = fields[at]
-            if tag in outer or (tag == delimiter and at > start):
-                break
-            at += 1
-            if (each := tagged.get(tag)) is None:
-                continue
-            if each.name in values:
-                raise Invalid(Reason.REPEATED, tag)
-            try:
-                value = each.format.read(text)
-            except ValueError:
-                raise Invalid(Reason.FORMAT, tag) from None
-            except KeyError:
-                raise Invalid(Reason.OUT_OF_RANGE, tag) from None
-            if (group := each.group) is not None:
-                count, (value, at) = value, group._entries(fields, at, outer | self.tags)
-                if count != len(value):
-                    raise Invalid(Reason.GROUP_COUNT, tag)
-            values[each.name] = value
-        for each in tagged.values():
-            if each.is_required and each.name not in values:
-                raise Invalid(Reason.MISSING, each.tag)
-        return self.cls(**values), at
-
-    def _entries(self, fields: Fields, at: int, outer: frozenset[int]) -> tuple[list[Any], int]:
-        entries: list[Any] = []
-        while at < len(fields) and fields[at][0] == self.first_tag:
-            entry, at = self._read(fields, at, outer - self.tags)
-            entries.append(entry)
-        if at < len(fields) and fields[at][0] in self.tags:
-            raise Invalid(Reason.GROUP_ORDER, fields[at][0])
-        return entries, at
-
     @property
     def first_tag(self) -> int:
         """The tag that begins each entry of a group."""
@@ -128,6 +86,8 @@ class Layout:
 
     def write(self, instance: object) -> str:
         """The fields, each ended by SOH. Raises ValueError for a value that FIX cannot carry."""
+        if _write_body and (written := _write_body(self, instance)):
+            return written
         if type(instance) is not self.cls:
             raise ValueError(f"expected {self.cls.__qualname__}, got {type(instance).__qualname__}")
         written = ""

@@ -1,26 +1,19 @@
 """The text of each type of field. A byte on the wire is one character, as in ISO 8859-1.
 
-Readers accept only what FIX defines, which is less than Python's constructors do: no exponent, plus
-sign, underscore or NaN. Writers never produce text that would end a field early.
+Writers never produce text that would end a field early. Only the acceptor reads, so that is in
+runtime/fix/reading.c.
 """
 
-import re
 from collections.abc import Callable
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum, EnumType, IntEnum
 from functools import partial
-from operator import methodcaller
 from typing import Any, Literal, NamedTuple, cast, get_args, get_origin
 
 SOH = "\x01"
 ENCODING = "latin-1"
 DIGITS_MAX = 40
-
-is_integer = re.compile(r"-?[0-9]{1,18}").fullmatch
-is_decimal = re.compile(r"-?([0-9]+\.?[0-9]*|\.[0-9]+)").fullmatch
-is_date = re.compile(r"[0-9]{8}").fullmatch
-is_timestamp = re.compile(r"[0-9]{8}-[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,12})?").fullmatch
 
 
 class Reason(IntEnum):
@@ -71,44 +64,12 @@ class Invalid(Exception):
 
 
 class Format(NamedTuple):
-    """`read` raises ValueError for malformed text, and KeyError for a value that is not listed.
-    `write` raises ValueError or TypeError."""
+    """How the values of one type travel."""
 
-    read: Callable[[str], Any]
+    kind: type | dict[str, Any]
+    """The type, or the values that are listed, by their text."""
     write: Callable[[Any], str]
-
-
-def read_integer(text: str) -> int:
-    if not is_integer(text):
-        raise ValueError(text)
-    return int(text)
-
-
-def read_decimal(text: str) -> Decimal:
-    if len(text) > DIGITS_MAX or not is_decimal(text):
-        raise ValueError(text)
-    return Decimal(text)
-
-
-def read_flag(text: str) -> bool:
-    if text not in ("Y", "N"):
-        raise ValueError(text)
-    return text == "Y"
-
-
-def read_date(text: str) -> date:
-    if not is_date(text):
-        raise ValueError(text)
-    return date.fromisoformat(text)
-
-
-def read_timestamp(text: str) -> datetime:
-    """Digits beyond microseconds are dropped, and a leap second becomes the second after it."""
-    if not is_timestamp(text) or text[9:11] == "24":
-        raise ValueError(text)
-    if text[9:17] == "23:59:60" and not text.startswith("99991231"):
-        return read_timestamp(f"{text[:15]}59{text[17:]}") + timedelta(seconds=1)
-    return datetime.fromisoformat(f"{text[:4]}-{text[4:6]}-{text[6:8]}T{text[9:24]}Z")
+    """Raises ValueError or TypeError."""
 
 
 def write_timestamp(value: datetime, microseconds: bool = False) -> str:
@@ -162,14 +123,14 @@ def _write_data(value: bytes) -> str:
 
 FORMATS: dict[object, Format] = {
     str: Format(str, _write_text),
-    int: Format(read_integer, _write_integer),
-    bool: Format(read_flag, _write_flag),
-    Decimal: Format(read_decimal, _write_decimal),
-    datetime: Format(read_timestamp, write_timestamp),
-    date: Format(read_date, _write_date),
-    bytes: Format(methodcaller("encode", ENCODING), _write_data),
+    int: Format(int, _write_integer),
+    bool: Format(bool, _write_flag),
+    Decimal: Format(Decimal, _write_decimal),
+    datetime: Format(datetime, write_timestamp),
+    date: Format(date, _write_date),
+    bytes: Format(bytes, _write_data),
 }
-MICROSECONDS = Format(read_timestamp, partial(write_timestamp, microseconds=True))
+MICROSECONDS = Format(datetime, partial(write_timestamp, microseconds=True))
 
 
 def format_of(hint: Any) -> Format | None:
@@ -192,4 +153,4 @@ def _choice(codes: dict[Any, Any]) -> Format | None:
             raise ValueError(f"{value!r} is not one of {', '.join(map(str, texts))}")
         return texts[value]
 
-    return Format(values.__getitem__, write)
+    return Format(values, write)

@@ -29,6 +29,8 @@
  *   keys_before     cache/dict_keys.c                 the keys of a dict from any position
  *   plain_sets      cache/plain_sets.c                the cache's SETs without options
  *   SessionCore     runtime/client/session.c          the clients' requests, replies and events; they share the codec
+ *   write_fix_body  fix/body.c                        the text of a FIX message
+ *   split_fix       runtime/fix/                      FIX messages from bytes, and their frames
  *
  * Python (machine/execution.py) has the rare cases: an actor that may not be created, an error, a send, a timer, an older
  * version. So each rule has one definition. Python can also run every command, and a test compares both paths over
@@ -38,6 +40,7 @@
  * is initialized once per process, and does not support subinterpreters.
  */
 #include "client_request.h"
+#include "fix_layout.h"
 #include "in_place.h"
 #include "plain.h"
 #include "recording.h"
@@ -105,6 +108,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_build_change(module) && add_in_place(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_pop_orders(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
+        add_fix_writing(module) && add_fix_splitting(module) && add_fix_reading(module) && add_fix_framing(module) &&
         add_finalizers(module) && add_slot_columns(module) && add_field_changes(module) &&
         add_instance_dicts(module) && add_trial_rollback(module) && add_python_versions(module) && add_nested_values(module))
         return module;

@@ -2,6 +2,9 @@
 
 Without I/O:
 wire.py          bytes to fields and back: framing, checksums, data fields
+splitting.c      finds the messages in a stream, and their fields
+reading.c        checks those fields, and converts them to the app's classes
+framing.c        writes the header and the checksum
 dictionary.py    strict validation against a data dictionary
 requests.py      a member's message as a command of its session, or as a Reject
 gaps.py          the messages that came early, and when to ask for the missing ones

@@ -20,13 +20,13 @@ from ...actors.fix.messages import header_fields
 from ...actors.fix.outbox import fields
 from ...actors.fix.records import CHALLENGE, ENDED, WAIT, FixHangUp, FixOutgoing, Header, Page
 from ...actors.fix.tags import HEARTBEAT, LOGON, LOGOUT, RESEND_REQUEST, TEST_REQUEST, Tag
-from ...actors.fix.values import REASON_TEXTS, Invalid, Reason, is_integer
+from ...actors.fix.values import REASON_TEXTS, Invalid, Reason
 from ...actors.message import Command
 from ..client.errors import BadRequest, UnknownMessage
 from .gaps import Gaps
 from .heartbeats import Due, Heartbeats
 from .requests import REVERSE_ADDRESS, Request, Translator, reversed_ids
-from .wire import VERSION, Frame, Parser, frame
+from .wire import VERSION, Frame, Parser, frame, read_value
 
 BATCH_MAX = 256
 RESEND_REQUESTS_MAX = 3
@@ -168,10 +168,9 @@ class Conversation:
             if self.is_closing:
                 break
             count += 1
-            values = dict(reversed(received.fields)) if received else {}
-            if received and not (received.fault and _is_garbled(received.fault, values)):
+            if received and not (received.fault and _is_garbled(received.fault, received.values)):
                 is_heard = True
-                self._receive(received, values, time_s)
+                self._receive(received, time_s)
             elif self.member:
                 self.report("garbled", "sent a garbled message, which was skipped")
             else:
@@ -185,17 +184,18 @@ class Conversation:
         """The member's silence is measured from now."""
         self._heartbeats.heard_s, self._heartbeats.is_testing = now_s, False
 
-    def _receive(self, received: Frame, values: dict[int, str], time_s: float) -> None:
+    def _receive(self, received: Frame, time_s: float) -> None:
         if received.version != VERSION:
             return self.close("Incorrect BeginString", log_out=True)
         if not self._admission.key:
-            return self._receive_logon(received, values, time_s)
-        if not is_integer(number := values.get(Tag.MSG_SEQ_NUM, "")):
+            return self._receive_logon(received, time_s)
+        values = received.values
+        if (number := _number_in(values)) is None:
             return self.close("MsgSeqNum is missing or not a number", log_out=True)
-        header = Header(self.id, int(number), values.get(Tag.POSS_DUP_FLAG) == "Y")
+        header = Header(self.id, number, values.get(Tag.POSS_DUP_FLAG) == "Y")
         sender = self._outgoing.comp_id
         try:
-            request = self.translator.request(received, values, header, sender, time_s)
+            request = self.translator.request(received, header, sender, time_s)
         except Invalid as invalid:
             self.report("invalid", f"sent message {header.number}, which is invalid ({invalid})")
             request = self.translator.reject(values, header, invalid)
@@ -203,9 +203,10 @@ class Conversation:
             self._outgoing.next_expected = request.logon.next_expected
         self.waiting.append(request)
 
-    def _receive_logon(self, received: Frame, values: dict[int, str], time_s: float) -> None:
+    def _receive_logon(self, received: Frame, time_s: float) -> None:
         """Only a member that has shown who it is gets an answer."""
-        translator, sender = self.translator, values.get(Tag.SENDER_COMP_ID, "")
+        translator, values = self.translator, received.values
+        sender = values.get(Tag.SENDER_COMP_ID, "")
         try:
             if values[Tag.MSG_TYPE] != LOGON:
                 raise Refused("Its first message is not a Logon")
@@ -217,12 +218,12 @@ class Conversation:
             return self.close(str(refused))
         self._stage = Stage.ADMITTED
         self._outgoing = Outgoing(sender, reversed_ids(values, REVERSE_ADDRESS))
-        number = values.get(Tag.MSG_SEQ_NUM, "")
-        header = Header(self.id, int(number) if is_integer(number) else 0)
+        header = Header(self.id, _number_in(values) or 0)
         try:
             if header.number < 1:
-                raise Invalid(Reason.OUT_OF_RANGE if number else Reason.MISSING, Tag.MSG_SEQ_NUM)
-            logon = translator.request(received, values, header, sender, time_s).logon
+                reason = Reason.OUT_OF_RANGE if values.get(Tag.MSG_SEQ_NUM) else Reason.MISSING
+                raise Invalid(reason, Tag.MSG_SEQ_NUM)
+            logon = translator.request(received, header, sender, time_s).logon
         except Invalid as invalid:
             if self._admission.is_trusted:
                 self.waiting.append(translator.invalid_logon(header, f"Invalid Logon: {invalid}"))
@@ -486,6 +487,14 @@ class Conversation:
             self.close("It did not answer a TestRequest")
         elif due is not None:
             self._prompt(TEST_REQUEST if due is Due.TEST_REQUEST else HEARTBEAT)
+
+
+def _number_in(values: dict[int, str]) -> int | None:
+    """MsgSeqNum; None if it is missing or malformed."""
+    try:
+        return read_value(int, values[Tag.MSG_SEQ_NUM])
+    except (KeyError, ValueError):
+        return None
 
 
 def _is_garbled(fault: Invalid, values: dict[int, str]) -> bool:

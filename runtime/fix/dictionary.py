@@ -6,24 +6,25 @@ values, and groups with the right counts.
 
 import re
 from collections.abc import Callable
+from datetime import date, datetime
 from pathlib import Path
 from xml.etree import ElementTree
 
 from attrs import define, field
 
-from ...actors.fix import values
 from ...actors.fix.messages import Fields
 from ...actors.fix.values import Invalid, Reason
 from ..errors import OperatorError
+from .wire import read_value
 
 FRAMING_TAGS = (8, 9, 10)
 """The parser has checked and removed these."""
 
 
-def _reads(read: Callable[[str], object]) -> Callable[[str], bool]:
+def _reads(kind: type, prefix: str = "") -> Callable[[str], bool]:
     def is_valid(text: str) -> bool:
         try:
-            read(text)
+            read_value(kind, prefix + text)
         except ValueError:
             return False
         return True
@@ -31,16 +32,17 @@ def _reads(read: Callable[[str], object]) -> Callable[[str], bool]:
     return is_valid
 
 
+is_integer = _reads(int)
+is_decimal = re.compile(r"-?([0-9]+\.?[0-9]*|\.[0-9]+)").fullmatch
+"""Of any length, unlike a value that the app reads."""
 CHECKS: dict[str, Callable[[str], object]] = {
-    "INT": values.is_integer,
+    "INT": is_integer,
     **dict.fromkeys(("LENGTH", "NUMINGROUP", "SEQNUM"), re.compile("[0-9]{1,18}").fullmatch),
-    **dict.fromkeys(
-        ("FLOAT", "QTY", "PRICE", "PRICEOFFSET", "AMT", "PERCENTAGE"), values.is_decimal
-    ),
-    **dict.fromkeys(("LOCALMKTDATE", "UTCDATEONLY"), _reads(values.read_date)),
-    "UTCTIMESTAMP": _reads(values.read_timestamp),
-    "UTCTIMEONLY": _reads(lambda text: values.read_timestamp(f"20000101-{text}")),
-    "BOOLEAN": _reads(values.read_flag),
+    **dict.fromkeys(("FLOAT", "QTY", "PRICE", "PRICEOFFSET", "AMT", "PERCENTAGE"), is_decimal),
+    **dict.fromkeys(("LOCALMKTDATE", "UTCDATEONLY"), _reads(date)),
+    "UTCTIMESTAMP": _reads(datetime),
+    "UTCTIMEONLY": _reads(datetime, prefix="20000101-"),
+    "BOOLEAN": _reads(bool),
     "CHAR": lambda text: len(text) == 1,
 }
 
@@ -136,7 +138,7 @@ class Dictionary:
                     at, count = self._check(entry, fields, at, first), count + 1
                 if at < len(fields) and fields[at][0] in entry.tags:
                     raise Invalid(Reason.GROUP_ORDER, fields[at][0])
-                if not values.is_integer(text) or count != int(text):
+                if not is_integer(text) or count != int(text):
                     raise Invalid(Reason.GROUP_COUNT, tag)
         for tag in part.required:
             if tag not in seen:

@@ -7,7 +7,8 @@ cannot reach the log.
 
 import re
 from collections.abc import Mapping
-from functools import lru_cache
+from datetime import datetime
+from functools import lru_cache, partial
 from itertools import pairwise
 from typing import Any, NamedTuple
 
@@ -15,7 +16,7 @@ from attrs import define, field
 
 from ...actors.app import App
 from ...actors.fix.handlers import handlers_of
-from ...actors.fix.messages import ADMINISTRATIVE, HEADER_TAGS, SESSION_TAGS, TRAILER_TAGS, Layout
+from ...actors.fix.messages import ADMINISTRATIVE, SESSION_TAGS, TRAILER_TAGS, Layout
 from ...actors.fix.records import CLOCK_SKEW_MAX_S, OTHER, UNSUPPORTED, Header
 from ...actors.fix.session import Session
 from ...actors.fix.tags import (
@@ -29,11 +30,11 @@ from ...actors.fix.tags import (
     TEST_REQUEST,
     Tag,
 )
-from ...actors.fix.values import Invalid, Reason, read_flag, read_integer, read_timestamp
+from ...actors.fix.values import Invalid, Reason
 from ...actors.message import Command
 from ..errors import OperatorError
 from .dictionary import Dictionary
-from .wire import DATA_TAGS, Frame
+from .wire import DATA_TAGS, Frame, check_order, read_message, read_value
 
 HEARTBEAT_MAX_S = 3_600
 REVERSE_ADDRESS = {
@@ -49,6 +50,7 @@ GROUP_TAGS = frozenset((372, 385, 628, 629, 630))
 """The only tags that an administrative message may repeat, apart from a member's own."""
 FIRST_USER_TAG = 5_000
 is_defined_type = re.compile(r"[0-9A-HJ-NP-TV-Za-z]|A[A-Z]|B[A-H]|U[0-9A-Za-z]*").fullmatch
+_read_integer, _read_flag = partial(read_value, int), partial(read_value, bool)
 
 
 class Logon(NamedTuple):
@@ -108,16 +110,15 @@ class Translator:
         for layout, _ in self.handlers.values():
             self.data_tags |= layout.data_tags()
 
-    def request(
-        self, frame: Frame, values: dict[int, str], header: Header, sender: str, time_s: float
-    ) -> Request:
-        """`values`: the frame's fields by tag. `time_s`: the time since 1970. Raises Invalid."""
+    def request(self, frame: Frame, header: Header, sender: str, time_s: float) -> Request:
+        """`time_s`: the time since 1970. Raises Invalid."""
+        values = frame.values
         type, has_repeats = frame.fields[0][1], len(values) < len(frame.fields)
         if frame.fault is not None:
             raise frame.fault
         if self.dictionary is not None and type not in self.dictionary.messages:
             raise Invalid(Reason.INVALID_TYPE)
-        _check_order(frame.fields)
+        check_order(frame.fields)
         if Tag.SIGNATURE in values:
             _check_trailer(frame.fields)
         if has_repeats:
@@ -161,7 +162,7 @@ class Translator:
             number, text = values.get(Tag.REF_SEQ_NUM, "?"), values.get(Tag.TEXT, "")
             request.complaint = f"rejected message {number[:20]!r}: {text[:200]!r}"
         elif type == SEQUENCE_RESET:
-            number = _value(values, Tag.NEW_SEQ_NO, read_integer)
+            number = _value(values, Tag.NEW_SEQ_NO, _read_integer)
             request.is_ordered = _flag(values, Tag.GAP_FILL_FLAG)
             request.command = session.fix_sequence_reset(header, number, request.is_ordered)
         elif type == LOGOUT:
@@ -204,20 +205,6 @@ def reversed_ids(values: dict[int, str], tags: dict[int, int]) -> dict[int, str]
     return {back: values[tag][:ID_MAX] for tag, back in tags.items() if values.get(tag)}
 
 
-def _check_order(fields: list[tuple[int, str]]) -> None:
-    """The header comes before the body."""
-    is_in_body = False
-    for tag, value in fields:
-        if tag <= 0:
-            raise Invalid(Reason.INVALID_TAG, tag)
-        if not value:
-            raise Invalid(Reason.NO_VALUE, tag)
-        if tag not in HEADER_TAGS:
-            is_in_body = True
-        elif is_in_body:
-            raise Invalid(Reason.OUT_OF_ORDER, tag)
-
-
 def _check_trailer(fields: list[tuple[int, str]]) -> None:
     for (before, _), (tag, _) in pairwise(fields):
         if before in TRAILER_TAGS and tag not in TRAILER_TAGS:
@@ -237,7 +224,7 @@ def _check_repeats(fields: list[tuple[int, str]], is_administrative: bool) -> No
 @lru_cache(maxsize=64)
 def _read_time_s(text: str) -> float:
     """A burst of messages has few distinct times."""
-    return read_timestamp(text).timestamp()
+    return read_value(datetime, text).timestamp()
 
 
 def _first_sent_s(type: str, values: dict[int, str], time_s: float) -> float:
@@ -263,14 +250,14 @@ def _logon(values: dict[int, str], header: Header) -> Logon:
 
 
 def _number(values: Mapping[int, str], tag: int, least: int, most: int = 1 << 63) -> int:
-    if not least <= (number := _value(values, tag, read_integer)) <= most:
+    if not least <= (number := _value(values, tag, _read_integer)) <= most:
         raise Invalid(Reason.OUT_OF_RANGE, tag)
     return number
 
 
 def _read(layout: Layout, frame: Frame) -> object:
     try:
-        return layout.read(frame.fields)
+        return read_message(layout, frame.fields)
     except Invalid:
         raise
     except Exception:  # noqa: BLE001 (a validator of the app's class may raise anything)
@@ -287,4 +274,4 @@ def _value(values: Mapping[int, str], tag: int, read: Any = str) -> Any:
 
 
 def _flag(values: Mapping[int, str], tag: int) -> bool:
-    return tag in values and _value(values, tag, read_flag)
+    return tag in values and _value(values, tag, _read_flag)

@@ -12,7 +12,7 @@ from ...actors.fix.values import SOH
 from ...actors.testing import CommandFailed, Folded
 from .conversation import Conversation
 from .requests import Translator, session_class
-from .wire import Parser, frame
+from .wire import Parser, frame, read_message
 
 VENUE = "VENUE"
 
@@ -184,5 +184,5 @@ class FixMember:
         if number == self._next_in:
             self._next_in = int(message[36]) if message.type == "4" else number + 1
         if message.type not in ("0", "1", "2", "4", "A"):
-            self._inbox.append(layout.read(message.fields) if layout else message)
+            self._inbox.append(read_message(layout, message.fields) if layout else message)
         return True

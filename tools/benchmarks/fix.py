@@ -18,8 +18,10 @@ from typing import Annotated, Any
 
 from attrs import define, field
 
+from ...actors.clock.instants import datetime_of
+from ...actors.fix.values import write_timestamp
 from ...runtime.errors import OperatorError
-from ...runtime.fix.wire import frame, timestamp
+from ...runtime.fix.wire import frame
 from ...runtime.supervisor.supervisor import read_status
 from ..replicas.child_process import Child
 from ..replicas.sidecar import Sidecar
@@ -50,8 +52,9 @@ class Load:
     def _orders(self, count: int) -> list[bytes]:
         now_ns, numbers = time.time_ns(), range(self._number + 1, self._number + 1 + count)
         self._number += count
+        now = write_timestamp(datetime_of(now_ns))
         return [
-            frame("D", number, MEMBER, VENUE, now_ns, ORDER.format(number, timestamp(now_ns)))
+            frame("D", number, MEMBER, VENUE, now_ns, ORDER.format(number, now))
             for number in numbers
         ]
 

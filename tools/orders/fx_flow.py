@@ -26,7 +26,7 @@ from ...actors.examples.fx.messages import (
 )
 from ...actors.fix.messages import layout_of
 from ...runtime.client import Client
-from ...runtime.fix.wire import Parser, frame
+from ...runtime.fix.wire import Parser, frame, read_message
 
 VENUE = "VENUE"
 BANKS, FUNDS = ("BANK-A", "BANK-B", "BANK-C"), ("FUND-X", "FUND-Y", "FUND-Z")
@@ -126,7 +126,7 @@ class Trader:
         while data := await reader.read(1 << 16):
             for received in filter(None, parser.feed(data)):
                 if layout := READ.get(received.fields[0][1]):
-                    self._react(layout.read(received.fields))
+                    self._react(read_message(layout, received.fields))
                 elif received.fields[0][1] == "1":
                     self._write("0", f"112={dict(received.fields)[112]}\x01")
         raise ConnectionError

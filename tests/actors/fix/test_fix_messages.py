@@ -4,15 +4,17 @@ import time
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import IntEnum
+from importlib.util import find_spec, module_from_spec
 from typing import Literal
 
 import pytest
 
 from leftfold import App, DefinitionError, fix
+from leftfold.actors import _native
 from leftfold.actors.fix.handlers import handlers_of
 from leftfold.actors.fix.messages import layout_of
 from leftfold.actors.fix.values import Invalid, Reason
-from leftfold.runtime.fix.wire import Parser, frame
+from leftfold.runtime.fix.wire import Parser, frame, read_message
 
 
 class Role(IntEnum):
@@ -52,7 +54,7 @@ LAYOUT = layout_of(Everything)
 def read(text):
     data = frame("U1", 1, "A", "B", 0, text.replace("|", "\x01"))
     (received,) = Parser(LAYOUT.data_tags()).feed(data)
-    return LAYOUT.read(received.fields)
+    return read_message(LAYOUT, received.fields)
 
 
 def test_every_type_is_written_in_the_order_of_the_class_and_read_back():
@@ -205,7 +207,7 @@ def test_a_class_reads_the_sessions_times_but_never_writes_them():
 
     layout, text = layout_of(Stamped), "20260302-09:30:00.123456"
 
-    assert layout.write(layout.read([(52, text), (60, text)])) == f"60={text}\x01"
+    assert layout.write(read_message(layout, [(52, text), (60, text)])) == f"60={text}\x01"
 
 
 def test_a_class_that_lists_what_it_ignores_refuses_other_tags():
@@ -215,6 +217,19 @@ def test_a_class_that_lists_what_it_ignores_refuses_other_tags():
 
     known = [(35, "D"), (50, "DESK"), (453, "1"), (448, "x"), (60, "now")]
 
-    assert len(layout_of(Strict).read(known).parties) == 1
+    assert len(read_message(layout_of(Strict), known).parties) == 1
     with pytest.raises(Invalid, match="not defined for this message type: tag 15"):
-        layout_of(Strict).read([*known, (15, "USD")])
+        read_message(layout_of(Strict), [*known, (15, "USD")])
+
+
+def test_a_release_without_the_c_can_load_these_sources_from_a_log(monkeypatch):
+    monkeypatch.delattr(_native, "write_fix_body")
+    spec = find_spec("leftfold.actors.fix.messages")
+    archived = module_from_spec(spec)
+    spec.loader.exec_module(archived)
+
+    @archived.message("B")
+    class News:
+        headline: str = archived.tag(148)
+
+    assert archived.layout_of(News).write(News(headline="Open")) == "148=Open\x01"

@@ -122,7 +122,7 @@ SHIPPED_CODE = {
     "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
     "cache": "7a86db8f9210106d",
-    "fix": "a805199fb8ac6d8d",
+    "fix": "d8b38c9eb06bd63e",
     "fx": "f01fd2f16d7f7073",
 }
 

@@ -7,4 +7,6 @@ acceptors.py    runs `leftfold fix`
 clock.py        keeps a test on the real clock away from the venue's end of day
 quickfix.py     builds and runs initiator.cpp, an initiator that uses QuickFIX
 jspurefix.cjs   an initiator that uses jspurefix
+reference.py    the parser, the reader and the framing in plain Python
+comparison.py   checks that the C agrees with that, on any input
 """

@@ -31,6 +31,7 @@ TARGETS = {
     "snapshots": Target(("actors.snapshot", "actors.machine_state"), msgpack_at=1),
     "journal": Target(("runtime.journal",)),
     "fix": Target(("runtime.fix", "actors.fix")),
+    "fix_fields": Target(),
     "client": Target(("runtime.client", "runtime.protocol", "actors.rejections")),
     "http_requests": Target(("runtime.web.http.request_reader", "runtime.web.wire.http_messages")),
 }

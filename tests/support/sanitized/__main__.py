@@ -22,6 +22,7 @@ STEPS = {
     **SHORT_STEPS,
     "the machine": f"{WHOLE} tests/actors",
     "the clients": f"{WHOLE} tests/runtime/client",
+    "the FIX acceptor": f"{WHOLE} tests/runtime/fix",
     "the gateway": f"{WHOLE} tests/runtime/gateway",
     "rings and fast paths": (
         f"{WHOLE} tests/shm tests/runtime/consensus/fast_path "
