@@ -51,7 +51,7 @@ SHIPPED = {
         ("cache", 5),
         ("webhook", 1),
         ("fix", 3),
-        ("fx", 2),
+        ("fx", 3),
     )
 } | {f"{OWN}.fix": 3}
 """The apps that come with leftfold. The number must be raised when an app's answers or state

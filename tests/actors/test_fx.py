@@ -158,6 +158,18 @@ def test_last_look_is_the_same_in_both_directions(fold, quoted, mark, trades):
     assert fold.actor(Credit, ("D", "T")).used() == 1_085_000 * trades
 
 
+@pytest.mark.parametrize(("outage_s", "trades"), [(0.5, True), (2, False), (1800, False)])
+def test_a_deal_outlasts_a_failover_but_no_outage(fold, quoted, outage_s, trades):
+    dealer, taker, accept = quoted
+    taker.send(accept)
+
+    fold.outage(seconds=outage_s)
+
+    assert fills(dealer) == [("q", 1, "1.0851")] * trades
+    assert fold.actor(Credit, ("D", "T")).used() == 1_085_000 * trades
+    assert fold.actor(Member, "T").today["t"].text == ("" if trades else "the quote has expired")
+
+
 @pytest.mark.parametrize("why", ["expired", "credit", "differs", "no Rfq"])
 def test_a_quote_cannot_be_accepted(fold, quoted, why):
     _, taker, accept = quoted
@@ -391,11 +403,12 @@ def test_a_client_id_trades_once_a_day(fold):
     assert outcomes(b) == [("b", "I", "2"), ("b", "0", "0")]
 
 
-def test_day_orders_expire_even_without_a_connection(fold):
+@pytest.mark.parametrize("pass_time", [Scenario.advance, Scenario.outage])
+def test_day_orders_expire_even_without_a_connection(fold, pass_time):
     for id, time_in_force in (("day", "0"), ("standing", "1")):
         fold.at(Member, "A").order(order(id, BUY, 1, "1.08", time_in_force=time_in_force))
 
-    fold.advance(timedelta(days=1))
+    pass_time(fold, timedelta(days=1))
 
     assert [each.request.client_id for each in fold.actor(Pair, EUR).bids] == ["standing"]
     assert outcomes(*members(fold, "A"))[-1] == ("day", "C", "C")

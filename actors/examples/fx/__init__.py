@@ -62,6 +62,7 @@ from .terms import Terms as Terms
 
 PRICE_BAND, LAST_LOOK_TOLERANCE = Decimal("0.05"), Decimal("0.0001")  # Fractions of the price.
 LAST_LOOK, QUOTE_LIFE, REQUEST_LIFE = (timedelta(seconds=s) for s in (0.1, 3, 10))
+LAST_LOOK_DELAY_MAX = timedelta(seconds=1)  # Enough for a failover.
 ORDERS_MAX, DAILY_ORDERS_MAX, DEPTH, TRADES_KEPT = 100, 1_000_000, 3, 20
 LIVE = (Status.NEW, Status.PARTLY_FILLED)
 
@@ -486,12 +487,15 @@ class Rfq(Actor[str]):
 
     @timer
     def last_look(self) -> None:
-        """Trade unless the market has moved, in either party's favor."""
+        """Trade unless the market has moved, in either party's favor. After an outage it may have,
+        although the mark is still the same."""
         assert self.held is not None
         pair, order, quoted = Pair.at(self.symbol), self.held.order, self.held.quoted
         credit = credit_between(self.taker, quoted.dealer)
         credit.reserved -= self.held.dollars
-        if abs(pair.reference() - quoted.reference) > quoted.reference * LAST_LOOK_TOLERANCE:
+        if self.context.now - self.context.due > LAST_LOOK_DELAY_MAX:
+            Member.at(self.taker).report(order, Status.REJECTED, text="the quote has expired")
+        elif abs(pair.reference() - quoted.reference) > quoted.reference * LAST_LOOK_TOLERANCE:
             Member.at(self.taker).report(order, Status.REJECTED, text="the market has moved")
         elif credit.room(order) < order.left:  # The limit was cut, or the position has changed.
             Member.at(self.taker).report(order, Status.REJECTED, text="not enough credit")

@@ -123,7 +123,7 @@ SHIPPED_CODE = {
     "exchange": "b58a6db99a37b133",
     "cache": "7a86db8f9210106d",
     "fix": "d8b38c9eb06bd63e",
-    "fx": "f01fd2f16d7f7073",
+    "fx": "62be9e3d935b1e7b",
 }
 
 
