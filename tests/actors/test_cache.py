@@ -243,6 +243,17 @@ def test_a_timer_frees_expired_keys_that_nobody_reads() -> None:
     assert list(actor.keyspace.values) == [b"stays"] and not actor.keyspace.queue
 
 
+def test_a_key_expires_in_an_outage_even_if_the_timer_is_overtaken() -> None:
+    folded = Folded(cache.app)
+    ask(folded, [b"SET", b"lock", b"ann", b"PX", b"100"])
+
+    folded.outage(seconds=60, backlog=True)
+    ask(folded, [b"SET", b"lock", b"bob", b"NX"])
+    folded.fire_timers()
+
+    assert folded.machine.instance(cache.Cache, 0).keyspace.values[b"lock"] == b"bob"
+
+
 def ask(folded: Folded, *batch: list[bytes]) -> Any:
     return folded.ask(0, cache.Execute(list(batch)))
 

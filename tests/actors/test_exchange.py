@@ -335,3 +335,14 @@ def test_the_maximum_depth_fits_in_a_reply() -> None:
     depth = fold.ask("A", DepthOf(500))
 
     assert (len(depth.buys), len(depth.sells)) == (500, 500)
+
+
+def test_an_order_keeps_its_place_through_an_outage() -> None:
+    fold = Folded(app)
+    fold.ask("A", Limit(1, "sell", 100, 5))
+
+    fold.outage(seconds=86_400)
+
+    fold.ask("A", Limit(2, "sell", 100, 5))
+    fold.ask("A", Market(3, "buy", 5))
+    assert trades(fold) == [(1, 3, "buy", 100, 5)]

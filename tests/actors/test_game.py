@@ -77,3 +77,17 @@ def test_an_arena_without_players_goes_idle() -> None:
     assert fold.ask(MAIN, PlayersOf()).players == []
     assert fold.actor(Arena, MAIN).cells == {}
     assert fold.machine.state.timers.by_id == {}
+
+
+def test_the_game_goes_on_where_it_was_after_an_outage() -> None:
+    fold, undisturbed = Folded(app), Folded(app)
+    for each in fold, undisturbed:
+        each.ask(MAIN, Join("ann", 1))
+
+    fold.outage(seconds=3600)
+    undisturbed.advance(seconds=0.1)
+
+    assert len(fold.events) == len(undisturbed.events)
+    assert fold.actor(Arena, MAIN).snakes[2].body == undisturbed.actor(Arena, MAIN).snakes[2].body
+    fold.advance(seconds=0.1)
+    assert len(fold.events) == len(undisturbed.events) + 1

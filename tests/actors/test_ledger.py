@@ -227,3 +227,12 @@ def test_a_payment_to_a_quarantined_account_is_refused_before_the_debit(
         fold.ask("ann", Pay("bob", 30))
 
     assert fold.ask("ann", Held()) == Balance(100)
+
+
+def test_an_outage_moves_no_money() -> None:
+    fold = Folded(app)
+    fold.ask("main", Deposit("ann", 100))
+
+    fold.outage(seconds=86_400)
+
+    assert fold.ask("main", Transfer("ann", "bob", 30)) == Transferred(70, 30)

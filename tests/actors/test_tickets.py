@@ -214,3 +214,17 @@ def test_a_seat_always_has_one_holder_and_a_sale_is_final(
     taken = fold.actor(Show, "show").taken
     assert {seat: t.buyer for seat, t in taken.items() if t.bought} == sold
     fold.check_replay(every=7)
+
+
+@pytest.mark.parametrize("backlog", [False, True])
+def test_a_hold_ends_in_an_outage_even_if_its_timer_is_overtaken(backlog: bool) -> None:
+    fold = open_show()
+    fold.ask("show", Hold(1, "ann"))
+
+    fold.outage(seconds=60, backlog=backlog)
+
+    rejection(fold, Buy(1, "ann"))
+    assert fold.ask("show", FreeSeats()) == Free([1, 2, 3])
+    fold.ask("show", Hold(1, "bob"))
+    fold.fire_timers()
+    assert fold.ask("show", Buy(1, "bob")) == Bought()

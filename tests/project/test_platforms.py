@@ -117,7 +117,7 @@ def project(windows: OtherPython, tmp_path: Path) -> Path:
 
 
 def test_a_new_project_passes_its_tests_on_windows(windows: OtherPython, project: Path) -> None:
-    assert "4 passed" in windows.run("-m", "pytest", "-q", cwd=project)
+    assert "5 passed" in windows.run("-m", "pytest", "-q", cwd=project)
 
     refusal = windows.run(*LEFTFOLD, "dev", cwd=project, code=1)
     assert "needs Linux" in refusal and "WSL" in refusal
