@@ -70,6 +70,7 @@ _SCHEMAS = {
             *("commands", "refused", "entries", "commit_index", "applied_index", "term"),
             *("snapshot_index", "log_first_index", "restart_estimate_ms", "role", "leader"),
             *("requests_queued", "requests_recalled", "overloaded_s"),
+            *("timers_late_ms", "waiting_for_timers", "timer_wait_expired", "expired_timer_waits"),
             *("logic_lag_ms", "logic_stalled", "disk_stalled", "disk_full"),
             *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
             "memory_growth_bytes",

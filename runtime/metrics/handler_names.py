@@ -17,6 +17,7 @@ class HandlerName(msgspec.Struct, frozen=True, array_like=True):
     method: str
     writes: bool
     """Whether it takes a command, a timer or a result, whose failures are counted."""
+    is_timer: bool = False
 
 
 def handler_names(app: App) -> dict[int, list[HandlerName]]:
@@ -26,6 +27,7 @@ def handler_names(app: App) -> dict[int, list[HandlerName]]:
         for route in routes.values():
             actor = "-" if route.actor.is_keyless else route.actor.name
             writes = routes is not app.queries
-            name = HandlerName(route.message.__name__, actor, route.method.name, writes)
+            is_timer = routes is app.timers
+            name = HandlerName(route.message.__name__, actor, route.method.name, writes, is_timer)
             names.setdefault(route.message_id, []).append(name)
     return names

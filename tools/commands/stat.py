@@ -18,6 +18,7 @@ from ...runtime.replica.topology import PROCESSES
 from ..metrics.diagnosis import diagnosis
 from ..metrics.handler_times import measure_handlers, measure_logic
 from ..metrics.hdr_histogram import Interval, write
+from ..metrics.late_timers import LateTimers
 from ..metrics.sample import Window, report_of, take_reading
 from ..metrics.tables import (
     handlers_table,
@@ -65,6 +66,7 @@ def stat(
         report = report_of(window) | {
             "handlers": [asdict(handler) for handler in measure_handlers(window)],
             "activities": [asdict(time) for time in measure_logic(window) if time.is_activity],
+            "timers": asdict(LateTimers.of(window)),
             "diagnosis": diagnosis(window),
             "slow": window.after.status.get("slow", []),
         }

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from attrs import asdict
 from rich.console import Group
 from rich.live import Live
 from rich.table import Table
@@ -31,6 +32,8 @@ from ...runtime.replica.topology import RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
 from ..history.history_status import history_status, past_lines
+from ..metrics.late_timers import LateTimers
+from ..metrics.sample import Reading, Window, take_reading
 from ..replicas.admin_client import AdminClient, address_of, is_running, recorded_address
 from ..replicas.backlog_lines import certificate_lines, effect_lines, hold_lines, token_lines
 from ..replicas.backup_record import backup_lines, backup_status
@@ -45,7 +48,7 @@ from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.oldest_copies import forgetting_lines
 from ..replicas.own_credentials import use_credentials_of
 from ..replicas.servers import listening_servers, server_lines
-from ..replicas.status_file import FINAL_STATES, Sample, is_leftfold, ring_used_bytes, take_sample
+from ..replicas.status_file import FINAL_STATES, is_leftfold, ring_used_bytes
 from ..replicas.system_client import overview_fields, overview_lines
 from ..terminal.console import stdout_console
 from ..terminal.plurals import counted
@@ -98,7 +101,7 @@ def status(
     if is_running(directory):
         report = _observe(directory, RATE_S)
     else:
-        last = take_sample(directory)
+        last = take_reading(directory)
         report = make_report(directory, last, last)
     if not watch:
         if json:
@@ -118,9 +121,9 @@ def status(
 
 def _observe(directory: Path, seconds: float) -> dict[str, Any]:
     """The replica is asked only afterwards, so that the rates leave out our own requests."""
-    before = take_sample(directory)
+    before = take_reading(directory)
     time.sleep(seconds)
-    return make_report(directory, before, take_sample(directory))
+    return make_report(directory, before, take_reading(directory))
 
 
 def _watch(directory: Path, report: dict[str, Any], *, as_json: bool, verbose: bool) -> None:
@@ -137,7 +140,7 @@ def _watch(directory: Path, report: dict[str, Any], *, as_json: bool, verbose: b
             report = _observe(directory, WATCH_S)
 
 
-def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any]:
+def make_report(directory: Path, before: Reading, after: Reading) -> dict[str, Any]:
     """Everything that is shown, as plain values. Raises OperatorError if there is no replica."""
     record = read_status(directory)
     pids: dict[str, int] = record.get("pids", {})
@@ -159,6 +162,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "failures": record.get("failures"),
         "slow": record.get("slow", []),
         "jobs": record.get("jobs"),
+        "timers": asdict(LateTimers.of(Window(before, after))),
         "backlogs": record.get("backlogs") if alive.get("supervisor") else None,
         "quarantined": record.get("quarantined"),
         "stuck": record.get("stuck") if alive.get("supervisor") else None,
@@ -252,29 +256,29 @@ def _ask_cluster(directory: Path) -> dict[str, Any]:
     return fields
 
 
-def _counter(sample: Sample, role: str, name: str) -> int | None:
-    snapshot = sample.roles.get(role)
+def _counter(reading: Reading, role: str, name: str) -> int | None:
+    snapshot = reading.roles.get(role)
     return None if snapshot is None else snapshot.counters.get(name)
 
 
-def _log(sample: Sample) -> dict[str, int] | None:
+def _log(reading: Reading) -> dict[str, int] | None:
     """The newest snapshot, the entries after it, the start of the log, and their size on disk."""
-    snapshot = _counter(sample, "consensus", "snapshot_index")
+    snapshot = _counter(reading, "consensus", "snapshot_index")
     if snapshot is None:
         return None
-    committed = _counter(sample, "consensus", "commit_index") or 0
+    committed = _counter(reading, "consensus", "commit_index") or 0
     return {
         "snapshot_index": snapshot,
         "snapshot_age_entries": max(0, committed - snapshot),
-        "restart_estimate_ms": _counter(sample, "consensus", "restart_estimate_ms") or 0,
-        "first_index": _counter(sample, "consensus", "log_first_index") or 0,
-        "disk_bytes": _counter(sample, "journal", "disk_bytes") or 0,
-        "refused": _counter(sample, "consensus", "refused") or 0,
+        "restart_estimate_ms": _counter(reading, "consensus", "restart_estimate_ms") or 0,
+        "first_index": _counter(reading, "consensus", "log_first_index") or 0,
+        "disk_bytes": _counter(reading, "journal", "disk_bytes") or 0,
+        "refused": _counter(reading, "consensus", "refused") or 0,
     }
 
 
-def _rates(before: Sample, after: Sample) -> dict[str, float]:
-    seconds = after.at_s - before.at_s
+def _rates(before: Reading, after: Reading) -> dict[str, float]:
+    seconds = Window(before, after).seconds
     rates: dict[str, float] = {}
     for role, name, label in RATES:
         old, new = _counter(before, role, name), _counter(after, role, name)
@@ -342,6 +346,7 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append(leaderless)
     consensus: dict[str, int] = report["counters"].get("consensus", {}) if report["alive"] else {}
     lines.extend(filter(None, [overload_line(consensus), lag_line(consensus)]))
+    lines.extend(LateTimers(**report.get("timers", {})).lines())
     if consensus.get("disk_stalled"):
         lines.append(f"{DISK_STALLED}: check the disk, and `dmesg`")
     lines.extend(server_lines(report.get("servers", {})))

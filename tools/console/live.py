@@ -16,6 +16,7 @@ from ...runtime.replica.topology import CONSENSUS, GATEWAY, LOGIC, PROCESSES
 from ..metrics.diagnosis import UNSEEN, busy_share, diagnosis, longest_seen_ns
 from ..metrics.durations import NOTICEABLE_NS, SLOW_NS
 from ..metrics.handler_times import measure_logic
+from ..metrics.late_timers import LateTimers
 from ..metrics.sample import HOPS, Hop, Reading, Window, take_reading
 from ..replicas.backlog_lines import effect_lines
 from .values import Row
@@ -92,6 +93,7 @@ class Live:
                 ],
                 "members": [attrs.asdict(row) for row in window.after.members],
                 "recent": is_busy,
+                "timers": [*LateTimers.of(recent).lines()],
                 "jobs": [*job_lines(status.get("jobs"))],
                 "effects": [*effect_lines(status.get("backlogs"), time.time())]
                 if now.alive

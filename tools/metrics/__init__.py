@@ -3,6 +3,7 @@
 sample.py             one reading, and the window between two
 handler_times.py      where logic's time went
 diagnosis.py          a summary of where the slowest requests spent their time
+late_timers.py        whether timers are late, the busiest of their methods, and the remedy
 durations.py          durations as text, with the long ones highlighted
 hops.py               the path of one entry through the processes of a cluster
 tables.py             the metrics as tables in a terminal

@@ -44,6 +44,7 @@ class HandlerTime:
     is_activity: bool = False
     answer_bytes: int = 0
     """The mean size of a query's answers."""
+    is_timer: bool = False
 
     @property
     def label(self) -> str:
@@ -79,6 +80,10 @@ class HandlerNames:
         """The methods for commands, timers and results."""
         return [name.method for names in self.by_id.values() for name in names if name.writes]
 
+    def is_timer(self, id: int) -> bool:
+        """Whether timers call the method of this message."""
+        return any(name.is_timer for name in self.by_id.get(id, ()))
+
     def of_message(self, id: int) -> tuple[str, str, str]:
         """(message, actor type, method)."""
         if id in ACTIVITY_NAMES:
@@ -109,6 +114,7 @@ def measure_logic(window: Window) -> list[HandlerTime]:
             is_live=2 * row.live_ns > row.spent_ns,
             is_activity=id in ACTIVITY_NAMES,
             answer_bytes=row.answer_bytes // max(1, row.calls),
+            is_timer=names.is_timer(id),
         )
         for id, row in rows.items()
         if row.calls or row.spent_ns

@@ -8,6 +8,7 @@ both are exported: see `ALIASES`.
 
 import shutil
 import time
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -90,6 +91,10 @@ HELP = {
         "requests_queued": "Requests that wait for admission, because the handlers are busy.",
         "requests_recalled": "Waiting requests that clients withdrew, to resend later or abandon.",
         "overloaded_s": "How long the leader has had more requests than it can serve; 0 if it keeps up.",
+        "timers_late_ms": "How long the app's oldest timer has been due. Only the leader reports this.",
+        "waiting_for_timers": "1 while requests wait for late timers, by `wait_for_timers_s`, else 0.",
+        "timer_wait_expired": "1 from the end of `wait_for_timers_s` until timers catch up, else 0.",
+        "expired_timer_waits": "How often `wait_for_timers_s` has run out.",
         "logic_lag_ms": "How long the oldest committed entry or query has waited for the handlers.",
         "logic_stalled": "1 if the handlers have had work for 5 s and made no progress, else 0.",
         "disk_stalled": "1 if the disk has had entries to store for 10 s and stored none, else 0.",
@@ -184,6 +189,7 @@ GAUGES = {
     *("certificate_end_s", "certificate_expired", "token_file_unusable"),
     *("election_timeout_ms", "snapshot_received_bytes", "snapshot_incoming_bytes"),
     *("requests_queued", "overloaded_s"),
+    *("timers_late_ms", "waiting_for_timers", "timer_wait_expired"),
     *("logic_lag_ms", "logic_stalled", "disk_stalled", "disk_full"),
     *("memory_in_use_bytes", "memory_state_bytes", "memory_limit_bytes", "memory_full"),
     "memory_growth_bytes",
@@ -471,13 +477,23 @@ def _handlers(reading: Reading) -> "Iterator[Metric]":
     longest = GaugeMetricFamily(
         "leftfold_handler_max_seconds", "The longest call since the start.", labels=labels
     )
+    in_timers = CounterMetricFamily(
+        "leftfold_timer_seconds",
+        "As leftfold_handler_seconds_total, but only for the methods that timers call.",
+        labels=["handler"],
+    )
     names = HandlerNames.of(reading.status)
+    timers_ns = Counter[str]()
     for id, row in handler_counts(reading).items():
         message, actor, handler = names.of_message(id)
         calls.add_metric([actor, handler, message], row.calls)
         seconds.add_metric([actor, handler, message], row.spent_ns / NS_PER_S)
         longest.add_metric([actor, handler, message], row.max_ns / NS_PER_S)
-    yield from (calls, seconds, longest)
+        if names.is_timer(id):
+            timers_ns[handler] += row.spent_ns  # A release may have given it a second id.
+    for handler, spent_ns in timers_ns.items():
+        in_timers.add_metric([handler], spent_ns / NS_PER_S)
+    yield from (calls, seconds, longest, in_timers)
     yield from _failures(reading, names)
 
 

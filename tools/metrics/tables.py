@@ -24,6 +24,7 @@ from ..replicas.status_file import ring_used_bytes
 from .diagnosis import UNSEEN, diagnosis, longest_seen_ns
 from .durations import format_ns, highlighted, style_of
 from .handler_times import measure_logic
+from .late_timers import LateTimers
 from .sample import END_TO_END, HOPS, Window
 
 RATES = (
@@ -49,6 +50,7 @@ def headline(window: Window) -> Text:
     if after.alive:
         lines[0] = "; ".join(filter(None, (lines[0], memory_line(consensus))))
         lines.extend(filter(None, [overload_line(consensus), lag_line(consensus)]))
+        lines.extend(LateTimers.of(window).lines())
     else:
         lines[0] += "; these are its metrics since its last start"
     if status.get("error"):

@@ -17,6 +17,7 @@ export function liveCards(live, failures, openStep) {
   return [
     h("div", {},
       h("p", {}, highlighted(live, live.longest_ns, live.diagnosis), " ", h("span.dim", {}, live.unseen)),
+      live.timers.map((line) => h("p.slow", {}, line)),
       charts(live)),
     replicasCard(live.replicas),
     latencyCard(live, since),
