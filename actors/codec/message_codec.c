@@ -5,6 +5,7 @@
 
 #include <structmember.h>
 
+#include "default_marks.h"
 #include "message_base.h"
 #include "msgpack_reader.h"
 #include "msgpack_writer.h"
@@ -59,9 +60,24 @@ PyObject *read_field(const struct message_codec *codec, const struct codec_field
     return read_nested(codec, field, reader, field->lists);
 }
 
+/* As `read_name`, for an argument that holds its default (default_marks.h). */
+static const struct codec_field *read_marked_name(const struct message_codec *codec, struct reader *reader, size_t expected)
+{
+    uint64_t length;
+    const uint8_t *name = next_marked_name(reader, &length);
+    for (size_t at = expected; name && at < expected + codec->count; at++) {
+        const struct codec_field *field = &codec->fields[at < codec->count ? at : at - codec->count];
+        if (field->name_bytes == 1 + length && are_equal(name, field->name + 1, (size_t)length))
+            return field;
+    }
+    return NULL;
+}
+
 /* Read the name of a field; NULL: the class has no such field. Usually it is the expected one. */
 static const struct codec_field *read_name(const struct message_codec *codec, struct reader *reader, size_t expected)
 {
+    if (reader->at < reader->end && *reader->at == MARKED_NAME_HEAD)
+        return read_marked_name(codec, reader, expected);
     for (size_t at = expected; at < expected + codec->count; at++) {
         const struct codec_field *field = &codec->fields[at < codec->count ? at : at - codec->count];
         if ((size_t)(reader->end - reader->at) >= field->name_bytes &&
@@ -110,13 +126,19 @@ PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, s
     return read_message(codec, &(struct reader){body, body + length}, 1);
 }
 
+static int skip_name(struct reader *reader, const struct codec_field *field)
+{
+    uint64_t length;
+    return next_marked_name(reader, &length) || next(reader, field->name_bytes);
+}
+
 size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
                     unsigned int key_kind, uint64_t hashes[CODEC_FIELDS_MAX])
 {
     struct reader reader = {body, body + length};
     size_t count = 0;
     next(&reader, 1);
-    for (size_t at = 0; at < codec->count && next(&reader, codec->fields[at].name_bytes + 1); at++) {
+    for (size_t at = 0; at < codec->count && skip_name(&reader, &codec->fields[at]) && next(&reader, 1); at++) {
         uint8_t head = reader.at[-1];
         uint64_t number, size = sizeof number;
         unsigned int field_kind;

@@ -461,6 +461,9 @@ class Rules:
     leases_outlast_outages = Rule(15)
     """After an outage or a late timer, any effect whose result may be on the way gets a few seconds
     more (machine/requests/lease_grace.py). Before, only a lease with a heartbeat timeout did."""
+    unknown_defaults_ignored = Rule(15)
+    """A command's unknown argument is ignored if its sender has marked it as holding the default
+    (codec/default_marks.py). Before, the command was refused."""
 
 
 def __getattr__(name: str) -> int:

@@ -15,6 +15,7 @@ from uuid import UUID
 import attrs
 import msgspec
 
+from .. import _native
 from ..access import ANYONE, Guard, class_guard
 from ..access.private_events import AudienceRule, event_guard
 from ..actor import RESULT_KINDS, Method
@@ -277,7 +278,7 @@ def known_fields_only(
     message: type, decode: Decode, on_decoded: Callable[[bytes], None] | None = None
 ) -> Decode:
     """Wrap `decode` for clients' commands: refuse a field that the class lacks, since ignoring it
-    would drop something that the sender intended.
+    would drop something that the sender intended. One that holds the sender's default is ignored.
 
     `on_decoded` gets each accepted body. Another wrapper would leave `decode` less of the stack,
     which could change a reply.
@@ -293,11 +294,14 @@ def known_fields_only(
         decoded = decode(body)
         if body[:1] != full_head and not names.issuperset(sent := _decode_names(body)):
             unknown = sent.keys() - names
-            raise UnreadableVersion(
-                wordings.UNKNOWN_FIELD.text(
-                    RUNNING_ENTRY.rules, message=message.__qualname__, field=min(unknown)
+            if RUNNING_ENTRY.rules.unknown_defaults_ignored:
+                unknown -= _native.marked_names(body)
+            if unknown:
+                raise UnreadableVersion(
+                    wordings.UNKNOWN_FIELD.text(
+                        RUNNING_ENTRY.rules, message=message.__qualname__, field=min(unknown)
+                    )
                 )
-            )
         if on_decoded is not None:
             on_decoded(body)
         return decoded

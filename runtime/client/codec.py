@@ -21,6 +21,7 @@ from attrs import define, evolve, field, frozen
 
 from ...actors import _native
 from ...actors.access.private_events import has_current_audience
+from ...actors.codec.default_marks import default_entries
 from ...actors.codec.integers import decoder
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.subclasses import encode_request
@@ -188,6 +189,8 @@ class Route(NamedTuple):
     """Encodes a key that is not a str, an int or bytes."""
     name: str = ""
     """In a call for a caller: the name of a message without a fixed id."""
+    defaults: tuple[bytes, ...] = ()
+    """The entries of a body that get a mark (default_marks.py)."""
 
 
 def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = "") -> None:
@@ -206,7 +209,14 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
         evolve(encoded, key=b"", body=b""),
         _key_encoder(cls, key),
         name,
+        _marked_entries(cls),
     )
+
+
+def _marked_entries(cls: type) -> tuple[bytes, ...]:
+    """Queries and system requests need no marks, since they ignore any unknown field."""
+    is_exempt = vars(cls).get("__is_query__") or message_id(cls) == SYSTEM
+    return () if is_exempt else default_entries(cls)
 
 
 def _key_encoder(cls: type, key: Any) -> Callable[[Any], bytes] | None:
@@ -276,7 +286,10 @@ def _encoded_call(key: Key, message: Command[Any]) -> Call:
             key_type = next(name for name, base in KEY_TYPES.items() if isinstance(key, base))
     if message_id(cls) is None:
         key_type = NAMED + message_names(cls)[0]
-    return Call(id, encode_key(kind, key), encode_request(message), cls, version, key_type)
+    encoded_key, body = encode_key(kind, key), encode_request(message)
+    if defaults := _marked_entries(cls):
+        body = _native.mark_defaults(body, defaults)
+    return Call(id, encoded_key, body, cls, version, key_type)
 
 
 @lru_cache(maxsize=4096)

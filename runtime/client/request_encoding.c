@@ -4,9 +4,10 @@
  * unusual in any way, so this file never has to say what is wrong with one.
  */
 #include "client_request.h"
+#include "default_marks.h"
 #include "for_callers.h"
 
-enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, ENCODE_KEY, NAME, ROUTE_FIELDS };
+enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, ENCODE_KEY, NAME, DEFAULTS, ROUTE_FIELDS };
 
 struct call {
     PyObject *key, *message;
@@ -95,9 +96,19 @@ static struct span encode_in_python(const struct call *call, PyObject *function,
     return *new_bytes ? span_of(*new_bytes) : (struct span){0};
 }
 
+/* The body with its defaults marked. If its class has any, the bytes are in `*new_bytes`. None after an exception. */
+static struct span with_defaults_marked(PyObject *route, struct span body, PyObject **new_bytes)
+{
+    PyObject *defaults = PyTuple_GetItem(route, DEFAULTS);
+    if (!PyTuple_Size(defaults))
+        return body;
+    *new_bytes = new_marked_body(body.bytes, (size_t)body.length, defaults);
+    return *new_bytes ? span_of(*new_bytes) : (struct span){0};
+}
+
 static PyObject *new_routed(PyObject *route, const struct call *call)
 {
-    PyObject *new_key = NULL, *new_body = NULL;
+    PyObject *new_key = NULL, *new_body = NULL, *new_marked = NULL;
     int64_t number;
     struct span key = key_span(call->key, &number);
     if (!key.bytes)
@@ -109,6 +120,8 @@ static PyObject *new_routed(PyObject *route, const struct call *call)
         if (!body.bytes)
             body = encode_in_python(call, PyTuple_GetItem(route, ENCODE), call->message, &new_body);
         if (body.bytes)
+            body = with_defaults_marked(route, body, &new_marked);
+        if (body.bytes)
             request = new_with_bytes(route, call, key, body);
     }
     if (request) {
@@ -118,6 +131,7 @@ static PyObject *new_routed(PyObject *route, const struct call *call)
     }
     Py_XDECREF(new_key);
     Py_XDECREF(new_body);
+    Py_XDECREF(new_marked);
     return request || PyErr_Occurred() ? (PyObject *)request : Py_NewRef(Py_None);
 }
 

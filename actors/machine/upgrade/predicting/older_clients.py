@@ -84,13 +84,14 @@ def _heirs(was: Schema, now: Schema) -> dict[str, Schema]:
 
 
 def _lost_arguments(was: Schema, now: Schema) -> Iterator[str]:
-    """Declaring a removal does not help, since clients send even an argument that has its default."""
+    """Declaring a removal does not help, since clients send even an argument that has its default, and
+    those before 0.10.0 do not mark it."""
     heirs = _heirs(was, now)
     for name in (field["name"] for field in was["fields"] if field["name"] not in heirs):
         yield (
             f"{now['name']} no longer takes {name}, so calls from older clients will be "
-            f"refused. Update those clients before the release, which works if {name} has a "
-            "default in the active build."
+            "refused if they pass it, or run a leftfold before 0.10.0. Update those clients before "
+            f"the release, which works if {name} has a default in the active build."
         )
 
 

@@ -18,10 +18,16 @@ from apps import counters, savings, savings_old
 from sample_bank import control_slot
 
 from leftfold.actors import App, Command, Context, actor, handler, message
+from leftfold.actors._native import mark_defaults
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.machine import Machine, Outputs
 from leftfold.actors.protocol.build_record import DROPPING_ROLLBACK, BuildRecord
-from leftfold.actors.protocol.rules import FIRST, NEWEST, UNKNOWN_FIELDS_REFUSED
+from leftfold.actors.protocol.rules import (
+    FIRST,
+    NEWEST,
+    UNKNOWN_DEFAULTS_IGNORED,
+    UNKNOWN_FIELDS_REFUSED,
+)
 from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status, padded
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.testing import slots_of
@@ -430,6 +436,22 @@ def test_cluster_version_2_refuses_unknown_fields_once_active() -> None:
     assert status == Status.BAD_REQUEST and "Count has no field also" in reason
     assert answer(apply(machine, raw(3, encode_body({"n": 1})))) == {"n": 2}
     assert answer(apply(restored(machine), raw(4, body)))[0] == Status.BAD_REQUEST
+
+
+def test_cluster_version_15_ignores_only_the_unknown_fields_that_hold_their_defaults() -> None:
+    machine = Machine(counters.first, None, SEED, load=load)
+    apply(machine, record("first", UNKNOWN_DEFAULTS_IGNORED - 1), EntryKind.TERM_START)
+    apply(machine, control_slot(SlotType.OPEN, SESSION))
+    defaults = (b"\xa1n\x01", b"\xa4also\x00", b"\xa4more\x00")
+    unpassed = mark_defaults(encode_body({"n": 1, "also": 0, "more": 0}), defaults)
+    passed = mark_defaults(encode_body({"n": 1, "also": 0, "more": 2}), defaults)
+    status, reason = answer(apply(machine, raw(1, unpassed)))
+    assert status == Status.BAD_REQUEST and "Count has no field also" in reason
+    apply(machine, record("first", UNKNOWN_DEFAULTS_IGNORED), EntryKind.UPGRADE)
+
+    assert answer(apply(machine, raw(2, unpassed))) == {"n": 1}
+    status, reason = answer(apply(machine, raw(3, passed)))
+    assert status == Status.BAD_REQUEST and "Count has no field more" in reason
 
 
 def raw(number: int, body: bytes) -> bytes:

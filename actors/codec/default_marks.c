@@ -1,0 +1,166 @@
+/* Writes and finds the marks of default_marks.h. It decodes no value, so it serves messages of every type. */
+#include "default_marks.h"
+
+#include "objects.h"
+
+enum { MARK_BYTES_MAX = MARKED_HEAD_BYTES - 1 }; /* how much longer a mark makes a name */
+
+/* What follows the head of a value that is no array or map. */
+static int skip_scalar(struct reader *reader, uint8_t head)
+{
+    uint64_t number;
+    if (head == 0xc0 || head == 0xc2 || head == 0xc3)
+        return 1;
+    if (head == 0xca || head == 0xcb)
+        return next(reader, head == 0xca ? 4 : 8) != NULL;
+    /* An extension has a byte for its type, besides its data. */
+    if (head >= 0xd4 && head <= 0xd8)
+        return next(reader, 1 + ((size_t)1 << (head - 0xd4))) != NULL;
+    if (head >= 0xc7 && head <= 0xc9)
+        return next_run(reader, head - 0xc7u, &number) && next(reader, 1);
+    return next_int(reader, head, &number) || next_str(reader, head, &number) || next_bytes(reader, head, &number);
+}
+
+static int skip_value(struct reader *reader)
+{
+    for (uint64_t left = 1; left; left--) {
+        const uint8_t *head = next(reader, 1);
+        uint64_t count;
+        if (!head)
+            return 0;
+        if (next_array(reader, *head, &count))
+            left += count;
+        else if (next_map(reader, *head, &count))
+            left += 2 * count;
+        else if (!skip_scalar(reader, *head))
+            return 0;
+    }
+    return 1;
+}
+
+static int skip_entry(struct reader *reader) { return skip_value(reader) && skip_value(reader); }
+
+static int begin_map(struct reader *reader, uint64_t *count)
+{
+    const uint8_t *head = next(reader, 1);
+    return head && next_map(reader, *head, count);
+}
+
+static PyObject *not_a_message(void) { return PyErr_Format(PyExc_ValueError, "the body is not a msgpack map"); }
+
+/* Writing */
+
+static int is_default(struct reader entry, PyObject *defaults)
+{
+    Py_ssize_t length = entry.end - entry.at;
+    for (Py_ssize_t at = 0; at < PyTuple_Size(defaults); at++) {
+        PyObject *listed = PyTuple_GetItem(defaults, at);
+        if (PyBytes_CheckExact(listed) && Py_SIZE(listed) == length && !memcmp(PyBytes_AsString(listed), entry.at, (size_t)length))
+            return 1;
+    }
+    return 0;
+}
+
+static uint8_t *copy_rest(uint8_t *to, struct reader from)
+{
+    size_t length = (size_t)(from.end - from.at);
+    memcpy(to, from.at, length);
+    return to + length;
+}
+
+static uint8_t *copy_marked(uint8_t *to, struct reader entry)
+{
+    struct reader rest = {entry.at + 1, entry.end};
+    uint64_t name_bytes;
+    const uint8_t *name = next_str(&rest, *entry.at, &name_bytes);
+    if (!name || name_bytes > MARKED_NAME_BYTES_MAX)
+        return copy_rest(to, entry);
+    const uint8_t head[MARKED_HEAD_BYTES] = {MARKED_NAME_HEAD, 0, (uint8_t)name_bytes};
+    memcpy(to, head, sizeof head);
+    return copy_rest(to + sizeof head, (struct reader){name, entry.end});
+}
+
+/* Returns the end of the copy; NULL if an entry is incomplete. */
+static uint8_t *copy_entries(uint8_t *to, struct reader *reader, uint64_t count, PyObject *defaults)
+{
+    for (uint64_t at = 0; at < count; at++) {
+        const uint8_t *start = reader->at;
+        if (!skip_entry(reader))
+            return NULL;
+        struct reader entry = {start, reader->at};
+        to = is_default(entry, defaults) ? copy_marked(to, entry) : copy_rest(to, entry);
+    }
+    return to;
+}
+
+PyObject *new_marked_body(const uint8_t *body, size_t length, PyObject *defaults)
+{
+    struct reader reader = {body, body + length};
+    uint64_t count;
+    if (!begin_map(&reader, &count))
+        return not_a_message();
+    uint8_t *copy = PyMem_Malloc(length + MARK_BYTES_MAX * (size_t)count);
+    if (!copy)
+        return PyErr_NoMemory();
+    uint8_t *entries = copy_rest(copy, (struct reader){body, reader.at});
+    uint8_t *end = copy_entries(entries, &reader, count, defaults);
+    PyObject *marked = end ? bytes_from(copy, (size_t)(end - copy)) : not_a_message();
+    PyMem_Free(copy);
+    return marked;
+}
+
+static PyObject *mark_defaults(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *body, *defaults;
+    if (!PyArg_ParseTuple(arguments, "SO!", &body, &PyTuple_Type, &defaults))
+        return NULL;
+    return new_marked_body((const uint8_t *)PyBytes_AsString(body), (size_t)Py_SIZE(body), defaults);
+}
+
+/* Finding */
+
+static int add_name(PyObject *names, const uint8_t *name, uint64_t length)
+{
+    PyObject *text = PyUnicode_DecodeUTF8((const char *)name, (Py_ssize_t)length, "replace");
+    int is_added = text && PySet_Add(names, text) == 0;
+    Py_XDECREF(text);
+    return is_added;
+}
+
+static int add_marked_names(PyObject *names, struct reader *reader)
+{
+    uint64_t count;
+    if (!begin_map(reader, &count))
+        return 0;
+    for (uint64_t at = 0; at < count; at++) {
+        struct reader entry = *reader;
+        uint64_t length;
+        const uint8_t *name = next_marked_name(&entry, &length);
+        if (!skip_entry(reader) || (name && !add_name(names, name, length)))
+            return 0;
+    }
+    return 1;
+}
+
+static PyObject *marked_names(PyObject *Py_UNUSED(module), PyObject *body)
+{
+    Py_buffer view;
+    if (PyObject_GetBuffer(body, &view, PyBUF_SIMPLE) < 0)
+        return NULL;
+    struct reader reader = {view.buf, (const uint8_t *)view.buf + view.len};
+    PyObject *names = PySet_New(NULL);
+    if (names && !add_marked_names(names, &reader))
+        Py_CLEAR(names);
+    PyBuffer_Release(&view);
+    return names || PyErr_Occurred() ? names : not_a_message();
+}
+
+int add_default_marks(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"mark_defaults", mark_defaults, METH_VARARGS, "(body, tuple of encoded entries): the body, with these entries marked."},
+        {"marked_names", marked_names, METH_O, "(body): the names of its marked fields, as a set."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

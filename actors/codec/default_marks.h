@@ -1,0 +1,22 @@
+/* Marks the arguments of a command that hold their defaults. default_marks.py says why, and defines the mark. */
+#pragma once
+#include "msgpack_reader.h"
+
+enum { MARKED_NAME_HEAD = 0xda, MARKED_HEAD_BYTES = 3, MARKED_NAME_BYTES_MAX = 255 };
+
+/* The bytes of a marked name. NULL, and the reader stays where it is, if anything else comes next. */
+static inline const uint8_t *next_marked_name(struct reader *reader, uint64_t *length)
+{
+    struct reader ahead = *reader;
+    const uint8_t *head = next(&ahead, 1);
+    const uint8_t *name = head && *head == MARKED_NAME_HEAD ? next_str(&ahead, *head, length) : NULL;
+    if (!name || *length > MARKED_NAME_BYTES_MAX)
+        return NULL;
+    *reader = ahead;
+    return name;
+}
+
+/* The body, with a mark on each of its entries that the tuple `defaults` lists. */
+PyObject *new_marked_body(const uint8_t *body, size_t length, PyObject *defaults);
+
+int add_default_marks(PyObject *module);
