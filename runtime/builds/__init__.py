@@ -7,6 +7,7 @@ environment_reads.py  finds the environment variables that it reads
 app_build.py          which version of the application's code this is
 code_hash.py          the hash of that code, which names the build
 source_warnings.py    the mistakes that only the source files show
+login_calls.py        what a release changes for the web server's caller function
 first_release/        recognizes and replays builds of the first release, whose logs have no sources
 source_archive.py     the sources of a build, as the log keeps them
 data_files.py         finds the data files that are kept with them

@@ -11,10 +11,11 @@ from attrs import define, evolve, field, frozen
 
 from ...actors.app import App
 from ...actors.machine.machine import Machine
+from ...actors.machine.recording.activities import TimeRow
 from ...actors.machine.upgrade.converting.build_change import Indexes
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
-from ...actors.protocol.slot_layout import EntryKind
+from ...actors.protocol.slot_layout import HANDLER_WORDS, EntryKind
 from ...shm import Counters
 from ..protocol import slots
 from ..protocol.build_names import Build
@@ -139,7 +140,14 @@ class BuildChanges:
     def _warnings(self, former: FormerBuild, machine: Machine) -> list[str]:
         old, new = BuildRecord.read(former.record), machine.build
         known = self._widenings.get((old.names, new.names)) if old and new else None
-        return upgrade_warnings(former.app, machine, known)
+        return upgrade_warnings(former.app, machine, known, self._called_messages())
+
+    def _called_messages(self) -> set[int]:
+        """Their ids, by the metrics, which keep the rows of earlier builds."""
+        words = self.counters.words["times"]
+        starts = range(0, len(words), HANDLER_WORDS)
+        rows = (TimeRow(*words[at : at + HANDLER_WORDS]) for at in starts)
+        return {row.id for row in rows if row.calls}
 
     def _active_build(self, machine: Machine) -> ActiveBuild:
         """Describe the active build, and update the metrics on the offered one."""

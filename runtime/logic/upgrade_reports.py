@@ -1,6 +1,6 @@
 """Tells operators what a change of the build has done to the data, to access and to older clients."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
 from ...actors.app import App
@@ -11,6 +11,8 @@ from ...actors.machine.upgrade.predicting import advice
 from ...actors.machine.upgrade.predicting.access_changes import widenings_between
 from ...actors.machine.upgrade.predicting.conversion_check import release_findings
 from ..replica.reporting import reporting
+
+NAMED_MAX = 10
 
 
 def report_upgrade(
@@ -38,11 +40,16 @@ def report_upgrade(
             report({"warning": warning})
 
 
-def upgrade_warnings(old: App, machine: Machine, widenings: list[str] | None = None) -> list[str]:
+def upgrade_warnings(
+    old: App, machine: Machine, widenings: list[str] | None = None, called: Collection[int] = ()
+) -> list[str]:
     """What operators should know about the switch from `old` that the machine has just made. Unless
-    its `widenings` are known, this reads the sources of both builds."""
+    its `widenings` are known, this reads the sources of both builds. `called` has the ids of the
+    messages that this replica has handled."""
     new, warnings = machine.app, list[str]()
     with reporting("The report of an upgrade"):
+        if machine.state.withdrawn_build:
+            warnings += _of_lost_methods(old, new, called)
         warnings += widenings_between(old, new, machine.state) if widenings is None else widenings
         if machine.state.withdrawn_build:
             warnings += machine.release.warnings
@@ -73,6 +80,28 @@ def describe_withdrawn_build(machine: Machine) -> str:
         f"Build {state.withdrawn_build} of the app, with which this replica was started, {fate}, so "
         f"build {machine.build.name} stays active. {remedy}."
     )
+
+
+def _of_lost_methods(old: App, new: App, called: Collection[int]) -> Iterator[str]:
+    """Name the methods that have been called, and that clients can no longer call."""
+    kept = _client_methods(new)
+    lost = sorted(
+        name for id, name in _client_methods(old).items() if id in called and id not in kept
+    )
+    if not lost:
+        return
+    names = ", ".join(lost[:NAMED_MAX])
+    if len(lost) > NAMED_MAX:
+        names += f" and {len(lost) - NAMED_MAX} more"
+    yield (
+        f"The withdrawn build has had calls of {names}, which this build lacks. Such calls now fail: "
+        "put back the old caller function, routes, clients and pages."
+    )
+
+
+def _client_methods(app: App) -> dict[int, str]:
+    routes = app.commands | app.queries
+    return {id: route.method.name for id, route in routes.items() if not route.method.internal}
 
 
 def _of_rollback(old: App, machine: Machine) -> Iterator[str]:

@@ -41,8 +41,10 @@ from ...actors.machine.warnings.declaration_warnings import declaration_warnings
 from ...actors.schema.compatibility import Incompatibility, compare, decode_schema, is_named
 from ...actors.schema.schema import reply_text, text_of
 from ...runtime.builds.load_app import load_app
+from ...runtime.builds.login_calls import login_warnings
 from ...runtime.builds.source_warnings import code_of, source_warnings, unused_functions
 from ...runtime.errors import OperatorError
+from ...runtime.replica.settings_file import SettingsFile
 from ..terminal.plurals import counted
 
 Schema = dict[str, Any]
@@ -105,10 +107,10 @@ def freeze(
 def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     """Compare the app with the frozen schema; exit code 1 if the app would misread or drop stored data.
 
-    It also warns of what would widen access, break older clients or prevent a rollback, of mistakes
-    in declarations, and of upcasters and migrations that would be skipped or reordered. It has no
-    data, so it judges the types, and tries upcasters on samples; `leftfold upgrade --check` judges
-    the stored values.
+    It also warns of what would widen access, break older clients or logins, or prevent a rollback, of
+    mistakes in declarations, and of upcasters and migrations that would be skipped or reordered. It
+    has no data, so it judges the types, and tries upcasters on samples; `leftfold upgrade --check`
+    judges the stored values.
 
     Parameters
     ----------
@@ -171,9 +173,8 @@ def _findings(old: Schema, app: App, name: str) -> list[Incompatibility]:
     findings = findings_for(old, app)
     said = {finding.sentence for finding in findings}
     findings += (each for each in client_warnings(old, new) if each.sentence not in said)
-    findings += (
-        Incompatibility("app", 0, False, each) for each in source_warnings(app.written, code)
-    )
+    warnings = [*source_warnings(app.written, code), *login_warnings(old, app, SettingsFile.find())]
+    findings += (Incompatibility("app", 0, False, each) for each in warnings)
     findings += (Incompatibility("access", 0, False, each) for each in widenings(old, app))
     for unused in unused_functions(app, code):
         # It was probably written to move the values that this release drops.

@@ -79,8 +79,8 @@ def upgrade(
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     back
         Roll back to the previous build. It stays active until another build is rolled out, or you
-        undo the rollback with --now. Warnings name the values that this has changed, and the access
-        that it has widened.
+        undo the rollback with --now. Warnings name the values that this has changed, the access that
+        it has widened, and the methods in use that it has removed.
     now
         Activate a build that was rolled back, aborted or refused. All voters must have been started
         with that build.

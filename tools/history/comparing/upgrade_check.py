@@ -42,9 +42,11 @@ from ....actors.system_messages import system_requests as requests
 from ....actors.system_messages import web_requests
 from ....runtime.builds.app_build import build_of
 from ....runtime.builds.load_app import load_app
+from ....runtime.builds.login_calls import login_warnings
 from ....runtime.builds.source_warnings import code_of, source_warnings, unused_functions
 from ....runtime.errors import OperatorError
 from ....runtime.protocol.slots import slots_of
+from ....runtime.replica.settings_file import SettingsFile
 from ...replicas.kept_record import obstacle_to_keeping
 from ...terminal.progress_bar import Advance, progress, waiting
 from ..builds import Builds, named_builds
@@ -104,6 +106,8 @@ class UpgradeCheck:
     """How many earlier commands were asked for, but ran on a state that a side cannot load."""
     active: str = ""
     """The name of the active build; empty if the log names none."""
+    active_schema: Schema | None = None
+    """None if the comparison has not come that far."""
     is_known: bool = False
     """Whether the log has its sources. If not, the new code replayed in its place."""
     rules: int = NEWEST
@@ -250,6 +254,9 @@ def check_upgrade(
     if builds is None:  # `leftfold dev` takes each save in turn, and its replica prints warnings.
         result.warnings += declaration_warnings(app)
         result.warnings += _out_of_order(app, saved, result.conversion)
+        if result.active_schema is not None:
+            settings = SettingsFile.find(directory=sources)
+            result.warnings += login_warnings(result.active_schema, app, settings)
     if result.verdict == "accepted" and result.needs_trial:
         result.trial = run_trial(side, sample, builds)
     if result.changes_values:
@@ -400,7 +407,7 @@ def _compare(outputs: list[WorkerOutput], conversion: Conversion, result: Upgrad
     with waiting("loading the state, and converting it for the new code"):
         active = decode(next(lines[1], b"{}"))  # First, since the new code may refuse the state.
         result.active, result.is_known = active["build"], active["has_sources"]
-        result.rules = active["rules"]
+        result.rules, result.active_schema = active["rules"], active["schema"]
         schema = decode(next(lines[0], b"{}"))
         result.has_begun = True
         schemas = active["schema"], schema["schema"]

@@ -1,0 +1,155 @@
+"""Warns when a release adds or changes a method that the web server's caller function calls.
+
+That function is no part of the build. A replica's web server runs the new one from its restart on, while
+the old build stays active until the last replica has restarted. So the two need separate releases.
+
+It reads the function's source, and imports nothing, since a login may need secrets. It follows names
+through the project's own modules, so it misses a call whose name is computed. None of this is replicated.
+"""
+
+import ast
+from collections import defaultdict
+from collections.abc import Iterator
+from importlib.util import resolve_name
+from pathlib import Path
+
+from ...actors.app import App
+from ...actors.message import message_id
+from ...actors.schema.field_compatibility import Schema
+from ...actors.schema.routes import Route
+from ..replica.settings_file import SettingsFile
+from .code_hash import OWN, AppModule, ImportRoot, roots_of, statements_in
+
+Mentions = dict[str, set[str]]
+"""For each global name of some modules, the names in the statements that define it."""
+
+
+def login_warnings(old: Schema, app: App, file: SettingsFile) -> list[str]:
+    """The warnings about a release from the `old` schema to this app, which is in the current
+    directory."""
+    caller = file.table("web").get("caller")
+    if not isinstance(caller, str):
+        return []
+    new = app.shared_schema()
+    changes = [
+        f"{route.message.__qualname__}, {change}"
+        for route in _routes_called_by(caller, app)
+        if (change := _change_of(route, old, new))
+    ]
+    if not changes:
+        return []
+    return [
+        (
+            f"The caller function {caller} calls {', and '.join(changes)}. A restarted replica runs "
+            "the new caller function before the new build is active, so logins may fail. Make two "
+            "releases: first add new methods, and leave alone the caller function and what it calls. "
+            "Then let it call the new methods."
+        )
+    ]
+
+
+def _change_of(route: Route, old: Schema, new: Schema) -> str:
+    """How the method differs for a client; empty if it does not."""
+    now = new["messages"][str(route.message_id)]
+    if message_id(route.message) is None:
+        was = next((each for each in old["messages"].values() if each["name"] == now["name"]), None)
+    else:
+        was = old["messages"].get(str(route.message_id))
+    if was is None or not was.get("taken") or was["taken"]["internal"]:
+        return "which this release adds"
+    if _layout(was) != _layout(now):
+        return "whose arguments this release changes"
+    if _reply_layouts(was, old) != _reply_layouts(now, new):
+        return "whose reply this release changes"
+    return ""
+
+
+def _layout(message: Schema) -> tuple[object, object]:
+    return message["version"], message["fields"]
+
+
+def _reply_layouts(message: Schema, schema: Schema) -> list[object]:
+    return [_layout(schema["messages"][str(id)]) if id else None for id in message["replies"]]
+
+
+# What the function calls
+
+
+def _routes_called_by(caller: str, app: App) -> list[Route]:
+    routes = [each for each in (app.commands | app.queries).values() if not each.method.internal]
+    module, _, function = caller.partition(":")
+    mentions = _mentions_in(module)
+    for route in routes:  # What a handler calls in turn is in the same build.
+        mentions.pop(_name_parts(route)[0], None)
+    reached, waiting = set[str](), {function}
+    while waiting:
+        reached |= waiting
+        waiting = {name for each in waiting for name in mentions.get(each, ())} - reached
+    return [route for route in routes if reached.issuperset(_name_parts(route))]
+
+
+def _name_parts(route: Route) -> list[str]:
+    """An actor's class and its method; or only the name of a function or of a message class."""
+    return route.message.__qualname__.split(".")[-2:]
+
+
+def _mentions_in(first: str) -> Mentions:
+    """Of this module, and of the project's modules that it imports."""
+    package = first.partition(".")[0]
+    roots = [ImportRoot(Path.cwd()), *roots_of(package)]
+    mentions: Mentions = defaultdict(set)
+    seen, waiting = set[str](), [first]
+    while waiting:
+        name = waiting.pop()
+        module = None if name in seen else _find(name, roots)
+        seen.add(name)
+        if module is None:
+            continue
+        for statement in statements_in(module.file):
+            waiting += _imported_by(statement, module)
+            _add_mentions(statement, mentions)
+    return mentions
+
+
+def _find(name: str, roots: list[ImportRoot]) -> AppModule | None:
+    if name.partition(".")[0] in ("", OWN):
+        return None
+    found = (AppModule(name, file, root) for root in roots if (file := root.find(name)))
+    return next(found, None)
+
+
+def _imported_by(statement: ast.stmt, module: AppModule) -> Iterator[str]:
+    """The modules that it may import. A name after `from … import` may be one too."""
+    for node in ast.walk(statement):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.level <= len(module.package):
+            relative = "." * node.level + (node.module or "")
+            source = resolve_name(relative, ".".join(module.package))
+            yield source
+            yield from (f"{source}.{alias.name}" for alias in node.names)
+
+
+def _add_mentions(statement: ast.stmt, mentions: Mentions) -> None:
+    used = set[str]()
+    for node in ast.walk(statement):
+        match node:
+            case ast.Name(id=name) | ast.Attribute(attr=name):
+                used.add(name)
+            case ast.alias(name=name, asname=str(alias)):
+                mentions[alias].add(name)
+            case _:
+                pass
+    for name in _defined_by(statement):
+        mentions[name] |= used
+
+
+def _defined_by(node: ast.AST) -> Iterator[str]:
+    match node:
+        case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.ClassDef():
+            yield node.name
+        case ast.Name(ctx=ast.Store()):
+            yield node.id
+        case _:
+            for child in ast.iter_child_nodes(node):
+                yield from _defined_by(child)
