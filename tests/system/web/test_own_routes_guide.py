@@ -18,7 +18,7 @@ from documentation.routes_guide import PASSWORD, SECRET, Visitor, deliver, save_
 from imported_modules import imports_undone
 from processes.replica import DEADLINE_S, wait_until
 
-from leftfold import BadRequest, Folded, Forbidden, NoSuchActor, Rejected, Unknown
+from leftfold import ActorFailed, BadRequest, Folded, Forbidden, NoSuchActor, Rejected, Unknown
 from leftfold.tools.replicas.local_cluster import free_ports
 
 SERVES = "routes:service serves /auth/, /files/, /hooks/."
@@ -225,37 +225,76 @@ def test_the_actors_limit_guesses_end_sessions_and_get_no_warning(tmp_path, monk
             fold.at(vault.Session, "s", caller=vault.SERVICE).whose()
 
 
-@pytest.mark.campaign
-def test_a_new_route_tells_refusals_from_unknown_outcomes(tmp_path, monkeypatch):
+@pytest.fixture
+def routes(tmp_path, monkeypatch):
+    """The guide's module, without a cluster."""
     save_project(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setenv("PAYMENTS_SECRET", SECRET)
-    errors = {
-        "forbidden": Forbidden("Not yours."),
-        "missing": NoSuchActor("There is no such vault."),
-        "invalid": BadRequest("The key is too long."),
-        "unknown": Unknown(1),
-    }
-
-    def fail(name: str):
-        raise errors[name]
-
-    async def visit(service):
-        transport = httpx.ASGITransport(service)
-        async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as http:
-            return {name: await http.get(f"/fail/{name}") for name in errors}
-
     try:
-        service = importlib.import_module("routes").service
+        return importlib.import_module("routes")
     finally:  # `imports_undone` would also unload parts of pydantic, which other tests use.
         for name in "routes", "login", "vault":
             sys.modules.pop(name, None)
-    service.get("/fail/{name}")(fail)
-    responses = asyncio.run(visit(service))
 
-    assert {name: (got.status_code, got.json()["detail"]) for name, got in responses.items()} == {
+
+def client_of(service):
+    return httpx.AsyncClient(transport=httpx.ASGITransport(service), base_url="http://127.0.0.1")
+
+
+@pytest.mark.campaign
+def test_a_new_route_tells_refusals_from_unknown_outcomes(routes):
+    errors = {
+        "forbidden": Forbidden("Not yours."),
+        "missing": NoSuchActor("There is no such vault."),
+        "invalid": BadRequest("UnreadableVersion: Vault.add has no field size"),
+        "bug": ActorFailed("KeyError: 'secret'"),
+        "unknown": Unknown(1),
+    }
+
+    @routes.service.api_route("/fail/{name}", methods=["GET", "POST"])
+    def fail(name: str):
+        raise errors[name]
+
+    async def visit(method, name):
+        async with client_of(routes.service) as http:
+            response = await http.request(method, f"/fail/{name}")
+            return response.status_code, response.json()["detail"]
+
+    assert {name: asyncio.run(visit("POST", name)) for name in errors} == {
         "forbidden": (403, "Not yours."),
         "missing": (404, "There is no such vault."),
-        "invalid": (400, "The key is too long."),
+        "invalid": (400, "The request is invalid."),
+        "bug": (500, "Something went wrong."),
         "unknown": (500, "This may or may not have worked."),
     }
+    assert asyncio.run(visit("GET", "unknown")) == (500, "Something went wrong.")
+
+
+@pytest.mark.campaign
+def test_one_users_burst_is_limited_and_others_are_served(routes, monkeypatch):
+    may_end, limit, excess = asyncio.Event(), routes.IN_FLIGHT_MAX, 20
+
+    async def who(token, request):
+        return request.query_params["as"]
+
+    @routes.service.get("/export")
+    async def export(user: routes.Caller):
+        if user == "ann":
+            await may_end.wait()
+            raise Rejected("A request that fails gives up its place too.")
+
+    async def visit():
+        async with client_of(routes.service) as http, asyncio.timeout(DEADLINE_S):
+            burst = asyncio.as_completed(
+                [http.get("/export?as=ann") for _ in range(limit + excess)]
+            )
+            refused = [(await next(burst)).status_code for _ in range(excess)]
+            other = await http.get("/export?as=bob")
+            may_end.set()
+            return refused, other.status_code, [(await each).status_code for each in burst]
+
+    monkeypatch.setattr(routes, "who", who)
+
+    assert asyncio.run(visit()) == ([429] * excess, 200, [409] * limit)
+    assert list(routes.in_flight) == []
