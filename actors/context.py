@@ -35,6 +35,7 @@ from .access.private_events import (
     with_sender,
 )
 from .clock.instants import datetime_of, duration_ns, instant_ns
+from .clock.read_time import ReadTime
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits, encode_only_fields
 from .codec.message_codec import codec_for
@@ -307,6 +308,7 @@ class Context:
     )
     # In tests, whether a nested query runs for a client, who might not pass its guard.
     _checks_queries: bool = attrs.field(default=False, init=False, repr=False)
+    _read_time: ReadTime = attrs.field(factory=ReadTime, init=False, repr=False)
 
     @property
     def position(self) -> tuple[int, int]:

@@ -60,7 +60,7 @@ from .machine.warnings.hidden_state import HiddenState
 from .machine.warnings.issuing import issue, issuing_warnings
 from .machine.warnings.missed_runs import MISSED_RUNS
 from .machine.warnings.unanswered_effects import warn_of_unanswered
-from .machine_state.jobs import BATCH_STEPS_MAX, Job, encode_batch
+from .machine_state.jobs import BATCH_STEPS_MAX, Job
 from .machine_state.pending_effects import EFFECT, PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
@@ -84,7 +84,7 @@ from .protocol.slot_layout import (
     padded,
     parse_event,
 )
-from .protocol.timer_pace import encode_pace
+from .protocol.time_bodies import Paced, encode_batch
 from .rejections import decode_rejection
 from .schema.access_rules import warn_if_withheld
 from .schema.routes import encode_body, key_and_message, reply_types
@@ -816,7 +816,7 @@ def _duration_ns(by: timedelta, seconds: float, ns: int) -> int:
 
 @lru_cache(64)
 def _even_pace(message_ids: tuple[int, ...], count: int) -> bytes:
-    return encode_pace(dict.fromkeys(message_ids, count))
+    return Paced(dict.fromkeys(message_ids, count)).encode()
 
 
 def _body(slot: bytes, start: int) -> bytes:

@@ -21,6 +21,7 @@ The rest of the Python
 ----------------------
 nested_guards.py   runs a guard for a call between actors
 lifetimes.py       what follows from creating and deleting an actor
+time_consumers.py  all that log time changes, in the order in which a TIME entry does it
 due_timers.py      fires the timers of a TIME entry
 simple_effects.py  describes the effects that C can handle
 sweeps.py          removes events and replies that are too old to keep

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from .. import _native
+from ..clock.read_time import ReadTime
 from ..errors import Rejected
 from ..limit_warnings import (
     ACTORS_REMEDY,
@@ -50,12 +51,18 @@ class Answers:
     rejected = Rejected
 
     def __init__(
-        self, program: Program, state: State, cursor: Cursor, with_remedy: Callable[[str, str], str]
+        self,
+        program: Program,
+        state: State,
+        cursor: Cursor,
+        with_remedy: Callable[[str, str], str],
+        read_time: ReadTime,
     ) -> None:
         """`with_remedy` joins a problem and its remedy, as the context does for handlers."""
         self._app, self._rules, self._limits = program.app, program.rules, program.limits
         self._state, self._position = state, cursor.position
         self._with_remedy = with_remedy
+        self._read_time = read_time
         self.reason_bytes_max = program.limits.reason_bytes_max
         self.reply_bytes_max = program.limits.reply_bytes_max
 
@@ -78,7 +85,7 @@ class Answers:
 
     def not_allowed(self, target: Target) -> Answer:
         """The answer to a caller whom the guard does not admit."""
-        return self.text(Status.FORBIDDEN, not_allowed_to_call(target.route))
+        return self.text(Status.FORBIDDEN, not_allowed_to_call(target.route, self._read_time))
 
     def forbidden(self, error: Forbidden, target: Target) -> Answer:
         """The answer after a handler has raised `Forbidden`. Without a reason, it has the words of

@@ -1,6 +1,6 @@
 """Fires the timers, schedules and effects that are due at a TIME entry, each at its own ordinal."""
 
-from attrs import define
+from attrs import define, field
 
 from ..app import App
 from ..clock.schedules import take_run
@@ -9,7 +9,7 @@ from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import Status
-from ..protocol.timer_pace import UNLISTED_COUNT, Pace
+from ..protocol.time_bodies import UNLISTED_COUNT, Pace
 from .answers import SKIPPED_TEXT
 from .execution import Executor
 from .recording.activities import Activity
@@ -30,30 +30,38 @@ class DueTimers:
     state: State
     executor: Executor
     rules: Rules
+    count_max: int
+    fired: list[Timer] = field(factory=list[Timer], init=False)
+    """By ordinal."""
 
-    def take(self, count_max: int) -> list[Timer]:
+    def fire(self, pace: Pace | None) -> None:
+        """Fire the due timers, until the entry is full at this pace or has `count_max`."""
+        self.fired += self._take(self.count_max) if pace is None else self._take_paced(pace)
+        self._fire_all(self.fired)
+
+    def _take(self, count_max: int) -> list[Timer]:
         """Return the timers that this entry fires, in the order of their ordinals."""
         state = self.state
         if self.rules.differences_settled:
             return state.timers.due(state.time_ns, count_max, waiting=state.quarantined)
         return state.timers.due(state.time_ns, count_max)
 
-    def take_paced(self, count_max: int, pace: Pace) -> list[Timer]:
-        """Like `take`, but only until the entry is full at this pace."""
+    def _take_paced(self, pace: Pace) -> list[Timer]:
+        """Like `_take`, but only until the entry is full at this pace."""
         sizes = {id: ENTRY_ROOM // count for id, count in pace.items()}
         unlisted_size = ENTRY_ROOM // UNLISTED_COUNT
         due: list[Timer] = []
         room = ENTRY_ROOM
         wanted = 1
-        while wanted > 0 and (group := self.take(wanted)):
+        while wanted > 0 and (group := self._take(wanted)):
             due += group
             taken = [sizes.get(timer.message_id, unlisted_size) for timer in group]
             room -= sum(taken)
-            wanted = min(room // taken[-1], GROUP_MAX, count_max - len(due))
+            wanted = min(room // taken[-1], GROUP_MAX, self.count_max - len(due))
         return due
 
-    def fire(self, due: list[Timer]) -> None:
-        """Run the timers that `take` has returned. C runs as many of them as it can."""
+    def _fire_all(self, due: list[Timer]) -> None:
+        """Run the timers that `_take` has returned. C runs as many of them as it can."""
         may_use_c = not self.executor.is_observed
         ordinal = 0
         while ordinal < len(due):

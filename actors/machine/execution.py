@@ -21,6 +21,7 @@ from typing import Any, TypeVar
 from .. import _native
 from ..access import OWNER, USERS, Guard, is_among
 from ..app import App
+from ..clock.read_time import read_time_of
 from ..context import Context, Output
 from ..determinism import handler_calls
 from ..errors import Rejected, StrictViolation
@@ -106,7 +107,8 @@ class Executor(ABC):
         self.context = self._new_context(program.seed)
         self.outputs: list[Output] = self.context._outputs
         self.encode = _reply_encoder(app, self.context)
-        self.answers = Answers(program, state, cursor, self.context._with_remedy)
+        self.read_time = read_time_of(self.context)
+        self.answers = Answers(program, state, cursor, self.context._with_remedy, self.read_time)
         self.committer = Committer(program, state, cursor, observers, self.context)
         if self._call_mode:
             check_interpreter(with_sets=app.has_sets)

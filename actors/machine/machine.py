@@ -17,6 +17,7 @@ process reads the log, waits for time, and sends the outputs.
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager
 from typing import Any, Self, TypeVar
 from zlib import crc32
 
@@ -24,16 +25,16 @@ from attrs import Factory, define
 
 from .. import _native
 from ..app import App
+from ..clock.read_time import ReadTime
 from ..context import Context
 from ..determinism.secure_random import mix_entropy
 from ..fields.text_keys import Key
 from ..indexes.indexes import index_one
 from ..limits import Limits
-from ..machine_state.forgetting import Sweep
-from ..machine_state.jobs import Batch, read_batch
 from ..machine_state.retained_events import ReaderCheck
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
+from ..protocol import time_bodies
 from ..protocol.assigned_ids import assign
 from ..protocol.build_record import BuildRecord, is_rollback, python_of
 from ..protocol.rules import FIRST, Rules
@@ -47,13 +48,13 @@ from ..protocol.slot_layout import (
     Status,
     reply_slot,
 )
-from ..protocol.timer_pace import read_pace, split_wait
+from ..protocol.time_bodies import Batch, Entropy, JobBatch, Sweep, TimeBody
 from ..schema.routes import Route
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
 from ..system_messages.system_requests import SYSTEM
 from ..system_messages.web_requests import WebLoad
-from . import adoption, lifetimes, quarantines, sweeps
+from . import adoption, lifetimes, quarantines, sweeps, time_consumers
 from .cursor import Cursor
 from .due_timers import DueTimers
 from .execution import Executor
@@ -61,12 +62,11 @@ from .jobs.visits import RecentSteps, Visits
 from .legacy.quarantining import QuarantiningExecutor
 from .program import Program
 from .recording.observers import Observers, Watch
-from .recording.old_time import OLD_TIME
 from .recording.witness import Witness
 from .requests import inspection, lease_grace, system
 from .requests.access_verdicts import AccessRequests
-from .requests.web_requests import WebRequests
 from .session_slots import REFUSALS, SessionSlots
+from .time_consumers import TimeEntry
 from .transaction_executor import TransactionExecutor
 from .upgrade import activation
 from .upgrade.converting.build_change import Indexes
@@ -221,14 +221,8 @@ class Machine:
             clock_ns = time_ns - state.jumps_ns
             skips = self._cursor.skips or None
             self.has_failed_reply = self._commands.apply(body, index, time_ns, clock_ns, skips)
-        elif kind == EntryKind.TIME and (batch := self.batch_in(body)):
-            executor = self._executor
-            assert isinstance(executor, TransactionExecutor)
-            self.fired = []
-            visits = Visits(state, executor, self._commands, self._job_steps, self.active_rules)
-            self.steps_taken = visits.run(batch)
         elif kind == EntryKind.TIME:
-            self._pass_time(bytes(body))
+            self._pass_time(time_bodies.decode(bytes(body), self.active_rules))
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._change_build(kind, bytes(body))
         elif kind == EntryKind.BUILD_PART:
@@ -244,30 +238,26 @@ class Machine:
             state.digest = crc32(run, state.digest)
         return run
 
-    def _pass_time(self, body: bytes) -> None:
-        """Apply a TIME entry whose body is empty, a pace, a sweep or entropy."""
-        state, rules = self.state, self.active_rules
-        body, wait_ns = split_wait(body) if rules.wills_wait_for_queue else (body, 0)
-        pace = read_pace(body) if rules.timers_paced else None
-        is_sweep_or_entropy = bool(body) and pace is None
-        if is_sweep_or_entropy:
-            if rules.old_data_forgotten and (sweep := Sweep.read(body)):
-                sweeps.apply(state, sweep)
-            elif rules.secure_random:
-                state.random_key = mix_entropy(state.random_key, body)
+    def _pass_time(self, body: TimeBody) -> None:
+        """Apply a TIME entry."""
+        state, rules, executor = self.state, self.active_rules, self._executor
+        timers = DueTimers(self.app, state, executor, rules, self.limits.timers_per_entry)
+        self.fired = timers.fired
+        match body:
+            case JobBatch(batch):
+                assert isinstance(executor, TransactionExecutor)
+                visits = Visits(state, executor, self._commands, self._job_steps, rules)
+                self.steps_taken = visits.run(batch)
+                return
+            case Sweep():
+                sweeps.apply(state, body)
+            case Entropy(secret) if rules.secure_random:
+                state.random_key = mix_entropy(state.random_key, secret)
                 if state.uuid_key:
-                    state.uuid_key = mix_entropy(state.uuid_key, body)
-        state.sessions.expire(state.clock_ns)
-        state.timers.throttles.pass_time(state.time_ns)
-        timers = DueTimers(self.app, state, self._executor, rules)
-        if body and rules.timers_paced:
-            self.fired = timers.take_paced(self.limits.timers_per_entry, pace or {})
-        else:
-            self.fired = timers.take(self.limits.timers_per_entry)
-        timers.fire(self.fired)
-        state.receipts.expire(state.clock_ns)
-        if not (is_sweep_or_entropy and rules.wills_wait_for_queue):
-            WebRequests(self.app, state, self._executor).run_wills(len(self.fired), wait_ns)
+                    state.uuid_key = mix_entropy(state.uuid_key, secret)
+            case _:
+                pass
+        time_consumers.pass_time(TimeEntry(body, self.app, state, rules, executor, timers))
 
     def _change_build(self, kind: int, body: bytes) -> None:
         self._cursor.leave_commands()
@@ -289,7 +279,7 @@ class Machine:
 
     def batch_in(self, body: Any) -> Batch:
         """The steps of jobs that a TIME entry with this body stands for, if any."""
-        return read_batch(bytes(body)) if len(body) and self.active_rules.jobs else []
+        return time_bodies.read_batch(bytes(body), self.active_rules)
 
     def apply_entries(
         self,
@@ -406,7 +396,8 @@ class Machine:
         actor type, and the answer is JSON.
         """
         # C cannot tell a guard's request for the time from a query's.
-        if not OLD_TIME.is_for_guards_only and (native := self._commands.answer(slot, index)):
+        may_use_c = not self._executor.read_time.is_hidden_from_guards_only
+        if may_use_c and (native := self._commands.answer(slot, index)):
             return native
         slot = bytes(slot)
         length, _, tag, session, request, asks, key_length, version = COMMAND.unpack_from(slot)
@@ -502,6 +493,17 @@ class Machine:
         return self._executor.context
 
     @property
+    def read_time(self) -> ReadTime:
+        """What reads may know of the time."""
+        return self._executor.read_time
+
+    def hiding_time(
+        self, obstacle: str = "", *, only_from_guards: bool = False
+    ) -> AbstractContextManager[None]:
+        """Keep the time of the last entry from the reads in this block (clock/read_time.py)."""
+        return self.read_time.hidden(self.context, obstacle, only_from_guards=only_from_guards)
+
+    @property
     def last_error(self) -> BaseException | None:
         """In strict mode: the exception of the last handler that failed."""
         return self._executor.last_error
@@ -556,25 +558,7 @@ class Machine:
     @property
     def next_deadline_ns(self) -> int | None:
         """The log time at which a TIME entry is wanted; None if never."""
-        state = self.state
-        timer = state.timers.next_deadline_ns
-        if state.wills.by_owner and (will := state.wills.next_deadline_ns) is not None:
-            will += state.jumps_ns
-            timer = will if timer is None else min(timer, will)
-        throttles = state.timers.throttles
-        is_throttled = throttles.not_before_ns or throttles.pauses
-        if is_throttled and (turn := throttles.next_deadline_ns(state.time_ns)) is not None:
-            timer = turn if timer is None else min(timer, turn)
-        check = state.sessions.next_check_ns
-        if state.receipts.by_key:
-            expiry = state.receipts.next_expiry_ns
-            check = expiry if check is None else min(check, expiry)
-        if check is None:
-            return timer
-        # Sessions and receipts may expire late, and then all together: eight times per timeout.
-        step = max(1, state.sessions.timeout_ns // 8)
-        session = -(-check // step) * step + state.jumps_ns
-        return session if timer is None else min(timer, session)
+        return time_consumers.next_deadline_ns(self.state)
 
     def state_digest(self) -> bytes:
         """BLAKE2b over the canonical snapshot."""

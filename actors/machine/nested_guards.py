@@ -10,16 +10,18 @@ from functools import partial
 from .. import _native
 from ..access import USERS, Guard
 from ..app_warnings import Listener, warn
+from ..clock.read_time import ReadTime
 from ..errors import StrictViolation
 from ..fields.required_fields import without_unset_fields
 from ..schema.routes import ActorType, Route, decode_key
-from .recording.old_time import OLD_TIME
 from .warnings.broken_guards import warn_if_broken
 
 Instances = Mapping[bytes, object]
 
 
-def admits(route: Route, instances: Instances, key: bytes, caller: str | None) -> bool:
+def admits(
+    route: Route, instances: Instances, key: bytes, caller: str | None, read_time: ReadTime
+) -> bool:
     """Whether the guard of a method admits the caller. Call it within a transaction."""
     guard, actor = route.guard, route.actor
     if guard is None:
@@ -28,9 +30,9 @@ def admits(route: Route, instances: Instances, key: bytes, caller: str | None) -
         return False
     if not guard.is_function:
         return guard.allow == USERS or caller == str(decode_key(actor.key, key))
-    if OLD_TIME.is_for_guards_only and not OLD_TIME.is_hidden:
+    if read_time.must_judge:
         # `judge` hides the time, and comes back here.
-        return OLD_TIME.judge(partial(admits, route, instances, key, caller))
+        return read_time.judge(admits, route, instances, key, caller, read_time)
     lists_caller = partial(_lists, guard, actor, instances, key, caller)
     try:
         with Listener():  # It drops the warning about a query that writes, which a guard may do.
@@ -58,10 +60,10 @@ def _lists(guard: Guard, actor: ActorType, instances: Instances, key: bytes, cal
         return guard.lists(instance, caller)
 
 
-def not_allowed_to_call(route: Route) -> str:
+def not_allowed_to_call(route: Route, read_time: ReadTime) -> str:
     """The reason of a refusal, for a client as for a handler."""
     reason = f"this caller is not allowed to call {route.method.name} here"
-    return f"{reason}: {OLD_TIME.cause}" if OLD_TIME.obstacle else reason
+    return f"{reason}: {read_time.cause}" if read_time.obstacle else reason
 
 
 def warn_of_skipped_guard(route: Route) -> None:

@@ -11,9 +11,10 @@ which is the oldest.
 
 from attrs import evolve
 
-from ..machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Mark, Sweep
+from ..machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Mark
 from ..machine_state.pending_effects import CANCELLED_NS
 from ..machine_state.state import State
+from ..protocol.time_bodies import Sweep
 
 KEPT_SHARE = 4
 EXPIRED_TEXT = b"the reply has expired, since the cluster forgets old data"

@@ -272,13 +272,13 @@ class TransactionContext(Context):
         if route.method.internal:
             raise ContextMisuse(f"{route.method.name} is internal, so it has no guard to apply")
         if not self._admits_caller(route, self._encode_key(route.actor, key)):
-            raise Forbidden(not_allowed_to_call(route))
+            raise Forbidden(not_allowed_to_call(route, self._read_time))
         return call(key, message)
 
     def _admits_caller(self, route: Route, key: bytes) -> bool:
         self._note_read(route.actor, key)
         instances = self._state.actors[route.actor.id]
-        return self._without_checks(admits, route, instances, key, self.caller)
+        return self._without_checks(admits, route, instances, key, self.caller, self._read_time)
 
     def _without_checks(self, function: Callable[..., T], *arguments: object) -> T:
         checks_queries, self._checks_queries = self._checks_queries, False

@@ -61,7 +61,6 @@ from .execution import CODES, FATAL, Executor
 from .explanations import explanation_of
 from .failures import Failure, actors_reached, frames_of_the_app, stack_of
 from .jobs.timer_jobs import NoJobsLeft, postpone
-from .recording.old_time import OLD_TIME
 from .simple_effects import describe_effects
 from .targets import Target
 from .transaction_context import TransactionContext
@@ -237,9 +236,9 @@ class TransactionExecutor(Executor):
     ) -> bool:
         """The function runs in a transaction of its own, which is always rolled back. A missing actor
         is created in it, so the function sees the defaults."""
-        if OLD_TIME.is_for_guards_only and not OLD_TIME.is_hidden:
+        if self.read_time.must_judge:
             # `judge` hides the time, and comes back here.
-            return OLD_TIME.judge(partial(self.guard_lists, guard, actor, key, caller, name))
+            return self.read_time.judge(self.guard_lists, guard, actor, key, caller, name)
         context, is_query = self.context, self.context._asking is not None
         instances = self._state.actors[actor.id]
 

@@ -5,40 +5,9 @@ there is a period, and machine/sweeps.py applies it. Stored replies carry an ind
 the state keeps *marks*, which relate the two. Marks also say what a snapshot may still hold.
 """
 
-from struct import Struct
-
 from attrs import Factory, define, frozen
 
 MARKS_PER_PERIOD = 32
-_PREFIX = b"forget"
-_HEAD = Struct("<6sqq")
-_MEMBER = Struct("<I")
-
-
-@frozen
-class Sweep:
-    """The body of a sweep. It never has the 32 bytes of entropy, the other body of a TIME entry."""
-
-    period_ns: int
-    """0 ends forgetting."""
-    oldest_ns: int = 0
-    """The date of the leader's oldest copy. A member that has just left has one of that age too."""
-    absent: tuple[int, ...] = ()
-    """The members that the leader does not hear from."""
-
-    def encode(self) -> bytes:
-        """The inverse of `read`."""
-        head = _HEAD.pack(_PREFIX, self.period_ns, self.oldest_ns)
-        return head + b"".join(map(_MEMBER.pack, self.absent))
-
-    @classmethod
-    def read(cls, body: bytes) -> "Sweep | None":
-        """The sweep in the body of a TIME entry, if it is one."""
-        members = body[_HEAD.size :]
-        if len(body) < _HEAD.size or not body.startswith(_PREFIX) or len(members) % _MEMBER.size:
-            return None
-        _, period_ns, oldest_ns = _HEAD.unpack_from(body)
-        return cls(period_ns, oldest_ns, tuple(id for (id,) in _MEMBER.iter_unpack(members)))
 
 
 @frozen

@@ -18,7 +18,6 @@ from bisect import bisect_left, insort
 from collections.abc import Iterator
 from functools import lru_cache
 from operator import attrgetter
-from struct import Struct
 from typing import Any
 
 import msgspec
@@ -42,11 +41,6 @@ ENDED_KEYS_MAX = 2_000_000
 BATCH_STEPS_MAX = 4_096
 """Each step has an ordinal, which must fit into a timer's id (timers.py)."""
 
-_PREFIX = b"visits"
-_PART = Struct("<QI")
-
-Batch = list[tuple[int, int]]
-"""Pairs of a job's id and a number of steps. A step is a visit, or the call of the final method."""
 Origin = tuple[int, bytes, int]
 """The type and the key of an actor, and the message id of an effect or a job that it starts."""
 
@@ -62,21 +56,6 @@ def runs_of(actors: Table[bytes, Any]) -> list[bytes]:
 @lru_cache(maxsize=1)  # Several batches in a row read the same run.
 def _read_run(run: bytes, mark_bytes: int) -> tuple[int, list[bytes]]:
     return int.from_bytes(run[:mark_bytes]), decode_keys(run[mark_bytes:])
-
-
-def encode_batch(batch: Batch) -> bytes:
-    """The body of a TIME entry; empty for an empty batch. It never has the 32 bytes of entropy."""
-    if not batch:
-        return b""
-    return _PREFIX + b"".join(_PART.pack(id, steps) for id, steps in batch)
-
-
-def read_batch(body: bytes) -> Batch:
-    """The batch in the body of a TIME entry; empty if it is none."""
-    parts = body.removeprefix(_PREFIX)
-    if not body.startswith(_PREFIX) or len(parts) % _PART.size:
-        return []
-    return list(_PART.iter_unpack(parts))
 
 
 @frozen

@@ -3,7 +3,7 @@
 slot_layout.py       the bytes of commands, replies and events; slot_layout.h for C
 build_parts.py       a build whose sources take several entries
 build_record.py      which build of the app is active as of an entry
-timer_pace.py        how many timers an entry fires
+time_bodies.py       the kinds of TIME entries, and their bytes
 guest_sessions.py    the session ids that no user can have
 rules.py             which of leftfold's behaviors are active as of an entry
 entry_rules.py       those of the entry that is being applied

@@ -352,7 +352,7 @@ class Rules:
     """The tag of OPEN is a SessionKind: a full table evicts the sessions that allow it, and services have
     a reserve (machine_state/sessions.py). Before, the tag was ignored, and a full table refused all."""
     timers_paced = Rule(12)
-    """The body of a TIME entry may say how many timers it fires (timer_pace.py), and one with a sweep
+    """The body of a TIME entry may say how many timers it fires (time_bodies.py), and one with a sweep
     or entropy fires only a few. Before, each fired up to `timers_per_entry`, whatever they cost."""
     outgoing_values_declared = Rule(12)
     """An event, a timer, an effect or a post is stored as its receiver decodes it. Before, it kept
@@ -388,7 +388,7 @@ class Rules:
     ones share a bound in one command, among kept replies and among dropped items (limits.py). Before,
     the limits were 48 or 60 KiB, and only a frame's size limited arguments."""
     wills_wait_for_queue = Rule(13)
-    """A TIME entry may say how long requests have waited at the leader (timer_pace.py), and wills are
+    """A TIME entry may say how long requests have waited at the leader (time_bodies.py), and wills are
     due that much later. One with a sweep or entropy runs no will. Before, a will could overtake the
     commands of its own page."""
     uuids_secret = Rule(13)

@@ -13,9 +13,9 @@ from attrs import evolve
 from ..effect import GaveUp
 from ..limits import SECOND_NS, Limits
 from ..machine.requests.system import DECODERS
-from ..machine_state.jobs import read_batch
 from ..post import Post
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType
+from ..protocol.time_bodies import read_batch
 from ..schema.routes import NO_KEY, decode_key, encode_body
 from ..system_messages.system_requests import (
     SYSTEM,

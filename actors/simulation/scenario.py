@@ -13,6 +13,7 @@ from attrs import evolve, frozen
 
 from ..app import App
 from ..clock.instants import instant_ns
+from ..clock.read_time import TimeHidden
 from ..effect import Cancelled, Effect, GaveUp
 from ..errors import Rejected
 from ..fields.text_keys import Key
@@ -20,7 +21,6 @@ from ..invariants import Invariant, Invariants
 from ..limits import Limits
 from ..machine.interruptions import Checkpoint
 from ..machine.machine import Machine
-from ..machine.recording.old_time import OLD_TIME, TimeHidden
 from ..machine.transaction_context import supply_uuids
 from ..machine_state.jobs import Job, StoredCall, StoredJob, encode_keys
 from ..machine_state.pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phase
@@ -268,14 +268,11 @@ class Scenario(Folded):
                 raise broken
 
     def _read_without_time(self, check: Callable[[], str | None]) -> str | None:
-        context = self.machine.context
-        OLD_TIME.hide(context, "")
         try:
-            return self.machine.read(check)
+            with self.machine.hiding_time():
+                return self.machine.read(check)
         except TimeHidden:
             return None
-        finally:
-            OLD_TIME.show(context)
 
     def _end_backlog(self) -> None:
         super()._end_backlog()

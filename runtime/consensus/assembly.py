@@ -310,6 +310,7 @@ class Assembly:
         self.build_entries = BuildEntries(
             self.build,
             self.proposer,
+            self.time_entries,
             self.lifecycle,
             self.upgrades,
             self.preparations,

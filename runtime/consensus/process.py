@@ -54,7 +54,7 @@ from .peer_messages import PeerMessages
 from .proposing.build_entries import BuildEntries
 from .proposing.proposer import Proposer
 from .proposing.term import Term
-from .proposing.time_entries import NEVER_NS, TimeEntries
+from .proposing.time_entries import NEVER_NS, Reason, TimeEntries
 from .queries import Queries
 from .readiness import Readiness
 from .rings import APPLIED, BULK_RECEIVE, INGRESS, PERSISTED, READ, RECEIVE, Rings
@@ -173,12 +173,7 @@ class Consensus:
             has_requests = rings.inputs.ready() & INGRESS
         if has_requests and self._takes_clients:
             done += self._take_ingress(now_ns)
-        read_times = self.queries.times
-        if now_ns >= time_entries.due_ns:
-            done += time_entries.propose(now_ns)
-        elif read_times.awaited_ns and read_times.is_entry_wanted and time_entries.propose(now_ns):
-            read_times.note_own_entry()
-            done += 1
+        done += self._propose_time(now_ns)
         if job_batch:
             done += time_entries.propose_job_batch(job_batch, now_ns)
         done += self._process_ready()
@@ -399,14 +394,20 @@ class Consensus:
 
     # Entries that other components ask for
 
+    def _propose_time(self, now_ns: int) -> int:
+        """Propose an entry if logic's deadline has come, or if a read waits for the time."""
+        time_entries, reads = self.time_entries, self.queries.times
+        if now_ns >= time_entries.due_ns:
+            return time_entries.propose(Reason.DEADLINE, now_ns)
+        if reads.awaited_ns and reads.is_entry_wanted and time_entries.propose(Reason.READ, now_ns):
+            reads.note_own_entry()
+            return 1
+        return 0
+
     def _forget(self, now_ns: int) -> None:
         """Write a sweep, and request a snapshot, if the period of forgetting calls for them."""
         proposer, log_time = self.proposer, self.proposer.log_clock.time
-
-        def propose(body: bytes) -> int:
-            has_room = proposer.has_room_for(len(body))
-            return proposer.propose(EntryKind.TIME, body, now_ns) if has_room else 0
-
+        propose = partial(self.time_entries.propose_sweep, now_ns=now_ns)
         is_current = self.upgrades.proposed <= self.feed.applied_index
         is_known = is_current and Rules(self.upgrades.active.rules).old_data_forgotten
         if is_known and log_time is not None and proposer.is_open():
@@ -549,7 +550,7 @@ class Consensus:
         ):
             return 0
         may_propose = self.lifecycle.leader and self.raft.refusal() is None
-        propose = partial(self.proposer.propose, EntryKind.TIME, b"", now_ns)
+        propose = partial(self.time_entries.propose_for_full_disk, now_ns)
         return self.compaction.make_room(now_ns, propose if may_propose else None)
 
     # Reports to the supervisor

@@ -14,7 +14,7 @@ from ...actors.machine.jobs.pacing import Pacer, awaited_hold
 from ...actors.machine.jobs.waits import Waits
 from ...actors.machine.machine import Machine
 from ...actors.machine.requests.jobs import command_name
-from ...actors.machine_state.jobs import encode_batch
+from ...actors.protocol.time_bodies import encode_batch
 from ...shm import Counters
 from ..protocol.job_slots import Offer, pack_offer
 

@@ -13,10 +13,10 @@ from types import FrameType
 
 from attrs import define, field
 
+from ...actors.clock.read_time import TimeHidden
 from ...actors.indexes.scans import SCANS
 from ...actors.machine.machine import Machine
 from ...actors.machine.recording.activities import Activity
-from ...actors.machine.recording.old_time import OLD_TIME, TimeHidden
 from ...actors.machine_state.state import State
 from ...actors.message import message_version
 from ...actors.protocol.slot_layout import COMMAND
@@ -106,17 +106,20 @@ class QueryGuard:
     ) -> tuple[bytes, int]:
         running, due_ns = self.running, monotonic_ns() + ANSWERS_NS
         watch = running.words[RUNNING : RUNNING + 1], QUERYING, running.query
+        read_time = machine.read_time
         answers, at = b"", 0
         while at < len(run):
             length, kind, _ = slots.HEADER.unpack_from(run, at)
             if kind != slots.QUERY:
                 break
             batch, done, error = b"", 0, None
-            if not self.crashed and not OLD_TIME.is_for_guards_only:
-                room, refusals = ANSWERS_BYTES - len(answers), OLD_TIME.refusals
-                batch, done, error = machine.answer_queries(run[at:], watch, room, due_ns)
+            if not self.crashed and not read_time.is_hidden_from_guards_only:
+                room = ANSWERS_BYTES - len(answers)
+                (batch, done, error), refusals = read_time.count_refusals(
+                    machine.answer_queries, run[at:], watch, room, due_ns
+                )
                 uncaught = 1 if isinstance(error, TimeHidden) else 0
-                if OLD_TIME.refusals - refusals > uncaught:  # Python finds out who has caught it.
+                if refusals > uncaught:  # Python finds out who has caught it.
                     batch, done, error = b"", 0, None
             if isinstance(error, QueryInterrupted | TimeHidden):
                 length = slots.HEADER.unpack_from(run, at + done)[0]
@@ -144,9 +147,7 @@ class QueryGuard:
         running.words[RUNNING] = QUERYING
         machine.stopwatch.enter(Activity.SYSTEM)  # Until it turns out to be a method's.
         try:
-            refusals = OLD_TIME.refusals
-            answer = machine.query(query, index)
-            OLD_TIME.raise_if_caught(refusals)
+            answer = machine.read_time.run(machine.query, query, index)
         except (QueryInterrupted, TimeHidden) as error:
             answer = self._ended_by(error, query, index)
         running.words[RUNNING] = IDLE  # Not after another exception: the supervisor must see it.
@@ -174,9 +175,9 @@ class QueryGuard:
             return None
         running.words[RUNNING] = QUERYING
         try:
-            refusals = OLD_TIME.refusals
-            verdict = machine.may_read(caller, actor_type, key, event, sender)
-            OLD_TIME.raise_if_caught(refusals)
+            verdict = machine.read_time.run(
+                machine.may_read, caller, actor_type, key, event, sender
+            )
         except QueryInterrupted:
             verdict = None
         except TimeHidden:

@@ -10,13 +10,14 @@ does so in slices, between which entries are applied, and it is answered as if i
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from functools import partial
 from typing import NamedTuple
 
 from attrs import define, field
 
+from ...actors.clock.read_time import TimeHidden
 from ...actors.machine.machine import Machine
-from ...actors.machine.recording.old_time import OLD_TIME, TimeHidden
 from ...actors.machine_state.retained_events import ReaderCheck
 from ..protocol import slots
 from ..protocol.read_time_slots import NeededTime, pack_refused
@@ -81,12 +82,8 @@ class Reads:
         guard, needed = self.guard, self.needed
         if machine.state.time_ns >= needed.time_ns:
             return guard.answer(machine, run, self.part_bytes, self.long_polls.hold)
-        context = machine.context
-        OLD_TIME.hide(context, OBSTACLES.get(needed.reason, ""))
-        try:
+        with machine.hiding_time(OBSTACLES.get(needed.reason, "")):
             answers, done = guard.answer(machine, run, self.part_bytes, self.long_polls.hold)
-        finally:
-            OLD_TIME.show(context)
         while guard.aborted:
             answers += self._wait_for_time(guard.aborted.popleft(), needed)
         return answers, done
@@ -127,15 +124,11 @@ class Reads:
         check.may_read = partial(self.guard.may_read, machine)
         check.is_late = _Slice(self.clock_ns).is_over
         is_old = machine.state.time_ns < needed.time_ns
-        if is_old:
-            OLD_TIME.hide(machine.context, "")
         try:
-            answer = machine.subscribe(slot, check)
+            with machine.hiding_time() if is_old else nullcontext():
+                answer = machine.subscribe(slot, check)
         except TimeHidden:
             return self._wait_for_time(slot, needed)
-        finally:
-            if is_old:
-                OLD_TIME.show(machine.context)
         if not answer:
             self.subscriptions[slot] = subscription
         return answer
@@ -147,11 +140,8 @@ class Reads:
             return self.subscribe(machine, slot, NeededTime())
         if obstacle is None:
             return self._run(machine, slot)
-        OLD_TIME.hide(machine.context, OBSTACLES[obstacle.reason], only_from_guards=True)
-        try:
+        with machine.hiding_time(OBSTACLES[obstacle.reason], only_from_guards=True):
             return self._run(machine, slot)
-        finally:
-            OLD_TIME.show(machine.context)
 
     def _run(self, machine: Machine, query: bytes) -> bytes:
         run = memoryview(query.ljust(slots.padded(len(query)), b"\0"))

@@ -14,7 +14,7 @@ from attrs import define, field
 
 from ...actors.app import App
 from ...actors.machine.machine import Machine
-from ...actors.protocol.timer_pace import UNLISTED_COUNT, Pace, encode_pace
+from ...actors.protocol.time_bodies import UNLISTED_COUNT, Pace
 from ..protocol.timer_slots import pack_timer_pace
 
 TURN_MIN_NS = 20_000_000
@@ -64,7 +64,7 @@ class TimerPacer:
         if pace == self._pace:
             return b""
         self._pace = pace
-        return pack_timer_pace(encode_pace(pace))
+        return pack_timer_pace(pace)
 
     def _learn(self, fired: Counter[int], took_ns: int) -> None:
         """Correct the estimates of the entry's handlers, all by the same factor."""

@@ -28,8 +28,8 @@ from rich.table import Table
 from ...actors.examples.ledger import Deposit
 from ...actors.examples.ledger import app as ledger
 from ...actors.limits import SECOND_NS, Limits
-from ...actors.machine_state.forgetting import Sweep
 from ...actors.protocol.slot_layout import EntryKind
+from ...actors.protocol.time_bodies import Sweep
 from ...actors.testing import Folded
 from ...runtime.errors import OperatorError
 from .measure.report import Directory, Flag, check_baseline, machine, program

@@ -21,12 +21,12 @@ from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.requests import places
 from ...actors.machine.requests.system import DECODERS, inner_command
 from ...actors.machine.targets import CORRECTION
-from ...actors.machine_state.jobs import read_batch
 from ...actors.machine_state.pending_effects import Outcome
 from ...actors.message import message_names
 from ...actors.protocol.build_record import BuildRecord, refusal_in
 from ...actors.protocol.plain_text import str_of
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
+from ...actors.protocol.time_bodies import read_batch
 from ...actors.schema.routes import ActorType
 from ...actors.system_messages.operator_requests import AskAs, Attribution, CallAsOperator, Correct
 from ...actors.system_messages.system_requests import SYSTEM, FinishEffect

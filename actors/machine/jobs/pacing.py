@@ -10,8 +10,9 @@ from math import ceil
 from attrs import Factory, define, frozen
 
 from ...app import App
-from ...machine_state.jobs import Batch, StoredJob
+from ...machine_state.jobs import StoredJob
 from ...machine_state.state import State
+from ...protocol.time_bodies import Batch
 from .waits import Waits
 
 BATCH_NS = 2_000_000

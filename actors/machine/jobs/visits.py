@@ -17,11 +17,12 @@ from ...app_warnings import warn
 from ...context import JobSteps
 from ...errors import NoTimersLeft, Rejected
 from ...limits import NOTE_BYTES_MAX
-from ...machine_state.jobs import Batch, Miss, StoredCall, StoredJob
+from ...machine_state.jobs import Miss, StoredCall, StoredJob
 from ...machine_state.state import State
 from ...protocol.failure import encoded_text, reason_of, shortened
 from ...protocol.rules import Rules
 from ...protocol.slot_layout import Status
+from ...protocol.time_bodies import Batch
 from ...schema.routes import Route
 from ..answers import SKIPPED_TEXT
 from ..execution import FATAL

@@ -4,7 +4,6 @@ observers.py     the metrics, the failures and the tools that are attached to a 
 change_log.py    which actors recent entries have changed
 creation_log.py  how many actors recent commands have created, by caller, and which they have deleted
 read_log.py      what the running live query has read
-old_time.py      keeps an outdated log time from reads
 witness.py       tells tools about timers, results and commands inside system requests
 stopwatch.[ch]   divides the thread's time among methods and other activities, and keeps the slow ones
 activities.py    those activities, and the stopwatch's records

@@ -12,6 +12,7 @@ from zlib import crc32
 from attrs import define, field
 
 from ... import _native
+from ...clock.read_time import read_time_of
 from ...codec.integers import encode_64_bits
 from ...codec.message_codec import record_codec
 from ...context import Context
@@ -19,7 +20,6 @@ from ...indexes.tracked_lookups import ReadRange, Reads
 from ...protocol.rejection import without_details
 from ...system_messages.web_requests import IndexRange, Outcome, Tracked, TrackQuery
 from .change_log import OBSERVED_MAX, ChangeLog
-from .old_time import OLD_TIME
 
 READS_MAX = 2_048
 """A query that reads more actors and ranges depends on their whole types, since the web server keeps
@@ -100,7 +100,7 @@ def noting_reads(cls: type[Context]) -> tuple[Any, ContextReads]:
             setattr(has_read, name, True)
             value = descriptor.__get__(context)  # `cls` may note it too, even if it is hidden.
             if name == "time_ns":  # live_queries.c replaces the class that would check this.
-                OLD_TIME.check()
+                read_time_of(context).check()
             return value
 
         return property(read)

@@ -31,7 +31,6 @@ from ...system_messages import access_requests as requests
 from ...system_messages.web_requests import FindActor
 from ..answers import Answer
 from ..execution import Executor
-from ..recording.old_time import OLD_TIME
 from ..recording.read_log import ContextReads, noting_reads
 from ..withdrawn_methods import stamp_of
 from .web_rules import access_rules, build_checksum, narrowest_rule
@@ -85,17 +84,21 @@ class AccessRequests:
             )
             if rule not in (Admits.LISTED, Admits.CURRENT):
                 return requests.AdmittedReaders([], is_outdated=True)
+        read_time = self.executor.read_time
         callers: list[list[str]] = []
         undecided: list[int] = []
         doubtful: list[tuple[int, str]] = []
         questions = zip(request.actors, events, request.senders or repeat(None), strict=False)
         for number, (asked, event, sender) in enumerate(questions):
-            refusals = OLD_TIME.refusals
-            verdicts = self.judge_readers(*asked, event, sender)
+            verdicts, refusals = read_time.count_refusals(self.judge_readers, *asked, event, sender)
             readers = _admitted(verdicts)
-            callers.append(readers if request.events else self._readers_of_all(*asked[:2], readers))
+            if not request.events:
+                of_all = partial(self._readers_of_all, *asked[:2], readers)
+                readers, further_refusals = read_time.count_refusals(of_all)
+                refusals += further_refusals
+            callers.append(readers)
             doubtful += ((number, caller) for caller in verdicts if verdicts[caller] is None)
-            if OLD_TIME.refusals > refusals:
+            if refusals:
                 undecided.append(number)
         positions = (
             self.state.first_events.position_of((id, key)) for id, key, _ in request.actors
@@ -105,7 +108,7 @@ class AccessRequests:
             first_events=tuple(positions),
             is_outdated=bool(undecided),  # This makes an older web server ask again.
             undecided=tuple(undecided),
-            obstacle=OLD_TIME.obstacle,
+            obstacle=read_time.obstacle,
             doubtful=tuple(doubtful),
         )
 
@@ -203,7 +206,9 @@ def verdict(
         is_allowed = id not in executor.guarded or not executor.check_query_access(id, key, caller)
     else:
         is_allowed = _may_read(executor, actor, actor.audience_of(id), key, caller)
-    return (Status.OK, 0, b"") if is_allowed else (Status.FORBIDDEN, 0, OLD_TIME.cause.encode())
+    if is_allowed:
+        return Status.OK, 0, b""
+    return Status.FORBIDDEN, 0, executor.read_time.cause.encode()
 
 
 def named_callers(executor: Executor, id: int, key: bytes, callers: list[str]) -> set[str]:
@@ -229,9 +234,11 @@ def _named_by(
                 names = set(names)
             named.update([caller for caller in callers if caller and is_among(caller, names)])
 
-    refusals = OLD_TIME.refusals
-    _lists(executor, Guard(collect, guard.takes_actor), actor, key, callers[0])
-    return named if OLD_TIME.refusals == refusals else set()
+    collecting = Guard(collect, guard.takes_actor)
+    _, refusals = executor.read_time.count_refusals(
+        _lists, executor, collecting, actor, key, callers[0]
+    )
+    return set() if refusals else named
 
 
 def _may_read(
@@ -286,9 +293,11 @@ def _audience_of(
                 [name for name in audience.names(instance) if isinstance(name, str) and name]
             )
 
-    refusals = OLD_TIME.refusals
-    _lists(executor, Guard(collect, takes_actor=True), actor, key, sender)
-    return named if OLD_TIME.refusals == refusals else set()
+    collecting = Guard(collect, takes_actor=True)
+    _, refusals = executor.read_time.count_refusals(
+        _lists, executor, collecting, actor, key, sender
+    )
+    return set() if refusals else named
 
 
 @contextmanager

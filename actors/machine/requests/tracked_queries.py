@@ -15,7 +15,6 @@ from ...system_messages.system_requests import SYSTEM
 from ...system_messages.web_requests import Outcome, Tracked, TrackQuery, actor_hash
 from ..answers import Answer
 from ..execution import Executor
-from ..recording.old_time import OLD_TIME
 from ..recording.read_log import ContextReads, noting_reads
 from ..withdrawn_methods import WITHDRAWN, is_withdrawn
 from .access_verdicts import named_callers, verdict
@@ -118,7 +117,7 @@ class TrackedQueries:
         if not self._is_guarded(id):
             return None
         query = id, request.version, request.key, request.body, caller
-        may_use_c = not OLD_TIME.is_for_guards_only
+        may_use_c = not self.executor.read_time.is_hidden_from_guards_only
         in_c = may_use_c and self.executor.command_loop.admit_enclosed(*query)
         if in_c is True:
             return None

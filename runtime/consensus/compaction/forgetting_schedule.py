@@ -17,7 +17,8 @@ from typing import Any, NamedTuple
 
 from attrs import define, field
 
-from ....actors.machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Sweep
+from ....actors.machine_state.forgetting import MARKS_PER_PERIOD, Forgetting
+from ....actors.protocol.time_bodies import Sweep
 from ....raft import Raft
 from ....shm import Counters
 from ...protocol import slots
@@ -76,7 +77,7 @@ class ForgettingSchedule:
     def _sweep_interval_ns(self) -> int:
         return min(self.period_ns // MARKS_PER_PERIOD, SWEEP_NS_MAX)
 
-    def sweep(self, log_ns: int, propose: Callable[[bytes], int]) -> None:
+    def sweep(self, log_ns: int, propose: Callable[[Sweep], int]) -> None:
         """On a leader: propose a sweep, if one is due. `propose` returns its index, or 0."""
         state, raft = self.state, self.raft
         period_ns = state.period_ns if self.wanted_ns is None else self.wanted_ns
@@ -87,7 +88,7 @@ class ForgettingSchedule:
             ticks = raft.config.election_ticks
             absent = sorted(id for id, peer in raft.progress.items() if not peer.is_heard(ticks))
             oldest_ns = min((copy.time_ns for copy in self._own_copies()), default=0)
-            self._proposed = propose(Sweep(period_ns, oldest_ns, tuple(absent)).encode())
+            self._proposed = propose(Sweep(period_ns, oldest_ns, tuple(absent)))
 
     def poll(self, *, may_snapshot: bool) -> None:
         """Request a snapshot if one is due, and publish the date of the oldest copy."""

@@ -16,8 +16,8 @@ from struct import Struct
 
 from attrs import define, field, frozen
 
-from ....actors.machine_state.jobs import read_batch
 from ....actors.protocol.slot_layout import COMMAND, EntryKind
+from ....actors.protocol.time_bodies import read_batch
 from ....raft import Entry, Raft, Role
 from ...protocol import slots
 from ...protocol.digests import DIGESTS_MAX, UNKNOWN_ORDINAL, Digests, Diverged

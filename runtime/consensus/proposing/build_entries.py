@@ -16,6 +16,7 @@ from ..lifecycle import Lifecycle
 from ..preparations import Preparations
 from ..upgrades import Upgrades
 from .proposer import Proposer
+from .time_entries import TimeEntries
 
 
 @define(eq=False)
@@ -24,6 +25,7 @@ class BuildEntries:
 
     build: Build
     proposer: Proposer
+    time_entries: TimeEntries
     lifecycle: Lifecycle
     upgrades: Upgrades
     preparations: Preparations
@@ -71,7 +73,7 @@ class BuildEntries:
         may_draw_uuids = for_uuids and Rules(self.upgrades.offered.rules).uuids_secret
         if not (self.build.needs_entropy or may_draw_uuids):
             return 0
-        return self.proposer.follow_up(EntryKind.TIME, self.random_bytes(KEY_BYTES), now_ns)
+        return self.time_entries.propose_entropy(self.random_bytes(KEY_BYTES), now_ns)
 
     def names(self) -> list[bytes]:
         """The bodies of the entries that start a term, if they activate no new build."""

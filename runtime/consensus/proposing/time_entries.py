@@ -1,16 +1,20 @@
-"""Proposes TIME entries: when logic's deadline arrives, for a batch of jobs, and for the digest of
-an idle log.
+"""Proposes every TIME entry, each for a `Reason`. Only batches of jobs also come from C
+(fast_path/leader_loop.c).
 
 Logic reports its next deadline with the entries that it has applied. So no entry is proposed for a
 deadline until logic has applied the previous one. Logic also says how many timers that entry should
-fire (runtime/logic/timer_pacing.py).
+fire (runtime/logic/timer_pacing.py). Sweeps, entropy and the entry for a full disk fire timers too,
+but are rare, and wait for no other entry.
 """
+
+from collections import Counter
+from enum import Enum, auto
 
 from attrs import define, field
 
 from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
-from ....actors.protocol.timer_pace import encode_pace, with_wait
+from ....actors.protocol.time_bodies import Entropy, Pace, Paced, Sweep, Unpaced
 from ..admission.admission import Admission
 from ..idle_digest import IdleDigest
 from ..job_batches import JobBatches
@@ -20,6 +24,25 @@ from ..network import Network
 from .proposer import Proposer
 
 NEVER_NS = 1 << 63
+
+
+class Reason(Enum):
+    """Why a leader writes a TIME entry."""
+
+    DEADLINE = auto()
+    """Log time has reached the deadline that logic has reported."""
+    READ = auto()
+    """A read waits for a newer time (../read_times.py)."""
+    IDLE_DIGEST = auto()
+    """No entry records the digest of the last replies yet (../idle_digest.py)."""
+    JOBS = auto()
+    """A batch of jobs is due (../job_batches.py)."""
+    SWEEP = auto()
+    """Old data is to be forgotten (../compaction/forgetting_schedule.py)."""
+    ENTROPY = auto()
+    """A term or a build begins, and needs new secret keys (build_entries.py)."""
+    FULL_DISK = auto()
+    """A snapshot needs an index of its own, to release the log (../compaction/log_compaction.py)."""
 
 
 @define(eq=False)
@@ -39,8 +62,17 @@ class TimeEntries:
     """When a leader's log time reaches `deadline_ns`, by the monotonic clock."""
     newest: int = field(default=0, init=False)
     """The entry that logic must apply before the next one for timers: normally the previous one."""
-    pace: bytes = field(default=encode_pace({}), init=False)
-    """The body of the entries for timers."""
+    pace: Pace = field(factory=Pace, init=False)
+    """For the entries that fire timers."""
+    proposed: Counter[Reason] = field(factory=Counter[Reason], init=False)
+    """How many entries Python has proposed for each reason."""
+
+    def _append(self, reason: Reason, body: bytes, now_ns: int) -> int:
+        """Put an entry into the log, and return its index. The caller has checked for room."""
+        self.proposed[reason] += 1
+        if reason is Reason.ENTROPY:  # No handler may draw from the keys before it.
+            return self.proposer.follow_up(EntryKind.TIME, body, now_ns)
+        return self.proposer.propose(EntryKind.TIME, body, now_ns)
 
     # Timers
 
@@ -68,7 +100,7 @@ class TimeEntries:
     def _is_open(self, now_ns: int) -> bool:
         return self.proposer.is_open() and not self.admission.is_clients_turn(now_ns)
 
-    def propose(self, now_ns: int) -> int:
+    def propose(self, reason: Reason, now_ns: int) -> int:
         """Propose an entry for timers, if that is possible. Returns how many were proposed."""
         if not self.is_armed(now_ns):
             return 0
@@ -78,12 +110,11 @@ class TimeEntries:
             self.newest = upgrades.proposed
             return 0
         rules = Rules(upgrades.active.rules)
-        body = self.pace if rules.timers_paced else b""
-        if rules.wills_wait_for_queue:
-            body = with_wait(body, self.admission.longest_wait_ns(now_ns))
+        wait_ns = self.admission.longest_wait_ns(now_ns) if rules.wills_wait_for_queue else 0
+        body = (Paced(self.pace, wait_ns) if rules.timers_paced else Unpaced()).encode()
         if not self.proposer.has_room_for(len(body)):
             return 0
-        self.newest = self.proposer.propose(EntryKind.TIME, body, now_ns)
+        self.newest = self._append(reason, body, now_ns)
         return 1
 
     def record_last_digest(self, now_ns: int, covered: int) -> None:
@@ -92,7 +123,23 @@ class TimeEntries:
         proposer, feed = self.proposer, self.feed
         may_record = self._is_open(now_ns) and proposer.records_outputs and proposer.has_room_for(0)
         if may_record and self.idle_digest.is_due(now_ns, feed.applied_index, feed.digest, covered):
-            self.propose(now_ns)
+            self.propose(Reason.IDLE_DIGEST, now_ns)
+
+    # Rare entries
+
+    def propose_sweep(self, sweep: Sweep, now_ns: int) -> int:
+        """Returns the entry's index, or 0 if there is no room for it."""
+        body = sweep.encode()
+        has_room = self.proposer.has_room_for(len(body))
+        return self._append(Reason.SWEEP, body, now_ns) if has_room else 0
+
+    def propose_entropy(self, secret: bytes, now_ns: int) -> int:
+        """Returns the entry's index. No limit applies."""
+        return self._append(Reason.ENTROPY, Entropy(secret).encode(), now_ns)
+
+    def propose_for_full_disk(self, now_ns: int) -> int:
+        """Returns the entry's index. The caller has checked that Raft takes it."""
+        return self._append(Reason.FULL_DISK, Unpaced().encode(), now_ns)
 
     # Jobs
 
@@ -113,7 +160,7 @@ class TimeEntries:
         # What was just taken from `ingress` may have used the room, or begun a drain.
         if not proposer.may_propose(len(body)):
             return 0
-        index = proposer.propose(EntryKind.TIME, body, now_ns)
+        index = self._append(Reason.JOBS, body, now_ns)
         self.jobs.proposed(index, now_ns, self.network.quorum_round_trip_ns)
         if self.jobs.spend_allowance() or proposer.memory.is_paced:
             proposer.measure_memory(now_ns)  # Jobs may fill it long before the next housekeeping.

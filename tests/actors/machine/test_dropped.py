@@ -11,10 +11,10 @@ from leftfold.actors.machine import sweeps
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.machine_state import timers
-from leftfold.actors.machine_state.forgetting import Sweep
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.time_bodies import Sweep
 from leftfold.actors.system_messages.system_requests import DiscardDropped, RetryDropped
 from leftfold.runtime.logic.failure_reports import FailureReports, failure_lines
 from leftfold.testing import AppWarning, Scenario, carry

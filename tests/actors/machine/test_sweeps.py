@@ -6,10 +6,11 @@ from people import Person, app
 from leftfold import Folded, Rejected
 from leftfold.actors.limits import HOLD_AGE_NS, HOLD_BYTES, SECOND_NS
 from leftfold.actors.machine.sweeps import EXPIRED_TEXT
-from leftfold.actors.machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Sweep
+from leftfold.actors.machine_state.forgetting import MARKS_PER_PERIOD, Forgetting
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, Status
+from leftfold.actors.protocol.time_bodies import Sweep, decode
 from leftfold.actors.system_messages.system_requests import (
     DiscardParked,
     ImportMessage,
@@ -155,8 +156,8 @@ def test_without_a_period_or_under_older_rules_nothing_expires(fold):
 
 
 def test_entropy_is_never_taken_for_a_sweep():
-    assert Sweep.read(b"forget".ljust(32, b"\1")) is None
-    assert Sweep.read(Sweep(1, 2, (3, 4)).encode()) == Sweep(1, 2, (3, 4))
+    assert not isinstance(decode(b"forget".ljust(32, b"\1")), Sweep)
+    assert decode(Sweep(1, 2, (3, 4)).encode()) == Sweep(1, 2, (3, 4))
 
 
 def test_the_reason_of_a_dead_letter_expires_like_a_reply(fold):

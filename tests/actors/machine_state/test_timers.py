@@ -14,7 +14,7 @@ from leftfold.actors.machine_state.timers import Timer, Timers
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import UNKNOWN_FIELDS_REFUSED
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.timer_pace import UNLISTED_COUNT, encode_pace
+from leftfold.actors.protocol.time_bodies import UNLISTED_COUNT, Paced
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.snapshot import writer
 from leftfold.actors.snapshot.format import Kind, decode_timers
@@ -238,7 +238,7 @@ def test_an_entry_fires_as_many_timers_as_its_pace_says(rules, count, expected) 
         fold.ask("a", Hold(1, seconds=1))
     handler = next(iter(fold.machine.state.timers.by_id.values())).message_id
     fold.time_ns += 60 * SECOND_NS
-    fold.apply(EntryKind.TIME, encode_pace({handler: count} if count else {}))
+    fold.apply(EntryKind.TIME, Paced({handler: count} if count else {}).encode())
     assert len(fold.events) == expected
 
     fold.advance(seconds=1)

@@ -14,9 +14,9 @@ from unittest import mock
 from attrs import evolve
 
 from leftfold.actors.access import Admits
+from leftfold.actors.clock.read_time import ReadTime
 from leftfold.actors.machine import machine, transaction_context
 from leftfold.actors.machine.execution import Executor
-from leftfold.actors.machine.recording.old_time import OldTime
 from leftfold.actors.machine.requests import access_verdicts, system
 from leftfold.actors.machine.requests.access_verdicts import AccessRequests
 from leftfold.actors.machine.requests.tracked_queries import TrackedQueries
@@ -278,11 +278,7 @@ def withdrawn_open_will_runs():
 
 @planted(steps.change_shift_on_full_disk)
 def guard_gets_an_old_time_on_a_full_disk():
-    def hide(original, old_time, *arguments, **options):
-        original(old_time, *arguments, **options)
-        old_time.is_for_guards_only = False
-
-    return wrapped(OldTime, "hide", hide)
+    return mock.patch.object(ReadTime, "must_judge", False)
 
 
 @planted()

@@ -17,7 +17,6 @@ from msgspec.msgpack import decode
 
 from ....actors.limits import SECOND_NS
 from ....actors.machine.machine import Machine
-from ....actors.machine_state.jobs import encode_batch
 from ....actors.message import message_version
 from ....actors.post import EncodedCommand, by_name
 from ....actors.protocol.build_record import BuildRecord
@@ -31,6 +30,7 @@ from ....actors.protocol.slot_layout import (
     pack_command,
     padded,
 )
+from ....actors.protocol.time_bodies import encode_batch
 from ....actors.schema.routes import encode_body, reply_types
 from ....actors.system_messages.operator_requests import AskAs, QueryAs
 from ....actors.system_messages.system_requests import (

@@ -15,17 +15,11 @@ from ....actors.machine.failures import Failure, frames_of_the_app
 from ....actors.machine.jobs.pacing import PACE_MAX
 from ....actors.machine.jobs.waits import Waits
 from ....actors.machine.machine import Machine
-from ....actors.machine_state.jobs import (
-    MISSES_SHOWN,
-    RUN_KEYS,
-    Batch,
-    StoredCall,
-    StoredJob,
-    encode_batch,
-)
+from ....actors.machine_state.jobs import MISSES_SHOWN, RUN_KEYS, StoredCall, StoredJob
 from ....actors.machine_state.timers import position_in
 from ....actors.protocol.failure import shortened
 from ....actors.protocol.slot_layout import EntryKind
+from ....actors.protocol.time_bodies import Batch, encode_batch
 from ...terminal.plurals import counted
 from .actor_digests import Actor
 

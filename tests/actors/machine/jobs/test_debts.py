@@ -10,10 +10,10 @@ from leftfold import Actor, App, Folded, Rejected, command, timer
 from leftfold.actors.machine.jobs import starting
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state import jobs as stored
-from leftfold.actors.machine_state.forgetting import Sweep
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.time_bodies import Sweep, encode_batch
 from leftfold.actors.system_messages.job_requests import (
     CancelJob,
     ListJobs,
@@ -141,7 +141,7 @@ def test_the_second_skipped_visit_cancels_a_job(version, skipped):
     for ordinal in range(6):
         fold.machine.skip(fold.machine.state.index + 1, ordinal)
 
-    fold.apply(EntryKind.TIME, stored.encode_batch([(id, 6)]))
+    fold.apply(EntryKind.TIME, encode_batch([(id, 6)]))
     fold.run_jobs()
 
     assert (fold.jobs[0].failed, fold.jobs[0].left) == (skipped, 6 - skipped)

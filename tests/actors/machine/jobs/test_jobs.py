@@ -27,10 +27,10 @@ from leftfold import (
 from leftfold.actors.machine.jobs import starting
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state import jobs as stored
-from leftfold.actors.machine_state.forgetting import Sweep
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.time_bodies import Sweep, encode_batch
 from leftfold.actors.system_messages.job_requests import (
     CancelJob,
     DiscardJob,
@@ -190,7 +190,7 @@ def test_c_and_python_agree_through_snapshots_at_any_step(seed, monkeypatch):
         fold.ask_system(StartJob(fold.app.id_of(type(Bet.remind())), 0, b"\x80")).progress.id
     )
     while fold.machine.state.jobs.running:
-        fold.apply(EntryKind.TIME, stored.encode_batch([(id, rng.randrange(12)) for id in ids]))
+        fold.apply(EntryKind.TIME, encode_batch([(id, rng.randrange(12)) for id in ids]))
         fold.at(Bet, rng.randrange(100)).remove()
         fold.machine.state.jobs.check()
         fold.machine.state.timers.check()

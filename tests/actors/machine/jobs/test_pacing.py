@@ -12,8 +12,8 @@ from leftfold.actors.machine.jobs.pacing import (
     Pacer,
 )
 from leftfold.actors.machine.jobs.waits import Waits
-from leftfold.actors.machine_state.jobs import encode_batch, read_batch
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.time_bodies import encode_batch, read_batch
 
 
 def market_of(bets):

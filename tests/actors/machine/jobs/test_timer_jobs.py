@@ -8,10 +8,10 @@ from attrs import field
 from leftfold import Actor, App, Folded, command, timer
 from leftfold.actors.machine.jobs import starting, timer_jobs, waits
 from leftfold.actors.machine.jobs.pacing import Pacer
-from leftfold.actors.machine_state.jobs import encode_batch
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import JOBS_FOLLOW_RUNS
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.time_bodies import encode_batch
 from leftfold.actors.system_messages.job_requests import CancelJob, ListJobs, ResumeJob
 from leftfold.actors.system_messages.system_requests import ListParked, RetryParked
 from leftfold.testing import CommandFailed

@@ -6,8 +6,8 @@ import pytest
 
 from leftfold import Actor, App, Context, Folded, Rejected, command, migration, timer
 from leftfold.actors.limits import Limits
-from leftfold.actors.machine_state.jobs import encode_batch
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.time_bodies import encode_batch
 from leftfold.actors.system_messages.job_requests import ListJobs
 from leftfold.testing import simulate
 

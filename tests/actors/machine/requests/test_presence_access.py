@@ -7,7 +7,6 @@ from leftfold import Actor, App, Folded, Forbidden, Rejected, audience, command
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.quarantines import QuarantineRecord
-from leftfold.actors.machine.recording.old_time import OLD_TIME
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.machine_state.wills import WillOwner
 from leftfold.actors.message import message_version
@@ -350,10 +349,7 @@ def test_a_refusal_for_lack_of_the_time_is_reported_as_depending_on_it():
     """Otherwise the web server would not ask again once the disk has room."""
     fold = Folded(App(actors=[Shift]))
     find = requests.FindActor(fold.machine.app.actor_type(Shift).id, b"a")
-    OLD_TIME.hide(fold.machine.context, "the disk is full", only_from_guards=True)
-    try:
+    with fold.machine.hiding_time("the disk is full", only_from_guards=True):
         tracked = fold.ask_system(requests.TrackQuery(0, 0, b"", encode_body(find), "ann"))
-    finally:
-        OLD_TIME.show(fold.machine.context)
 
     assert (tracked.outcome.status, tracked.reads_time) == (Status.FORBIDDEN, True)

@@ -15,7 +15,7 @@ from leftfold.actors.message import message_version
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
-from leftfold.actors.protocol.timer_pace import encode_pace, with_wait
+from leftfold.actors.protocol.time_bodies import Paced
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import web_requests as requests
 from leftfold.actors.testing import CommandFailed, _session
@@ -126,11 +126,11 @@ def with_overdue_will(**options) -> Folded:
 
 def test_a_will_waits_for_the_requests_that_arrived_before_its_deadline() -> None:
     fold = with_overdue_will()
-    fold.apply(EntryKind.TIME, with_wait(encode_pace({}), 3 * SECOND_NS))
+    fold.apply(EntryKind.TIME, Paced({}, 3 * SECOND_NS).encode())
     assert not fold.events
     assert fold.machine.next_deadline_ns == fold.time_ns + wills.STEP_NS
 
-    fold.apply(EntryKind.TIME, with_wait(encode_pace({}), SECOND_NS))
+    fold.apply(EntryKind.TIME, Paced({}, SECOND_NS).encode())
     assert len(fold.events) == 1
     fold.check_replay()
 

@@ -58,8 +58,8 @@ class Model:
                 del self.segments[0]
             self._look()
 
-    def _propose(self, body: bytes) -> int:
-        self.fold.apply(EntryKind.TIME, body)
+    def _propose(self, sweep) -> int:
+        self.fold.apply(EntryKind.TIME, sweep.encode())
         slot = pack_forgetting(self.fold.machine.state.forgetting, self.slot_bytes_max)
         self.schedule.take(unpack_forgetting(memoryview(slot)[: HEADER.unpack_from(slot)[0]]))
         return self.index

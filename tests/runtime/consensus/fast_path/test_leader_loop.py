@@ -9,7 +9,7 @@ import pytest
 from campaign_length import rounds
 from harnesses.consensus_equivalence import ConsensusProcess, ScriptedClock, limits_of
 
-from leftfold.actors.machine_state.jobs import encode_batch
+from leftfold.actors.protocol.time_bodies import encode_batch
 from leftfold.raft import AppendEntriesReply, HeartbeatReply
 from leftfold.runtime._native import ffi, lib
 from leftfold.runtime.consensus.fast_path.leader import LeaderLoop

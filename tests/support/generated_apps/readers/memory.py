@@ -4,8 +4,8 @@ import struct
 from datetime import date, time
 from uuid import UUID
 
-from leftfold.actors.machine_state.forgetting import Sweep
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.time_bodies import Sweep
 from leftfold.actors.schema.routes import key_and_message
 from leftfold.actors.system_messages.system_requests import ReleaseHold
 from leftfold.runtime.consensus.admission.memory_refusal import sort_out

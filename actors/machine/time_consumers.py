@@ -1,0 +1,123 @@
+"""The parts of the state that log time changes: when each next needs a TIME entry, and what that
+entry does to it.
+
+Guarantees: `CONSUMERS` is the only list of them, so none can have a deadline that no entry serves.
+Its order is replicated. An entry with a batch of jobs reaches none of them (machine.py).
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from attrs import define
+
+from ..app import App
+from ..machine_state.state import State
+from ..protocol.rules import Rules
+from ..protocol.time_bodies import TimeBody
+from .due_timers import DueTimers
+from .execution import Executor
+from .requests.web_requests import WebRequests
+
+EXPIRIES_PER_TIMEOUT = 8
+"""Sessions and receipts may expire late, and then all together: this often in a session's timeout."""
+
+
+@define(eq=False)
+class TimeEntry:
+    """The TIME entry that is being applied."""
+
+    body: TimeBody
+    app: App
+    state: State
+    rules: Rules
+    executor: Executor
+    timers: DueTimers
+
+
+class Consumer(NamedTuple):
+    """One part of the state."""
+
+    deadline_ns: Callable[[State], int | None]
+    """The log time at which it needs an entry; None if never."""
+    pass_time: Callable[[TimeEntry], None]
+
+
+def _in_next_expiry(state: State, clock_ns: int | None) -> int | None:
+    """The log time of the first expiry from this time of the session clock on."""
+    if clock_ns is None:
+        return None
+    step_ns = max(1, state.sessions.timeout_ns // EXPIRIES_PER_TIMEOUT)
+    return -(-clock_ns // step_ns) * step_ns + state.jumps_ns
+
+
+def _sessions_deadline_ns(state: State) -> int | None:
+    return _in_next_expiry(state, state.sessions.next_check_ns)
+
+
+def _expire_sessions(entry: TimeEntry) -> None:
+    entry.state.sessions.expire(entry.state.clock_ns)
+
+
+def _throttles_deadline_ns(state: State) -> int | None:
+    throttles = state.timers.throttles
+    is_throttled = throttles.not_before_ns or throttles.pauses
+    return throttles.next_deadline_ns(state.time_ns) if is_throttled else None
+
+
+def _ease_throttles(entry: TimeEntry) -> None:
+    entry.state.timers.throttles.pass_time(entry.state.time_ns)
+
+
+def _timers_deadline_ns(state: State) -> int | None:
+    return state.timers.next_deadline_ns
+
+
+def _fire_timers(entry: TimeEntry) -> None:
+    entry.timers.fire(entry.body.pace if entry.rules.timers_paced else None)
+
+
+def _receipts_deadline_ns(state: State) -> int | None:
+    receipts = state.receipts
+    return _in_next_expiry(state, receipts.next_expiry_ns) if receipts.by_key else None
+
+
+def _expire_receipts(entry: TimeEntry) -> None:
+    entry.state.receipts.expire(entry.state.clock_ns)
+
+
+def _wills_deadline_ns(state: State) -> int | None:
+    clock_ns = state.wills.next_deadline_ns if state.wills.by_owner else None
+    return None if clock_ns is None else clock_ns + state.jumps_ns
+
+
+def _run_wills(entry: TimeEntry) -> None:
+    wait_ns = entry.body.wait_ns
+    if wait_ns is None and entry.rules.wills_wait_for_queue:
+        return
+    requests = WebRequests(entry.app, entry.state, entry.executor)
+    requests.run_wills(len(entry.timers.fired), wait_ns or 0)
+
+
+CONSUMERS = (
+    Consumer(_sessions_deadline_ns, _expire_sessions),
+    Consumer(_throttles_deadline_ns, _ease_throttles),
+    Consumer(_timers_deadline_ns, _fire_timers),
+    Consumer(_receipts_deadline_ns, _expire_receipts),
+    Consumer(_wills_deadline_ns, _run_wills),
+)
+
+
+def next_deadline_ns(state: State) -> int | None:
+    """The log time at which a TIME entry is wanted; None if never."""
+    first_ns = None
+    for consumer in CONSUMERS:
+        deadline_ns = consumer.deadline_ns(state)
+        if deadline_ns is not None and (first_ns is None or deadline_ns < first_ns):
+            first_ns = deadline_ns
+    return first_ns
+
+
+def pass_time(entry: TimeEntry) -> None:
+    """Let each consumer do what is due."""
+    for consumer in CONSUMERS:
+        consumer.pass_time(entry)

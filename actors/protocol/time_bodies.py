@@ -1,0 +1,226 @@
+"""The bodies of TIME entries: each kind, its bytes, and the cluster versions that know it.
+
+Guarantees: `decode` returns what was encoded, if the cluster version knows that kind. Every other body
+is `Entropy`, as it was for the release that lacked the kind. No kind is taken for another, since each
+has its own prefix, and none has the 32 bytes of the leader's entropy.
+
+To add a kind, write one class with `@kind` here, and name a new rule as its `RULE`. Its `pace` and
+`wait_ns` say what the consumers of time do at such an entry (machine/time_consumers.py).
+"""
+
+from abc import ABC, abstractmethod
+from struct import Struct
+from typing import ClassVar, Self, TypeVar
+
+from attrs import field, frozen
+
+from .rules import NEWEST, Rules
+
+Pace = dict[int, int]
+"""By message id, how many timers of one handler fill an entry; at least 1. With counts of 4 and 100,
+an entry has room for 2 of the first kind and 50 of the second."""
+UNLISTED_COUNT = 4
+"""The count of a handler that a pace does not name, since its cost is not known yet."""
+
+Batch = list[tuple[int, int]]
+"""Pairs of a job's id and a number of steps. A step is a visit, or the call of the final method."""
+
+_NEWEST_RULES = Rules(NEWEST)
+
+
+class TimeBody(ABC):
+    """What a TIME entry does, besides moving log time."""
+
+    __slots__ = ()
+
+    RULE: ClassVar[str | None] = None
+    """The rule under which the kind exists; None if it always did."""
+
+    @property
+    def pace(self) -> Pace | None:
+        """How many due timers the entry fires: by default only a few. None: as many as any may."""
+        return {}
+
+    @property
+    def wait_ns(self) -> int | None:
+        """How long the oldest request has waited at the leader, since it may be a renewal. None if
+        the body does not say."""
+        return None
+
+    @abstractmethod
+    def encode(self) -> bytes:
+        """The bytes in the log."""
+
+    @classmethod
+    @abstractmethod
+    def read(cls, body: bytes, rules: Rules) -> Self | None:
+        """The inverse of `encode`; None for any other body."""
+
+
+Kind = TypeVar("Kind", bound=type[TimeBody])
+KINDS: list[type[TimeBody]] = []
+"""All kinds but `Entropy`. Their order does not matter."""
+
+
+def kind(cls: Kind) -> Kind:
+    """Let `decode` find a kind."""
+    KINDS.append(cls)
+    return cls
+
+
+def decode(body: bytes, rules: Rules = _NEWEST_RULES) -> TimeBody:
+    """What a body means under these rules. Accepts any bytes."""
+    for cls in KINDS:
+        is_known = cls.RULE is None or getattr(rules, cls.RULE)
+        if is_known and (decoded := cls.read(body, rules)) is not None:
+            return decoded
+    return Entropy(body)
+
+
+def _records(body: bytes, prefix: bytes, record: Struct) -> list[tuple[int, ...]] | None:
+    """The records that follow a prefix; None unless they are the whole rest of the body."""
+    rest = body[len(prefix) :]
+    if not body.startswith(prefix) or len(rest) % record.size:
+        return None
+    return list(record.iter_unpack(rest))
+
+
+@kind
+@frozen
+class Paced(TimeBody):
+    """Fires due timers until the entry is full. The leader chooses the counts by its clock
+    (runtime/logic/timer_pacing.py), and all replicas follow them.
+
+        optionally ("wait" | u64 ns) | "timers" | any number of (u16 message id | u16 count)
+    """
+
+    RULE = "timers_paced"
+    _WAIT: ClassVar = Struct("<4sQ")
+    _COUNT: ClassVar = Struct("<HH")
+
+    counts: Pace = field(factory=Pace)
+    longest_wait_ns: int = 0
+
+    @property
+    def pace(self) -> Pace:
+        return self.counts
+
+    @property
+    def wait_ns(self) -> int:
+        return self.longest_wait_ns
+
+    def encode(self) -> bytes:
+        wait = self._WAIT.pack(b"wait", self.wait_ns) if self.wait_ns else b""
+        counts = (self._COUNT.pack(*count) for count in sorted(self.counts.items()))
+        return wait + b"timers" + b"".join(counts)
+
+    @classmethod
+    def read(cls, body: bytes, rules: Rules) -> Self | None:
+        has_wait = rules.wills_wait_for_queue and body.startswith(b"wait")
+        counts = _records(body[cls._WAIT.size :] if has_wait else body, b"timers", cls._COUNT)
+        if counts is None:
+            return None
+        wait_ns = cls._WAIT.unpack_from(body)[1] if has_wait else 0
+        return cls({id: count for id, count in counts}, wait_ns)
+
+
+@kind
+@frozen
+class Unpaced(TimeBody):
+    """The empty body: fires as many due timers as an entry may, whatever they cost."""
+
+    @property
+    def pace(self) -> None:
+        return None
+
+    @property
+    def wait_ns(self) -> int:
+        return 0
+
+    def encode(self) -> bytes:
+        return b""
+
+    @classmethod
+    def read(cls, body: bytes, rules: Rules) -> Self | None:
+        return None if body else cls()
+
+
+@kind
+@frozen
+class JobBatch(TimeBody):
+    """Advances jobs (machine_state/jobs.py), and does nothing else.
+
+    "visits" | at least one (u64 job id | u32 steps)
+    """
+
+    RULE = "jobs"
+    _STEPS: ClassVar = Struct("<QI")
+
+    batch: Batch
+
+    def encode(self) -> bytes:
+        return b"visits" + b"".join(self._STEPS.pack(*steps) for steps in self.batch)
+
+    @classmethod
+    def read(cls, body: bytes, rules: Rules) -> Self | None:
+        batch = _records(body, b"visits", cls._STEPS)
+        return cls([(id, steps) for id, steps in batch]) if batch else None
+
+
+@kind
+@frozen
+class Sweep(TimeBody):
+    """Removes old events and replies (machine/sweeps.py).
+
+    "forget" | i64 period | i64 oldest | any number of u32 member id
+    """
+
+    RULE = "old_data_forgotten"
+    _HEAD: ClassVar = Struct("<6sqq")
+    _MEMBER: ClassVar = Struct("<I")
+
+    period_ns: int
+    """0 ends forgetting."""
+    oldest_ns: int = 0
+    """The date of the leader's oldest copy. A member that has just left has one of that age too."""
+    absent: tuple[int, ...] = ()
+    """The members that the leader does not hear from."""
+
+    def encode(self) -> bytes:
+        head = self._HEAD.pack(b"forget", self.period_ns, self.oldest_ns)
+        return head + b"".join(map(self._MEMBER.pack, self.absent))
+
+    @classmethod
+    def read(cls, body: bytes, rules: Rules) -> Self | None:
+        head = body[: cls._HEAD.size]
+        is_sweep = len(head) == cls._HEAD.size and head.startswith(b"forget")
+        members = _records(body, head, cls._MEMBER) if is_sweep else None
+        if members is None:
+            return None
+        _, period_ns, oldest_ns = cls._HEAD.unpack(head)
+        return cls(period_ns, oldest_ns, tuple(id for (id,) in members))
+
+
+@frozen
+class Entropy(TimeBody):
+    """Random bytes for the secret keys (determinism/secure_random.py), or a body of no known kind."""
+
+    secret: bytes = field(repr=False)
+
+    def encode(self) -> bytes:
+        return self.secret
+
+    @classmethod
+    def read(cls, body: bytes, rules: Rules) -> Self:
+        return cls(body)
+
+
+def encode_batch(batch: Batch) -> bytes:
+    """The body that takes these steps of jobs; empty if there are none."""
+    return JobBatch(batch).encode() if batch else b""
+
+
+def read_batch(body: bytes, rules: Rules = _NEWEST_RULES) -> Batch:
+    """The steps of jobs in a body; empty if it is of another kind."""
+    decoded = decode(body, rules)
+    return decoded.batch if isinstance(decoded, JobBatch) else []
