@@ -61,6 +61,7 @@ from .schema.schema import schema_of
 from .transaction.shapes import Shapes
 
 BUILD_MAX = 200
+WAIT_FOR_TIMERS_S_MAX = 86_400
 
 
 def _checked_limits(**limits: int | None) -> dict[str, int]:
@@ -71,6 +72,16 @@ def _checked_limits(**limits: int | None) -> dict[str, int]:
                 f"App({name}={value!r}): give an integer from 1 to {RAISED_MAX[name]:,}"
             )
     return given
+
+
+def _checked_wait(wait_s: float | None) -> float | None:
+    is_number = type(wait_s) in (int, float)
+    if wait_s is not None and not (is_number and 0 < wait_s <= WAIT_FOR_TIMERS_S_MAX):
+        raise DefinitionError(
+            f"App(wait_for_timers_s={wait_s!r}): give the longest wait in seconds, such as 60. It "
+            f"must be above 0, and at most {WAIT_FOR_TIMERS_S_MAX:,}"
+        )
+    return wait_s
 
 
 def _rejections_named_by(roots: Iterable[object]) -> dict[str, type[Rejected]]:
@@ -108,6 +119,7 @@ class App:
         past_migrations: str | Iterable[str] = (),
         deny_by_default: bool = False,
         packages: str | Iterable[str] = (),
+        wait_for_timers_s: float | None = None,
     ) -> None:
         """Validate the classes in `actors` and create the app. Options include:
 
@@ -131,6 +143,8 @@ class App:
           completed them refuses this build, unless it has no actors.
         - `packages`: if handlers import other top-level packages of your own, list them here. Their
           modules become part of the build.
+        - `wait_for_timers_s`: if more timers are due than one log entry fires, as after an outage,
+          requests wait for them, for at most this long. Otherwise they take turns with those timers.
         """
         if build is not None and not (build.isprintable() and 0 < len(build) <= BUILD_MAX):
             raise DefinitionError(
@@ -146,6 +160,7 @@ class App:
         """By field of `Limits`."""
         self.name = name
         self.build = build
+        self.wait_for_timers_s = _checked_wait(wait_for_timers_s)
         self.corrections = corrections
         self.deny_by_default = deny_by_default
         self.packages = listed_names(packages, "App(packages=...)")

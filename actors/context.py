@@ -66,7 +66,7 @@ from .limits import HOLDS_MAX, MESSAGE_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX, Limit
 from .machine_state.jobs import Job, Origin, StoredJob
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
-from .machine_state.timer_causes import cause_of, inherited_cause
+from .machine_state.timer_causes import cause_of, delayed_cause, inherited_cause
 from .machine_state.timers import Schedule, Timer
 from .machine_state.wills import OnBehalf
 from .message import Command, as_inherited, message_id
@@ -547,7 +547,8 @@ class Context:
         `cancel_timer`.
 
         Pass `at` (an aware datetime) or `after` (a timedelta), or `at_ns` or `after_ns` in
-        nanoseconds. A time in the past is due immediately.
+        nanoseconds. A time in the past is due immediately. In a timer method, a time up to its own
+        `due` counts as `now`.
         """
         if [at, after, at_ns, after_ns].count(None) != 3:
             raise ContextMisuse("set_timer takes exactly one of at, after, at_ns and after_ns")
@@ -567,6 +568,13 @@ class Context:
         id = self._put_timer(deadline_ns, route, route.message_id, message)
         if after_ns is None and self._is_repeated_by_restore() and self._rules.timer_causes_kept:
             self._pass_on_cause(cast(SetTimer, self._outputs[-1]))
+        running = self._cause
+        if (
+            type(running) is Timer
+            and deadline_ns <= running.deadline_ns
+            and self._rules.timers_ordered
+        ):
+            self._make_due_now(cast(SetTimer, self._outputs[-1]))
         if self._on_timer_set is not None:
             self._on_timer_set(id, at)
         return id
@@ -581,6 +589,13 @@ class Context:
         call = hash_of((timer.key, timer.deadline_ns, timer.body))
         identity = self._identify_start((timer.actor_type, call, timer.message_id))
         timer.cause = inherited_cause(timer.actor_type, timer.key, hash_of(identity))
+
+    def _make_due_now(self, timer: SetTimer) -> None:
+        """Keep a timer that sets itself for its own due time from staying first for ever. Its
+        effects keep the keys of the time that was asked for, which a restored cluster asks for too."""
+        if timer.cause is not UNSET:
+            timer.cause = delayed_cause(timer.cause, self.time_ns - timer.deadline_ns)
+        timer.deadline_ns = self.time_ns
 
     def _timer_route(self, message: object) -> Route:
         self._check_handler("set_timer")

@@ -470,10 +470,10 @@ class Raft:
             self._append_own(TERM_START, extra_body, time_ns)
         return self._term_start_index
 
-    def follow_up(self, kind: int, body: bytes, time_ns: int) -> int:
-        """Append a small entry that must directly follow the one just appended; no limit applies."""
+    def follow_up(self, kind: int, body: bytes, time_ns: int, note: int = 0) -> int:
+        """Append an entry that must directly follow the one just appended; no limit applies."""
         assert self.role is LEADER and self._term_start_index and kind != CONFIGURATION
-        return self._append_own(kind, body, time_ns)
+        return self._append_own(kind, body, time_ns, note)
 
     def propose(self, kind: int, body: bytes, time_ns: int, note: int = 0) -> int | None:
         """Append an entry, and return its index. The shell may repeat a TERM_START; the first one

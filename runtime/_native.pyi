@@ -118,6 +118,7 @@ class Lib:
     ENTRY_COMMANDS: Final[int]
     ENTRY_TERM_START: Final[int]
     ENTRY_TIME: Final[int]
+    CACHE_READS_MAX: Final[int]
     ENTRY_SKIP: Final[int]
     ENTRY_CONFIGURATION: Final[int]
     ENTRY_CHECK: Final[int]
@@ -252,6 +253,9 @@ class Lib:
     def request_costs_applied(
         self, costs: CData, index: int, body: CData, size: int, began_ns: int, now_ns: int, /
     ) -> None: ...
+    def request_costs_set_outlook(self, costs: CData, due_ns: int, backlog_ns: int, /) -> None: ...
+    def any_request_follows_timers(self, timers: CData, run: bytes, size: int, /) -> int: ...
+    def fair_queue_wait_for_timers(self, queue: CData, waits: bool, /) -> None: ...
     def request_costs_own_turn(self, costs: CData, began_ns: int, now_ns: int, /) -> None: ...
     def request_costs_answered(
         self, costs: CData, run: CData, size: int, began_ns: int, now_ns: int, /

@@ -1,4 +1,12 @@
-"""Fires the timers, schedules and effects that are due at a TIME entry, each at its own ordinal."""
+"""Fires the timers, schedules and effects that are due at a TIME entry, each at its own ordinal.
+
+Guarantees: they fire in the order of their due times, however late the entry is. Each is taken only
+when the one before has run, so that order includes the next run of a schedule, and what a timer has
+just set. A timer that was set in this entry for the entry's own time waits for the next one, so no
+chain of timers can starve the others. Before cluster version 15, an entry fixed its list first.
+"""
+
+from typing import NamedTuple
 
 from attrs import define, field
 
@@ -22,6 +30,25 @@ GROUP_MAX = 16
 """Quick timers are taken this many at a time, for speed. Slow ones among them overfill the entry."""
 
 
+class Turn(NamedTuple):
+    """Which timers one entry may fire. timer_calls.c reads it too."""
+
+    time_ns: int
+    first_new_id: int
+    """The timers from this id on were set in this entry."""
+    count_max: int
+    sizes: dict[int, int]
+    """How much of the entry's room a timer takes, by message id."""
+    unlisted_size: int
+
+
+def sizes_at(pace: Pace | None) -> tuple[dict[int, int], int]:
+    """The last two fields of a `Turn`. Without a pace, timers take no room."""
+    if pace is None:
+        return {}, 0
+    return {id: ENTRY_ROOM // count for id, count in pace.items()}, ENTRY_ROOM // UNLISTED_COUNT
+
+
 @define(eq=False)
 class DueTimers:
     """The timers' part of one TIME entry."""
@@ -34,10 +61,52 @@ class DueTimers:
     fired: list[Timer] = field(factory=list[Timer], init=False)
     """By ordinal."""
 
-    def fire(self, pace: Pace | None) -> None:
-        """Fire the due timers, until the entry is full at this pace or has `count_max`."""
-        self.fired += self._take(self.count_max) if pace is None else self._take_paced(pace)
-        self._fire_all(self.fired)
+    def fire(self, pace: Pace | None, rooms: int = 1) -> None:
+        """Fire the due timers, until the entry is full at this pace or has `count_max`. `rooms`
+        multiplies both limits."""
+        if self.rules.timers_ordered:
+            state = self.state
+            turn = Turn(
+                state.time_ns, state.timers.next_id, rooms * self.count_max, *sizes_at(pace)
+            )
+            self._fire_in_order(turn, rooms * ENTRY_ROOM)
+        else:
+            self.fired += self._take(self.count_max) if pace is None else self._take_paced(pace)
+            self._fire_all(self.fired)
+
+    def _fire_in_order(self, turn: Turn, room: int) -> None:
+        table, fired = self.state.timers.by_id, self.fired
+        may_use_c = not self.executor.is_observed
+        new_effects: list[Timer] = []
+        while (timer := self._next(turn)) and room > 0 and len(fired) < turn.count_max:
+            count = len(fired)
+            if may_use_c and timer.message_id != EFFECT:
+                room = self.executor.run_timers_in_order(fired, room, turn)
+            if len(fired) > count:
+                continue
+            table.hold_due(turn.time_ns, 1)
+            if timer.owner in self.state.quarantined:
+                continue  # It is woken with its actor.
+            if timer.message_id == EFFECT and timer.id >= turn.first_new_id:
+                new_effects.append(timer)  # Cancelled at once, it is due before all others.
+                continue
+            room -= turn.sizes.get(timer.message_id, turn.unlisted_size)
+            fired.append(timer)
+            self._fire_one(count, timer)
+        table.note_overrun(-1 if timer is None else turn.time_ns)
+        for effect in new_effects:
+            if held := table.get(effect.id):
+                table.put(held)
+
+    def _next(self, turn: Turn) -> Timer | None:
+        """The timer that fires next, if this entry may fire it."""
+        timer = self.state.timers.by_id.first()
+        if timer is None or timer.deadline_ns > turn.time_ns:
+            return None
+        must_wait = timer.deadline_ns == turn.time_ns and timer.id >= turn.first_new_id
+        return None if must_wait else timer
+
+    # Before cluster version 15
 
     def _take(self, count_max: int) -> list[Timer]:
         """Return the timers that this entry fires, in the order of their ordinals."""
@@ -48,8 +117,7 @@ class DueTimers:
 
     def _take_paced(self, pace: Pace) -> list[Timer]:
         """Like `_take`, but only until the entry is full at this pace."""
-        sizes = {id: ENTRY_ROOM // count for id, count in pace.items()}
-        unlisted_size = ENTRY_ROOM // UNLISTED_COUNT
+        sizes, unlisted_size = sizes_at(pace)
         due: list[Timer] = []
         room = ENTRY_ROOM
         wanted = 1
@@ -72,6 +140,8 @@ class DueTimers:
             if timer := self.state.timers.by_id.get(due[ordinal].id):
                 self._fire_one(ordinal, timer)
             ordinal += 1
+
+    # One timer
 
     def _fire_one(self, ordinal: int, timer: Timer) -> None:
         state = self.state

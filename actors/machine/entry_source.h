@@ -20,4 +20,5 @@ struct entry_source {
     uint32_t digest;
     uint32_t has_failures; /* the outputs must not go to clients before the machine has added the details */
     int64_t deadline_ns; /* -1: none */
+    int64_t timers_due_ns, timers_backlog_ns; /* as in runtime/replica/timer_outlook.h */
 };

@@ -354,6 +354,11 @@ class Executor(ABC):
         the next."""
         return ordinal
 
+    def run_timers_in_order(self, fired: list[Timer], room: int, turn: tuple[Any, ...]) -> int:
+        """Remove and run the next timers of a `Turn` (due_timers.py), as long as C can, and append
+        them to `fired`. Returns the room that is left."""
+        return room
+
     def run_result(
         self, actor_type: int, key: bytes, message: object, result: object, effect_key: str
     ) -> Failure | None:

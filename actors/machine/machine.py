@@ -48,7 +48,7 @@ from ..protocol.slot_layout import (
     Status,
     reply_slot,
 )
-from ..protocol.time_bodies import Batch, Entropy, JobBatch, Sweep, TimeBody
+from ..protocol.time_bodies import Batch, Entropy, JobBatch, Sweep, TimeBody, TimersOnly
 from ..schema.routes import Route
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
@@ -212,6 +212,7 @@ class Machine:
             state.streams.note_term(index, time_ns, self.active_rules)
             state.jumps_ns += time_ns - state.time_ns
             lease_grace.note_election(self.app, state, time_ns, self.active_rules)
+        elapsed_ns = time_ns - state.time_ns
         state.index = index
         state.time_ns = time_ns
         self._cursor.slots.clear()
@@ -222,7 +223,7 @@ class Machine:
             skips = self._cursor.skips or None
             self.has_failed_reply = self._commands.apply(body, index, time_ns, clock_ns, skips)
         elif kind == EntryKind.TIME:
-            self._pass_time(time_bodies.decode(bytes(body), self.active_rules))
+            self._pass_time(time_bodies.decode(bytes(body), self.active_rules), elapsed_ns)
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._change_build(kind, bytes(body))
         elif kind == EntryKind.BUILD_PART:
@@ -238,8 +239,8 @@ class Machine:
             state.digest = crc32(run, state.digest)
         return run
 
-    def _pass_time(self, body: TimeBody) -> None:
-        """Apply a TIME entry."""
+    def _pass_time(self, body: TimeBody, elapsed_ns: int) -> None:
+        """Apply a TIME entry, which is this much later than the entry before."""
         state, rules, executor = self.state, self.active_rules, self._executor
         timers = DueTimers(self.app, state, executor, rules, self.limits.timers_per_entry)
         self.fired = timers.fired
@@ -255,6 +256,8 @@ class Machine:
                 state.random_key = mix_entropy(state.random_key, secret)
                 if state.uuid_key:
                     state.uuid_key = mix_entropy(state.uuid_key, secret)
+            case TimersOnly(stops_session_clock=True):
+                state.jumps_ns += elapsed_ns
             case _:
                 pass
         time_consumers.pass_time(TimeEntry(body, self.app, state, rules, executor, timers))

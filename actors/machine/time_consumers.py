@@ -13,7 +13,7 @@ from attrs import define
 from ..app import App
 from ..machine_state.state import State
 from ..protocol.rules import Rules
-from ..protocol.time_bodies import TimeBody
+from ..protocol.time_bodies import TimeBody, TimersOnly
 from .due_timers import DueTimers
 from .execution import Executor
 from .requests.web_requests import WebRequests
@@ -40,6 +40,8 @@ class Consumer(NamedTuple):
     deadline_ns: Callable[[State], int | None]
     """The log time at which it needs an entry; None if never."""
     pass_time: Callable[[TimeEntry], None]
+    may_be_renewed: bool = False
+    """Whether a request can keep it alive. An entry ahead of requests then leaves it alone."""
 
 
 def _in_next_expiry(state: State, clock_ns: int | None) -> int | None:
@@ -73,7 +75,10 @@ def _timers_deadline_ns(state: State) -> int | None:
 
 
 def _fire_timers(entry: TimeEntry) -> None:
-    entry.timers.fire(entry.body.pace if entry.rules.timers_paced else None)
+    body = entry.body
+    rooms = body.rooms if isinstance(body, TimersOnly) else 1
+    if rooms:
+        entry.timers.fire(body.pace if entry.rules.timers_paced else None, rooms)
 
 
 def _receipts_deadline_ns(state: State) -> int | None:
@@ -99,11 +104,11 @@ def _run_wills(entry: TimeEntry) -> None:
 
 
 CONSUMERS = (
-    Consumer(_sessions_deadline_ns, _expire_sessions),
+    Consumer(_sessions_deadline_ns, _expire_sessions, may_be_renewed=True),
     Consumer(_throttles_deadline_ns, _ease_throttles),
     Consumer(_timers_deadline_ns, _fire_timers),
-    Consumer(_receipts_deadline_ns, _expire_receipts),
-    Consumer(_wills_deadline_ns, _run_wills),
+    Consumer(_receipts_deadline_ns, _expire_receipts, may_be_renewed=True),
+    Consumer(_wills_deadline_ns, _run_wills, may_be_renewed=True),
 )
 
 
@@ -119,5 +124,7 @@ def next_deadline_ns(state: State) -> int | None:
 
 def pass_time(entry: TimeEntry) -> None:
     """Let each consumer do what is due."""
+    is_ahead_of_requests = isinstance(entry.body, TimersOnly)
     for consumer in CONSUMERS:
-        consumer.pass_time(entry)
+        if not (is_ahead_of_requests and consumer.may_be_renewed):
+            consumer.pass_time(entry)

@@ -316,37 +316,93 @@ static PyObject *run_timer(struct transaction *self, const struct route *route, 
     return commit_transaction(self) && commit_outputs(self, commit) ? Py_NewRef(Py_None) : NULL;
 }
 
+/* The route of a timer whose handler C may run, and its decoded message. NULL: it is left to Python. */
+static const struct route *plain_route(struct transaction *self, PyObject *routes, PyObject *fired, const struct timer *timer,
+                                       PyObject **new_message)
+{
+    const struct timer_table *table = (struct timer_table *)self->timers.by_id;
+    PyObject *number = PyDict_GetItemWithError(routes, timer_field(table, fired, TIMER_MESSAGE_ID));
+    const struct route *route = number ? &self->routes[PyLong_AsSize_t(number)] : NULL;
+    if (!route || !route->codec || PyDict_Size(self->quarantined))
+        return NULL;
+    if (has_schedules(self) && PySequence_Contains(self->timers.schedules, timer_field(table, fired, TIMER_ID)))
+        return NULL;
+    *new_message = codec_decode(route->codec, timer->bytes + timer->key_bytes, timer->body_bytes);
+    return *new_message ? route : NULL;
+}
+
+/* Remove a timer and run it; `fired` is its `Timer`. Releases the message, and returns what `run_timer` does. */
+static PyObject *fire_timer(struct transaction *self, const struct route *route, struct timer *timer, PyObject *fired,
+                            PyObject *new_message, Py_ssize_t ordinal, PyObject *commit)
+{
+    uint64_t *position = self->timers.position.buf;
+    position[1] = (uint64_t)ordinal;
+    position[2] = timer->message_id;
+    set_cause(self, fired);
+    PyObject *key = timer_field((struct timer_table *)self->timers.by_id, fired, TIMER_KEY);
+    PyObject *new_error = take_timer(self, timer) ? run_timer(self, route, key, new_message, commit) : NULL;
+    set_cause(self, Py_None);
+    release_message_of(route->codec, new_message);
+    return new_error;
+}
+
 PyObject *fire_timers(PyObject *object, PyObject *arguments)
 {
     struct transaction *self = (struct transaction *)object;
     struct timer_table *table = (struct timer_table *)self->timers.by_id;
-    PyObject *due, *routes, *commit;
+    PyObject *due, *routes, *commit, *new_message;
     Py_ssize_t ordinal;
     if (!PyArg_ParseTuple(arguments, "O!nO!O", &PyList_Type, &due, &ordinal, &PyDict_Type, &routes, &commit) || !note_decimal_context(self))
         return NULL;
-    for (; ordinal < Py_SIZE(due) && !PyDict_Size(self->quarantined); ordinal++) {
-        PyObject *fired = PyList_GetItem(due, ordinal), *id = timer_field(table, fired, TIMER_ID);
-        PyObject *number = PyDict_GetItemWithError(routes, timer_field(table, fired, TIMER_MESSAGE_ID));
-        const struct route *route = number ? &self->routes[PyLong_AsSize_t(number)] : NULL;
-        struct timer *timer = route && route->codec ? find_timer(table, id) : NULL;
-        if (!timer || (has_schedules(self) && PySequence_Contains(self->timers.schedules, id)))
+    for (; ordinal < Py_SIZE(due); ordinal++) {
+        PyObject *fired = PyList_GetItem(due, ordinal);
+        struct timer *timer = find_timer(table, timer_field(table, fired, TIMER_ID));
+        const struct route *route = timer ? plain_route(self, routes, fired, timer, &new_message) : NULL;
+        if (!route)
             break;
-        PyObject *new_message = codec_decode(route->codec, timer->bytes + timer->key_bytes, timer->body_bytes);
-        if (!new_message)
-            break;
-        uint64_t *position = self->timers.position.buf;
-        position[1] = (uint64_t)ordinal;
-        position[2] = timer->message_id;
-        set_cause(self, fired);
-        PyObject *key = timer_field(table, fired, TIMER_KEY);
-        PyObject *new_error = take_timer(self, timer) ? run_timer(self, route, key, new_message, commit) : NULL;
-        set_cause(self, Py_None);
-        release_message_of(route->codec, new_message);
+        PyObject *new_error = fire_timer(self, route, timer, fired, new_message, ordinal, commit);
         if (new_error != Py_None)
             return new_error ? Py_BuildValue("nN", ordinal, new_error) : NULL;
         Py_DECREF(new_error);
     }
     return PyErr_Occurred() ? NULL : Py_BuildValue("nO", ordinal, Py_None);
+}
+
+PyObject *fire_timers_in_order(PyObject *object, PyObject *arguments)
+{
+    struct transaction *self = (struct transaction *)object;
+    struct timer_table *table = (struct timer_table *)self->timers.by_id;
+    PyObject *fired, *sizes, *routes, *commit, *new_message;
+    Py_ssize_t count_max, room, unlisted_size;
+    unsigned long long now_ns, first_new_id;
+    if (!PyArg_ParseTuple(arguments, "O!n(KKnO!n)O!O", &PyList_Type, &fired, &room, &now_ns, &first_new_id, &count_max, &PyDict_Type,
+                          &sizes, &unlisted_size, &PyDict_Type, &routes, &commit) || !note_decimal_context(self))
+        return NULL;
+    while (room > 0 && Py_SIZE(fired) < count_max) {
+        struct timer *timer = first_timer(table);
+        if (!timer || timer->deadline_ns > now_ns)
+            break;
+        if (timer->deadline_ns == now_ns && (timer->id.high || timer->id.low >= first_new_id))
+            break;
+        PyObject *new_timer = timer_object(table, timer);
+        const struct route *route = new_timer ? plain_route(self, routes, new_timer, timer, &new_message) : NULL;
+        if (!route) {
+            Py_XDECREF(new_timer);
+            break;
+        }
+        PyObject *size = PyDict_GetItemWithError(sizes, timer_field(table, new_timer, TIMER_MESSAGE_ID));
+        room -= size ? PyLong_AsSsize_t(size) : unlisted_size;
+        PyObject *new_error = NULL;
+        if (PyList_Append(fired, new_timer) == 0)
+            new_error = fire_timer(self, route, timer, new_timer, new_message, Py_SIZE(fired) - 1, commit);
+        else
+            Py_DECREF(new_message);
+        Py_DECREF(new_timer);
+        if (new_error != Py_None)
+            return new_error ? Py_BuildValue("nN", room, new_error) : NULL;
+        Py_DECREF(new_error);
+    }
+    return PyErr_Occurred() ? NULL : Py_BuildValue("nO", room, Py_None);
 }
 
 /* They are C integers, which the class publishes as members. */

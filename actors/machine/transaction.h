@@ -290,6 +290,7 @@ int commit_buffered_timer(struct transaction *self);
 /* A new `Timer` or `CancelTimer`. */
 PyObject *unbuffered_timer(const struct transaction *self, const struct buffered_timer *buffered);
 PyObject *fire_timers(PyObject *self, PyObject *arguments);
+PyObject *fire_timers_in_order(PyObject *self, PyObject *arguments);
 PyObject *set_witnessed(PyObject *self, PyObject *is_witnessed);
 
 /* lifetime_calls.c */

@@ -335,11 +335,19 @@ class TransactionExecutor(Executor):
         ordinal, error = self._transaction.fire(due, ordinal, self._timer_routes, self.commit)
         if error is None:
             return ordinal
-        timer = due[ordinal]
-        self.committer.park(
-            timer, self._end_without_reply(error, self.dispatch.timers[timer.message_id], timer.key)
-        )
+        self._park_failed(due[ordinal], error)
         return ordinal + 1
+
+    def run_timers_in_order(self, fired: list[Timer], room: int, turn: tuple[Any, ...]) -> int:
+        routes = self._timer_routes
+        room, error = self._transaction.fire_in_order(fired, room, turn, routes, self.commit)
+        if error is not None:
+            self._park_failed(fired[-1], error)
+        return room
+
+    def _park_failed(self, timer: Timer, error: BaseException) -> None:
+        target = self.dispatch.timers[timer.message_id]
+        self.committer.park(timer, self._end_without_reply(error, target, timer.key))
 
     def correct(self, actor: ActorType, key: bytes, write: Callable[[object], None]) -> Answer:
         """Have a function write to an actor, as if it were the handler of a command."""

@@ -58,3 +58,8 @@ def inherited_cause(actor_type: int, key: bytes, identity: bytes) -> bytes:
     """Return the `Timer.cause` of a timer whose id and body are replaced by this hash. No timer has
     the id 0, so it differs from every other kind of cause."""
     return encode(tuple(TimerCause(0, actor_type, key, identity)))
+
+
+def delayed_cause(cause: bytes, delay_ns: int) -> bytes:
+    """Return the `Timer.cause` of a new timer that is due this much later than it was set for."""
+    return encode(tuple(TimerCause(*decode_untyped(cause))._replace(delay_ns=delay_ns)))

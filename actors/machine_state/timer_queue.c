@@ -3,14 +3,10 @@
 
 #include "invariant.h"
 
-enum {
-    /* Four children take the space of one cache line, and make the heap half as deep as a binary one. */
-    CHILDREN = 4,
-    /* Empty pages are kept up to this number, so that a count near a page's edge does not allocate again and again. */
-    SPARE_PAGES = 2,
-};
+/* Empty pages are kept up to this number, so that a count near a page's edge does not allocate again and again. */
+enum { SPARE_PAGES = 2 };
 
-static int fires_before(const struct queued_timer *left, const struct queued_timer *right)
+int fires_before(const struct queued_timer *left, const struct queued_timer *right)
 {
     if (left->deadline_ns != right->deadline_ns)
         return left->deadline_ns < right->deadline_ns;
@@ -25,7 +21,7 @@ static void set_place(struct timer_queue *queue, uint32_t place, struct queued_t
     queued.timer->place = place;
 }
 
-static uint32_t parent_of(uint32_t place) { return (place - 1) / CHILDREN; }
+static uint32_t parent_of(uint32_t place) { return (place - 1) / TIMER_CHILDREN; }
 
 /* Move a vacant place up, past the timers that fire after `queued`. Returns where it ends. */
 static uint32_t sift_up(struct timer_queue *queue, uint32_t vacant, const struct queued_timer *queued)
@@ -44,11 +40,11 @@ static uint32_t sift_up(struct timer_queue *queue, uint32_t vacant, const struct
 static uint32_t sift_down(struct timer_queue *queue, uint32_t vacant, const struct queued_timer *queued)
 {
     for (;;) {
-        uint64_t first_child = (uint64_t)vacant * CHILDREN + 1;
+        uint64_t first_child = (uint64_t)vacant * TIMER_CHILDREN + 1;
         if (first_child >= queue->count)
             return vacant;
         uint32_t earliest = (uint32_t)first_child;
-        for (uint32_t child = earliest + 1; child < first_child + CHILDREN && child < queue->count; child++)
+        for (uint32_t child = earliest + 1; child < first_child + TIMER_CHILDREN && child < queue->count; child++)
             if (fires_before(queued_at(queue, child), queued_at(queue, earliest)))
                 earliest = child;
         if (!fires_before(queued_at(queue, earliest), queued))
@@ -62,8 +58,8 @@ static uint32_t sift_down(struct timer_queue *queue, uint32_t vacant, const stru
 static int is_in_order(const struct timer_queue *queue, uint32_t place)
 {
     const struct queued_timer *queued = queued_at(queue, place);
-    uint64_t first_child = (uint64_t)place * CHILDREN + 1;
-    for (uint64_t child = first_child; child < first_child + CHILDREN && child < queue->count; child++)
+    uint64_t first_child = (uint64_t)place * TIMER_CHILDREN + 1;
+    for (uint64_t child = first_child; child < first_child + TIMER_CHILDREN && child < queue->count; child++)
         if (fires_before(queued_at(queue, (uint32_t)child), queued))
             return 0;
     return place == 0 || !fires_before(queued, queued_at(queue, parent_of(place)));

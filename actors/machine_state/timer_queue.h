@@ -8,6 +8,8 @@
 
 /* A page has 16 KiB: little for an app with one timer, and a million timers need only a thousand pages. */
 enum { PAGE_TIMERS = 1024 };
+/* Four children take the space of one cache line, and make the heap half as deep as a binary one. */
+enum { TIMER_CHILDREN = 4 };
 
 struct queued_timer {
     uint64_t deadline_ns; /* a copy, so that most comparisons need not read the timer */
@@ -25,6 +27,7 @@ static inline struct queued_timer *queued_at(const struct timer_queue *queue, ui
     return &queue->pages[place / PAGE_TIMERS][place % PAGE_TIMERS];
 }
 
+int fires_before(const struct queued_timer *left, const struct queued_timer *right);
 /* Make room for one more timer. Returns 0, with an exception set, if there is no memory. */
 int reserve_timer_place(struct timer_queue *queue);
 /* Add a timer, for which a place was reserved. */

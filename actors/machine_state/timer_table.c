@@ -9,19 +9,52 @@ static const char *timer_fault(struct timer_table *self, const struct timer *tim
 
 /* Queues */
 
-static struct timer_queue *queue_of(struct timer_table *self, const struct timer *timer)
+static struct timer_queue *queue_of(struct timer_table *self, const struct timer *timer) { return &self->queues[timer->queue]; }
+
+/* The heap in which the timers of this message wait. */
+static uint8_t heap_for(const struct timer_table *self, uint16_t message_id)
 {
-    return timer->is_held ? &self->held : &self->pending;
+    for (Py_ssize_t at = 0; at < self->own_ids_count; at++)
+        if (self->own_ids[at] == message_id)
+            return OWN_TIMERS;
+    return message_id == EFFECT ? OWN_TIMERS : APP_TIMERS;
 }
 
-static int move_to_queue(struct timer_table *self, struct timer *timer, struct timer_queue *queue)
+static void join_queue(struct timer_table *self, struct timer *timer, uint8_t queue)
 {
-    if (!reserve_timer_place(queue))
-        return 0;
+    timer->queue = queue;
+    enqueue_timer(queue_of(self, timer), timer);
+    if (queue != HELD_TIMERS)
+        note_queue_change(self, timer, 1);
+}
+
+static void leave_queue(struct timer_table *self, const struct timer *timer)
+{
     dequeue_timer(queue_of(self, timer), timer);
-    timer->is_held = queue == &self->held;
-    enqueue_timer(queue, timer);
+    if (timer->queue != HELD_TIMERS)
+        note_queue_change(self, timer, 0);
+}
+
+static int move_to_queue(struct timer_table *self, struct timer *timer, uint8_t queue)
+{
+    if (!reserve_timer_place(&self->queues[queue]))
+        return 0;
+    leave_queue(self, timer);
+    join_queue(self, timer, queue);
     return 1;
+}
+
+static inline uint32_t count_queued(const struct timer_table *self)
+{
+    return self->queues[APP_TIMERS].count + self->queues[OWN_TIMERS].count + self->queues[HELD_TIMERS].count;
+}
+
+struct timer *first_timer(const struct timer_table *self)
+{
+    const struct timer_queue *app = &self->queues[APP_TIMERS], *own = &self->queues[OWN_TIMERS];
+    if (app->count && (!own->count || fires_before(queued_at(app, 0), queued_at(own, 0))))
+        return queued_at(app, 0)->timer;
+    return own->count ? queued_at(own, 0)->timer : NULL;
 }
 
 /* Ids */
@@ -142,7 +175,7 @@ static void release_timer(struct timer_table *self, struct timer *timer)
     timer->previous->next = timer->next;
     timer->next->previous = timer->previous;
     uncount_kind(self, timer);
-    dequeue_timer(queue_of(self, timer), timer);
+    leave_queue(self, timer);
     PyMem_Free(timer);
 }
 
@@ -274,14 +307,14 @@ static int is_of_same_actor(const struct timer *left, const struct timer *right)
 /* Put a timer into everything but `by_id`. After a failure, it is in nothing. */
 static int index_timer(struct timer_table *self, struct timer *timer, struct timer *next_in_ring)
 {
-    if (!reserve_timer_place(&self->pending) || !count_kind(self, timer))
+    uint8_t heap = heap_for(self, timer->message_id);
+    if (!reserve_timer_place(&self->queues[heap]) || !count_kind(self, timer))
         return 0;
     if (!link_timer(self, timer, next_in_ring)) {
         uncount_kind(self, timer);
         return 0;
     }
-    timer->is_held = 0;
-    enqueue_timer(&self->pending, timer);
+    join_queue(self, timer, heap);
     return 1;
 }
 
@@ -306,7 +339,7 @@ int add_timer(struct timer_table *self, struct timer *timer)
         PyErr_NoMemory();
         return 0;
     }
-    INVARIANT(!timer_fault(self, timer) && self->pending.count + self->held.count == self->by_id.count);
+    INVARIANT(!timer_fault(self, timer) && count_queued(self) == self->by_id.count);
     return 1;
 }
 
@@ -334,6 +367,8 @@ static const char *timer_fault(struct timer_table *self, const struct timer *tim
         return "a timer is not found by its id";
     if (timer->place >= queue->count || queued_at(queue, timer->place)->timer != timer)
         return "a timer is not at its place in its queue";
+    if (timer->queue != HELD_TIMERS && timer->queue != heap_for(self, timer->message_id))
+        return "a timer is in the wrong heap";
     if (timer->next->previous != timer || !is_of_same_actor(timer, timer->next))
         return "an actor's ring is broken";
     if (!find_actor(self, timer, &key) || !find_kind(self, timer, &key))
@@ -358,16 +393,16 @@ static const char *counts_fault(const struct timer_table *self)
     if (in_rings != self->by_id.count)
         return "the actors' rings do not hold each timer once";
 
-    if (self->pending.count + self->held.count != self->by_id.count)
+    if (count_queued(self) != self->by_id.count)
         return "the queues do not hold each timer once";
     return NULL;
 }
 
 static const char *table_fault(struct timer_table *self)
 {
-    const char *fault = timer_queue_fault(&self->pending);
-    if (!fault)
-        fault = timer_queue_fault(&self->held);
+    const char *fault = NULL;
+    for (int queue = 0; !fault && queue < TIMER_QUEUES; queue++)
+        fault = timer_queue_fault(&self->queues[queue]);
     for (uint32_t at = self->by_id.first; !fault && at < self->by_id.end; at++)
         if (self->by_id.records[at].value)
             fault = timer_fault(self, timer_in(&self->by_id.records[at]));
@@ -457,9 +492,11 @@ static PyObject *timers_hold_due(PyObject *object, PyObject *arguments)
     if (!PyArg_ParseTuple(arguments, "Kn", &now_ns, &count))
         return NULL;
     PyObject *new_due = PyList_New(0);
-    while (new_due && Py_SIZE(new_due) < count && self->pending.count && queued_at(&self->pending, 0)->deadline_ns <= now_ns) {
-        struct timer *timer = queued_at(&self->pending, 0)->timer;
-        append_new(&new_due, move_to_queue(self, timer, &self->held) ? timer_object(self, timer) : NULL);
+    while (new_due && Py_SIZE(new_due) < count) {
+        struct timer *timer = first_timer(self);
+        if (!timer || timer->deadline_ns > now_ns)
+            break;
+        append_new(&new_due, move_to_queue(self, timer, HELD_TIMERS) ? timer_object(self, timer) : NULL);
     }
     return new_due;
 }
@@ -468,17 +505,54 @@ static PyObject *timers_wake(PyObject *object, PyObject *unused)
 {
     (void)unused;
     struct timer_table *self = table_of(object);
-    while (self->held.count)
-        if (!move_to_queue(self, queued_at(&self->held, self->held.count - 1)->timer, &self->pending))
+    const struct timer_queue *held = &self->queues[HELD_TIMERS];
+    while (held->count) {
+        struct timer *timer = queued_at(held, held->count - 1)->timer;
+        if (!move_to_queue(self, timer, heap_for(self, timer->message_id)))
             return NULL;
+    }
+    Py_RETURN_NONE;
+}
+
+static PyObject *timers_first(PyObject *self, PyObject *unused)
+{
+    (void)unused;
+    const struct timer *first = first_timer(table_of(self));
+    return first ? timer_object(table_of(self), first) : Py_NewRef(Py_None);
+}
+
+static PyObject *timers_set_own_ids(PyObject *object, PyObject *packed)
+{
+    struct timer_table *self = table_of(object);
+    Py_ssize_t bytes;
+    const uint8_t *ids = bytes_of(packed, &bytes);
+    if (!ids)
+        return NULL;
+    Py_ssize_t count = bytes / (Py_ssize_t)sizeof(uint16_t);
+    if (count == self->own_ids_count && (!count || memcmp(ids, self->own_ids, (size_t)bytes) == 0))
+        Py_RETURN_NONE;
+    uint16_t *own_ids = PyMem_Realloc(self->own_ids, (size_t)bytes);
+    if (!own_ids)
+        return PyErr_NoMemory();
+    memcpy(own_ids, ids, (size_t)bytes);
+    self->own_ids = own_ids;
+    self->own_ids_count = count;
+    for (uint32_t at = self->by_id.first; at < self->by_id.end; at++) {
+        struct timer *timer = timer_in(&self->by_id.records[at]);
+        if (!timer || timer->queue == HELD_TIMERS)
+            continue;
+        uint8_t heap = heap_for(self, timer->message_id);
+        if (heap != timer->queue && !move_to_queue(self, timer, heap))
+            return NULL;
+    }
     Py_RETURN_NONE;
 }
 
 static PyObject *timers_next_deadline(PyObject *self, PyObject *unused)
 {
     (void)unused;
-    const struct timer_queue *pending = &table_of(self)->pending;
-    return pending->count ? PyLong_FromUnsignedLongLong(queued_at(pending, 0)->deadline_ns) : Py_NewRef(Py_None);
+    const struct timer *first = first_timer(table_of(self));
+    return first ? PyLong_FromUnsignedLongLong(first->deadline_ns) : Py_NewRef(Py_None);
 }
 
 static PyObject *timers_kinds(PyObject *self, PyObject *unused)
@@ -500,7 +574,9 @@ static PyObject *timers_bytes(PyObject *object, PyObject *unused)
     (void)unused;
     const struct timer_table *self = table_of(object);
     size_t records = (size_t)capacity_of(&self->by_id) + capacity_of(&self->by_actor);
-    size_t places = ((size_t)self->pending.pages_count + self->held.pages_count) * PAGE_TIMERS;
+    size_t places = 0;
+    for (int queue = 0; queue < TIMER_QUEUES; queue++)
+        places += (size_t)self->queues[queue].pages_count * PAGE_TIMERS;
     return PyLong_FromSize_t(sizeof *self + records * sizeof(struct record) + places * sizeof(struct queued_timer) +
                              self->by_id.count * sizeof(struct timer));
 }
@@ -521,8 +597,9 @@ static void clear_timers(struct timer_table *self)
     hash_table_clear(&self->by_id);
     hash_table_clear(&self->by_actor);
     hash_table_clear(&self->kinds);
-    clear_timer_queue(&self->pending);
-    clear_timer_queue(&self->held);
+    for (int queue = 0; queue < TIMER_QUEUES; queue++)
+        clear_timer_queue(&self->queues[queue]);
+    self->forecast.changes_left = 0;
 }
 
 static PyObject *timers_clear(PyObject *self, PyObject *unused)
@@ -540,7 +617,9 @@ static PyObject *timers_new(PyTypeObject *type, PyObject *arguments, PyObject *n
     struct timer_table *self = PyArg_ParseTuple(arguments, "O!O", &PyType_Type, &timer_type, &no_cause) ? new_instance(type) : NULL;
     if (!self)
         return NULL;
-    self->pending.is_heap = 1;
+    self->queues[APP_TIMERS].is_heap = 1;
+    self->queues[OWN_TIMERS].is_heap = 1;
+    self->forecast.overrun_ns = -1;
     self->timer_type = (PyTypeObject *)Py_NewRef(timer_type);
     self->no_cause = Py_NewRef(no_cause);
     for (int field = 0; self && field < TIMER_FIELDS; field++)
@@ -552,6 +631,7 @@ static PyObject *timers_new(PyTypeObject *type, PyObject *arguments, PyObject *n
 static void timers_end(PyObject *self)
 {
     clear_timers(table_of(self));
+    PyMem_Free(table_of(self)->own_ids);
     Py_XDECREF((PyObject *)table_of(self)->timer_type);
     Py_XDECREF(table_of(self)->no_cause);
     end_instance(self);
@@ -570,6 +650,12 @@ static PyMethodDef methods[] = {
     {"hold_due", timers_hold_due, METH_VARARGS, "(now_ns, count): the first that are due. They are not due again until `wake`."},
     {"wake", timers_wake, METH_NOARGS, "Make the held timers due again."},
     {"next_deadline_ns", timers_next_deadline, METH_NOARGS, "The first deadline of those that are not held, or None."},
+    {"first", timers_first, METH_NOARGS, "The timer that has that deadline, or None."},
+    {"set_own_ids", timers_set_own_ids, METH_O, "(message ids, as native u16s): the timers that are leftfold's own, like effects."},
+    {"set_entry_room", timers_set_entry_room, METH_VARARGS,
+     "(room, most timers, sizes by message id, size of the others): what `outlook` takes one entry to fire."},
+    {"note_overrun", timers_note_overrun, METH_O, "(time_ns): an entry of this time had no room for all due timers. -1: it had."},
+    {"outlook", timers_outlook, METH_NOARGS, "When the app's first timer is due, and from when on there is a backlog."},
     {"kinds", timers_kinds, METH_NOARGS, "Each (message id, actor type) that a timer has."},
     {"check", timers_check, METH_NOARGS, "Raise AssertionError unless the table's invariants hold."},
     {"clear", timers_clear, METH_NOARGS, "Remove all timers."},

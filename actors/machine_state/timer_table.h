@@ -23,12 +23,28 @@ struct timer {
     uint32_t place;                /* in its queue */
     uint32_t body_bytes;
     uint16_t key_bytes, message_id;
-    uint8_t is_held, has_cause;
+    uint8_t queue, has_cause;
     uint16_t actor_type; /* with the key that follows it, the name of its actor */
     uint8_t bytes[];     /* the key and the body; then, if the timer has a cause, its length as a u32 and its bytes */
 };
 
 enum { TIMER_ID, TIMER_DEADLINE, TIMER_ACTOR_TYPE, TIMER_KEY, TIMER_MESSAGE_ID, TIMER_BODY, TIMER_CAUSE, TIMER_FIELDS };
+
+/* The first two are heaps by (deadline, id). OWN_TIMERS has those of effects and of leftfold's own actors, which hold up no
+ * request. HELD_TIMERS has no order: its timers were returned as due, and have been neither removed nor woken since. */
+enum { APP_TIMERS, OWN_TIMERS, HELD_TIMERS, TIMER_QUEUES };
+enum { TIMER_SIZES_MAX = 32 };
+
+/* What timer_outlook.c knows. It is not state. */
+struct timer_forecast {
+    /* How much one entry can fire, and how much of that each handler's timers take. Without a room, nothing is foreseen. */
+    uint32_t room, count_max, unlisted_size, sizes_count;
+    struct { uint32_t size; uint16_t message_id; } sizes[TIMER_SIZES_MAX];
+    uint64_t full_ns;      /* the deadline of the first timer that does not fit into that entry */
+    uint32_t changes_left; /* before `full_ns` is outdated */
+    uint64_t added_size;   /* of the timers that were added before `full_ns`, since it was found */
+    int64_t overrun_ns;    /* the time of the last entry for timers, if it had no room for some; else -1 */
+};
 
 /* The method `check` verifies what is said here. */
 struct timer_table {
@@ -39,9 +55,11 @@ struct timer_table {
     struct hash_table by_actor;
     /* How many timers there are of each message id and actor type. No count is 0. */
     struct hash_table kinds;
-    /* Each timer is in one of the two queues, at its `place`. `pending` is a heap by (deadline, id). `held` has no order: its
-     * timers were returned as due, and have been neither removed nor woken since. */
-    struct timer_queue pending, held;
+    /* Each timer is in its `queue`, at its `place`. */
+    struct timer_queue queues[TIMER_QUEUES];
+    struct timer_forecast forecast;
+    uint16_t *own_ids; /* the message ids, besides EFFECT, whose timers are in OWN_TIMERS */
+    Py_ssize_t own_ids_count;
     PyTypeObject *timer_type;
     PyObject *no_cause; /* the `cause` of a `Timer` that has none */
     size_t offsets[TIMER_FIELDS];
@@ -87,6 +105,17 @@ struct timer *append_cause(struct timer *timer, const uint8_t *cause, size_t cau
 int add_timer(struct timer_table *self, struct timer *timer);
 /* A new `Timer`. */
 PyObject *timer_object(const struct timer_table *self, const struct timer *timer);
+
+/* The timer that fires next, or NULL. */
+struct timer *first_timer(const struct timer_table *self);
+
+/* timer_outlook.c */
+void note_queue_change(struct timer_table *self, const struct timer *timer, int is_added);
+/* The first two fields of runtime/replica/timer_outlook.h. Returns 0 with an exception set. */
+int find_timer_outlook(struct timer_table *self, int64_t *due_ns, int64_t *backlog_ns);
+PyObject *timers_outlook(PyObject *self, PyObject *unused);
+PyObject *timers_note_overrun(PyObject *self, PyObject *time);
+PyObject *timers_set_entry_room(PyObject *self, PyObject *arguments);
 
 /* timer_records.c */
 PyObject *timer_positions(PyObject *self, PyObject *arguments);

@@ -3,7 +3,7 @@ id).
 
 Timers fire only in TIME entries. Logic reports the next deadline, and the leader writes such an
 entry when it is due, so an idle replica writes nothing, and the ordinals of an entry's commands are
-their positions. A command that arrives meanwhile may run first; its handler can tell from the time.
+their positions. It also writes one ahead of the requests that would overtake a timer.
 
 A timer gets its id when a handler sets it, so the order is deterministic. They are kept in a table
 that never pauses (timer_table.h), and that holds nothing of the app's code, so it passes from one

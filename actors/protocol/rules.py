@@ -464,6 +464,10 @@ class Rules:
     unknown_defaults_ignored = Rule(15)
     """A command's unknown argument is ignored if its sender has marked it as holding the default
     (codec/default_marks.py). Before, the command was refused."""
+    timers_ordered = Rule(15)
+    """A TIME entry also fires the runs and the timers that fall due within it, in the order of their
+    due times (machine/due_timers.py), and its body may be `TimersOnly`. A timer that a timer sets for
+    its own due time or earlier is due now. Before, an entry fixed its list of timers first."""
 
 
 def __getattr__(name: str) -> int:

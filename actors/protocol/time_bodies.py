@@ -26,6 +26,7 @@ Batch = list[tuple[int, int]]
 """Pairs of a job's id and a number of steps. A step is a visit, or the call of the final method."""
 
 _NEWEST_RULES = Rules(NEWEST)
+_COUNT = Struct("<HH")
 
 
 class TimeBody(ABC):
@@ -77,12 +78,19 @@ def decode(body: bytes, rules: Rules = _NEWEST_RULES) -> TimeBody:
     return Entropy(body)
 
 
-def _records(body: bytes, prefix: bytes, record: Struct) -> list[tuple[int, ...]] | None:
-    """The records that follow a prefix; None unless they are the whole rest of the body."""
-    rest = body[len(prefix) :]
-    if not body.startswith(prefix) or len(rest) % record.size:
+def _records(
+    body: bytes, prefix: bytes, record: Struct, head_bytes: int = 0
+) -> list[tuple[int, ...]] | None:
+    """The records after a prefix, or after a head that begins with it. None unless they are the whole
+    rest of the body."""
+    start = head_bytes or len(prefix)
+    if not body.startswith(prefix) or len(body) < start or (len(body) - start) % record.size:
         return None
-    return list(record.iter_unpack(rest))
+    return list(record.iter_unpack(body[start:]))
+
+
+def _pack(counts: Pace) -> bytes:
+    return b"".join(_COUNT.pack(*count) for count in sorted(counts.items()))
 
 
 @kind
@@ -96,7 +104,6 @@ class Paced(TimeBody):
 
     RULE = "timers_paced"
     _WAIT: ClassVar = Struct("<4sQ")
-    _COUNT: ClassVar = Struct("<HH")
 
     counts: Pace = field(factory=Pace)
     longest_wait_ns: int = 0
@@ -111,17 +118,50 @@ class Paced(TimeBody):
 
     def encode(self) -> bytes:
         wait = self._WAIT.pack(b"wait", self.wait_ns) if self.wait_ns else b""
-        counts = (self._COUNT.pack(*count) for count in sorted(self.counts.items()))
-        return wait + b"timers" + b"".join(counts)
+        return wait + b"timers" + _pack(self.counts)
 
     @classmethod
     def read(cls, body: bytes, rules: Rules) -> Self | None:
         has_wait = rules.wills_wait_for_queue and body.startswith(b"wait")
-        counts = _records(body[cls._WAIT.size :] if has_wait else body, b"timers", cls._COUNT)
+        counts = _records(body[cls._WAIT.size :] if has_wait else body, b"timers", _COUNT)
         if counts is None:
             return None
         wait_ns = cls._WAIT.unpack_from(body)[1] if has_wait else 0
         return cls({id: count for id, count in counts}, wait_ns)
+
+
+@kind
+@frozen
+class TimersOnly(TimeBody):
+    """Fires due timers ahead of requests. It ends no session and no presence, since their renewals
+    may be among those requests.
+
+        "ahead" | u8 rooms | u8 stops the session clock | any number of (u16 message id | u16 count)
+    """
+
+    RULE = "timers_ordered"
+    _HEAD: ClassVar = Struct("<5sB?")
+
+    counts: Pace = field(factory=Pace)
+    rooms: int = 1
+    """How many entries' worth of timers it may fire."""
+    stops_session_clock: bool = False
+    """Whether requests have waited for timers since the entry before. That time ages nothing."""
+
+    @property
+    def pace(self) -> Pace:
+        return self.counts
+
+    def encode(self) -> bytes:
+        return self._HEAD.pack(b"ahead", self.rooms, self.stops_session_clock) + _pack(self.counts)
+
+    @classmethod
+    def read(cls, body: bytes, rules: Rules) -> Self | None:
+        counts = _records(body, b"ahead", _COUNT, cls._HEAD.size)
+        if counts is None:
+            return None
+        _, rooms, stops_session_clock = cls._HEAD.unpack_from(body)
+        return cls({id: count for id, count in counts}, rooms, stops_session_clock)
 
 
 @kind
@@ -192,12 +232,10 @@ class Sweep(TimeBody):
 
     @classmethod
     def read(cls, body: bytes, rules: Rules) -> Self | None:
-        head = body[: cls._HEAD.size]
-        is_sweep = len(head) == cls._HEAD.size and head.startswith(b"forget")
-        members = _records(body, head, cls._MEMBER) if is_sweep else None
+        members = _records(body, b"forget", cls._MEMBER, cls._HEAD.size)
         if members is None:
             return None
-        _, period_ns, oldest_ns = cls._HEAD.unpack(head)
+        _, period_ns, oldest_ns = cls._HEAD.unpack_from(body)
         return cls(period_ns, oldest_ns, tuple(id for (id,) in members))
 
 

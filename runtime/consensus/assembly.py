@@ -12,6 +12,7 @@ from ...actors.protocol.build_parts import part_bytes_for
 from ...actors.protocol.build_record import HISTORY_ID_BYTES, BuildRecord
 from ...raft import Raft
 from ...shm import Counters
+from .._native import ffi
 from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_offer import BuildOffer
@@ -56,6 +57,7 @@ from .proposing.build_entries import BuildEntries
 from .proposing.proposer import Proposer
 from .proposing.term import Term
 from .proposing.time_entries import TimeEntries
+from .proposing.timers_first import TimersFirst
 from .queries import Queries
 from .read_times import ReadTimes
 from .readiness import Readiness
@@ -116,6 +118,7 @@ class Assembly:
             time_entries=self.time_entries,
             build_entries=self.build_entries,
             term=self.term,
+            timers_first=self._timers_first(),
             upgrades=self.upgrades,
             memory=self.memory,
             snapshots=self.snapshots,
@@ -329,6 +332,22 @@ class Assembly:
             self.feed,
             self.queries,
             self.config.skip,
+        )
+
+    def _timers_first(self) -> TimersFirst:
+        admission = self.ingress.admission
+        if admission.costs is None:
+            outlook = ffi.new("struct timer_outlook *")
+        else:
+            outlook = ffi.addressof(admission.costs.table, "timers")
+        return TimersFirst(
+            outlook,
+            self.proposer,
+            self.term,
+            self.time_entries,
+            admission,
+            self.counters,
+            self.report,
         )
 
     def _divergence(self) -> DivergenceMonitor:

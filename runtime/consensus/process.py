@@ -55,6 +55,7 @@ from .proposing.build_entries import BuildEntries
 from .proposing.proposer import Proposer
 from .proposing.term import Term
 from .proposing.time_entries import NEVER_NS, Reason, TimeEntries
+from .proposing.timers_first import TimersFirst
 from .queries import Queries
 from .readiness import Readiness
 from .rings import APPLIED, BULK_RECEIVE, INGRESS, PERSISTED, READ, RECEIVE, Rings
@@ -106,6 +107,7 @@ class Consensus:
     time_entries: TimeEntries
     build_entries: BuildEntries
     term: Term
+    timers_first: TimersFirst
 
     # Occasional work
     readiness: Readiness
@@ -159,6 +161,8 @@ class Consensus:
         housekeeping = now_ns >= self.next_housekeeping_ns or (
             self.peers.is_asked and lifecycle.serving and not lifecycle.is_alone
         )
+        if self.timers_first.outlook.has_timers or housekeeping:
+            self.timers_first.poll(now_ns)
         if housekeeping:
             self._housekeeping(now_ns)
         # Housekeeping takes whatever is in `ingress`: operators must get an answer even while the
@@ -202,6 +206,7 @@ class Consensus:
         self.watchdog.check_logic(now_ns, is_serving=lifecycle.serving)
         self.watchdog.check_disk(now_ns)
         self.ingress.poll(now_ns)
+        self.timers_first.publish(now_ns)
         self.queries.times.poll(now_ns)
         self.proposer.measure_memory(now_ns)
         if not lifecycle.is_alone:
@@ -314,7 +319,7 @@ class Consensus:
             elif kind == slots.JOBS:
                 self.time_entries.jobs.take(slot)
             elif kind == slots.TIMER_PACE:
-                self.time_entries.pace = unpack_timer_pace(slot)
+                self.time_entries.paces = unpack_timer_pace(slot)
             elif kind == slots.READ_TIME:
                 self.queries.times.awaited_ns = NeededTime.unpack(slot).time_ns
             elif kind == slots.CULPRIT:
@@ -379,8 +384,11 @@ class Consensus:
         if split is None:
             self.rings.no_room = True
             return 0
+        follows_timers = self.timers_first.go_ahead_of(split, now_ns)
         if split.count:
-            self.proposer.propose_commands(split.body, split.count, now_ns)
+            self.proposer.propose_commands(
+                split.body, split.count, now_ns, follows_timers=follows_timers
+            )
         if split.queries:
             self.queries.take(split.queries, now_ns)
         if split.controls:

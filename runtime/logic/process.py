@@ -157,7 +157,7 @@ class Logic:
     replaying: bool = field(default=True, init=False)
     reports: OperatorReports = field(init=False)
     jobs: JobDriver = field(init=False)
-    timer_pacer: TimerPacer = field(factory=TimerPacer, init=False)
+    timer_pacer: TimerPacer = field(init=False)
     long_polls: LongPolls = field(init=False)
     reads: Reads = field(init=False)
     watched: Ends = field(init=False)
@@ -170,6 +170,8 @@ class Logic:
 
     def __attrs_post_init__(self) -> None:
         self._request_costs = RequestCosts(self.running_command.costs)
+        self.timer_pacer = TimerPacer(self._request_costs)
+        self.timer_pacer.publish_outlook(self.machine)
         self._entry_io = EntryIO(
             self.apply,
             self.egress,
@@ -283,6 +285,7 @@ class Logic:
             self.reports.failures.expire(forgetting.expired.index)
             self._progress += pack_forgetting(forgetting, self.applied.capacity // 8)
             self._write_to_journal(pack_forgetting(forgetting, self.snapshot.capacity // 8))
+        self.timer_pacer.publish_outlook(machine)
         deadline_ns = machine.next_deadline_ns
         self._progress += slots.pack_applied(last_index, machine.digest, deadline_ns)
 
@@ -370,6 +373,8 @@ class Logic:
             self._pace(tag, began_ns, len(egress), has_jobs=bool(batch))
         elif is_priced:
             self._request_costs.applied(entry.index, body, began_ns, self.clock_ns())
+        if not is_replayed:  # Before the replies leave, since a client may answer at once.
+            self.timer_pacer.publish_outlook(machine)
 
         if is_checked:
             self.replay.after(machine, entry, body)

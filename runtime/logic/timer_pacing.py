@@ -4,18 +4,26 @@ The leader has one such entry in flight at a time. It is short, unless due timer
 then it may take as long as they waited. So a backlog of timers gets about half of a busy replica's
 time, and most of an idle one's.
 
+It also tells the leader when the app's timers are due, and when they will be too many for the widest
+entry that may go ahead of requests (runtime/replica/timer_outlook.h).
+
 Nothing here is state. The leader writes the choice into the log, so it may depend on a clock.
 """
 
+from array import array
 from collections import Counter
 from math import log2
 
 from attrs import define, field
 
 from ...actors.app import App
+from ...actors.machine.due_timers import ENTRY_ROOM, sizes_at
 from ...actors.machine.machine import Machine
 from ...actors.protocol.time_bodies import UNLISTED_COUNT, Pace
-from ..protocol.timer_slots import pack_timer_pace
+from ...actors.schema.routes import Route
+from ..protocol.timer_slots import Paces, pack_timer_pace
+from ..replica.config import NS_PER_S
+from ..replica.request_costs import RequestCosts
 
 TURN_MIN_NS = 20_000_000
 """An entry's timers may always take this long. With much less, logic would mostly wait for commits."""
@@ -29,25 +37,53 @@ COUNT_MAX = 1 << 15
 HANDLERS_MAX = 32
 """Only the handlers that have fired most recently are listed, which keeps the entries small."""
 UNKNOWN_COST_NS = TURN_MIN_NS / UNLISTED_COUNT
+CACHE, FIX = "leftfold.actors.cache", "leftfold.actors.fix"
+"""The packages whose timers hold up no request, since they are not the app's own."""
 
 
 @define(eq=False)
 class TimerPacer:
     """Learns what each handler's timers cost. Followers do so too, for when they come to lead."""
 
+    shared: RequestCosts
+    _table: object = field(default=None, init=False)
     _app: App | None = field(default=None, init=False)
     """The build for which the estimates hold."""
     _costs_ns: dict[int, float] = field(factory=dict[int, float], init=False)
     """The estimates by message id, with the handler that has fired most recently last."""
-    _pace: Pace = field(factory=Pace, init=False)
+    _paces: Paces = field(default=Paces({}, {}), init=False)
     _waiting_since_ns: int | None = field(default=None, init=False)
     """When the last entry ended, if it left timers that were due."""
 
+    def publish_outlook(self, machine: Machine) -> None:
+        """Tell consensus of the app's timers, as they are after the last entry."""
+        table = machine.state.timers.by_id
+        if machine.app is not self._app or table is not self._table:
+            self._follow(machine)
+        self.shared.set_outlook(*table.outlook())
+
+    def _follow(self, machine: Machine) -> None:
+        """Another build has taken over, or another state was restored."""
+        app, table = machine.app, machine.state.timers.by_id
+        if app is not self._app:
+            self._costs_ns.clear()
+        self._app, self._table = app, table
+        own_ids = [id for id, route in app.timers.items() if _is_from(route, CACHE, FIX)]
+        table.set_own_ids(array("H", own_ids).tobytes())
+        self._size_forecast(machine)
+        self.shared.set_timer_options(
+            has_timers=len(app.timers) > len(own_ids),
+            wait_ns=round((app.wait_for_timers_s or 0) * NS_PER_S),
+            cache_reads=[id for id, route in app.queries.items() if _is_from(route, CACHE)],
+        )
+
+    def _size_forecast(self, machine: Machine) -> None:
+        count_max = machine.limits.timers_per_entry
+        sizes = sizes_at(self._paces.widest)
+        machine.state.timers.by_id.set_entry_room(ENTRY_ROOM, count_max, *sizes)
+
     def applied(self, machine: Machine, began_ns: int, ended_ns: int) -> bytes:
         """Learn from the timers that have just fired. Returns the slot for consensus, if any."""
-        if machine.app is not self._app:
-            self._app = machine.app
-            self._costs_ns.clear()
         self._learn(Counter(timer.message_id for timer in machine.fired), ended_ns - began_ns)
 
         waited_ns = 0 if self._waiting_since_ns is None else began_ns - self._waiting_since_ns
@@ -57,14 +93,18 @@ class TimerPacer:
 
         turn_ns = min(max(waited_ns, TURN_MIN_NS), TURN_MAX_NS)
         count_max = min(max(GROWTH_MAX * len(machine.fired), SMALL_COUNT), COUNT_MAX)
-        pace = {
-            id: _rounded(min(turn_ns / cost_ns, count_max))
-            for id, cost_ns in self._costs_ns.items()
-        }
-        if pace == self._pace:
+        widest = self._pace_for(TURN_MAX_NS, min(machine.limits.timers_per_entry, COUNT_MAX))
+        paces = Paces(self._pace_for(turn_ns, count_max), widest)
+        if paces == self._paces:
             return b""
-        self._pace = pace
-        return pack_timer_pace(pace)
+        former, self._paces = self._paces, paces
+        if widest != former.widest:
+            self._size_forecast(machine)
+        return pack_timer_pace(paces)
+
+    def _pace_for(self, turn_ns: int, count_max: int) -> Pace:
+        costs_ns = self._costs_ns.items()
+        return {id: _rounded(min(turn_ns / cost_ns, count_max)) for id, cost_ns in costs_ns}
 
     def _learn(self, fired: Counter[int], took_ns: int) -> None:
         """Correct the estimates of the entry's handlers, all by the same factor."""
@@ -74,6 +114,11 @@ class TimerPacer:
             self._costs_ns[id] = max(1, factor * cost_ns)
         for id in list(self._costs_ns)[:-HANDLERS_MAX]:
             del self._costs_ns[id]
+
+
+def _is_from(route: Route, *packages: str) -> bool:
+    module = f"{route.method.function.__module__}."
+    return any(module.startswith(f"{package}.") for package in packages)
 
 
 def _rounded(count: float) -> int:

@@ -1,22 +1,34 @@
 """The TIMER_PACE slot, by which logic tells consensus how many timers an entry should fire.
 
-applied    the body of a TIME entry with that pace (actors/protocol/time_bodies.py)
+applied    any number of (u16 message id | u16 usual count | u16 widest count)
 """
 
-from ...actors.protocol.time_bodies import Pace, Paced, decode
+from struct import Struct
+from typing import NamedTuple
+
+from ...actors.protocol.time_bodies import Pace
 from .slots import HEADER, TIMER_PACE
 
+_COUNTS = Struct("<HHH")
 
-def pack_timer_pace(pace: Pace) -> bytes:
-    """Pack the pace that the next entries for timers should have."""
-    body = Paced(pace).encode()
+
+class Paces(NamedTuple):
+    """Two paces for the same handlers."""
+
+    usual: Pace
+    widest: Pace
+    """For an entry that has to fire all timers ahead of requests."""
+
+
+def pack_timer_pace(paces: Paces) -> bytes:
+    """Pack the paces that the next entries for timers should have."""
+    body = b"".join(_COUNTS.pack(id, count, paces.widest[id]) for id, count in paces.usual.items())
     length = HEADER.size + len(body)
     return HEADER.pack(length, TIMER_PACE, 0) + body + bytes(-length % 8)
 
 
-def unpack_timer_pace(slot: memoryview) -> Pace:
+def unpack_timer_pace(slot: memoryview) -> Paces:
     """The inverse of `pack_timer_pace`."""
     length, _, _ = HEADER.unpack_from(slot)
-    body = decode(bytes(slot[HEADER.size : length]))
-    assert isinstance(body, Paced)
-    return body.counts
+    rows = list(_COUNTS.iter_unpack(slot[HEADER.size : length]))
+    return Paces({id: usual for id, usual, _ in rows}, {id: widest for id, _, widest in rows})

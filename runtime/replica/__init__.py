@@ -15,6 +15,7 @@ duty_cycle.py       the main loop of consensus, journal and logic
 running_command.py  tells the supervisor which command logic is running
 recovery_costs.py   tells consensus how long entries and snapshots take
 request_costs.[ch], .py  what each kind of request costs in logic, for admission
+timer_outlook.h     when the app's timers are due, so that no request overtakes them
 reporting.py        keeps an error in a report from ending its process
 identity.py         the replica's identity and the lock of its directory
 durable_files.py    writes small files atomically and durably

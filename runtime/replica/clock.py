@@ -64,9 +64,11 @@ class LogTime:
         return log_time
 
     def at(self, monotonic_ns: int) -> int:
-        """Return the log time at a reading of the monotonic clock."""
+        """Return the log time at a reading of the monotonic clock. It has whole microseconds, as
+        `context.now` does, so a timer at `now + delay` is as late as one after that delay."""
         elapsed_ns = max(0, monotonic_ns - self.base_monotonic_ns)
-        return self.base_log_ns + (elapsed_ns >> self.halvings)
+        exact_ns = self.base_log_ns + (elapsed_ns >> self.halvings)
+        return exact_ns + -exact_ns % 1_000
 
     def reached_at(self, log_ns: int) -> int:
         """Return the reading of the monotonic clock at which log time reaches `log_ns`."""

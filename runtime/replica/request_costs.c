@@ -81,6 +81,33 @@ uint32_t request_kind(const uint8_t *slot)
     }
 }
 
+int request_follows_timers(const struct timer_outlook *timers, const uint8_t *slot)
+{
+    if (request_kind(slot) < OWN_REQUEST_KINDS)
+        return 0;
+    uint16_t message = wire_u16(slot + WIRE_TAG_AT);
+    if (!message)
+        return wire_u16(slot + WIRE_VERSION_AT) != WRAPPER_FIND_ACTOR;
+    for (int at = 0; at < CACHE_READS_MAX; at++)
+        if (timers->cache_reads[at] == message)
+            return 0;
+    return 1;
+}
+
+int any_request_follows_timers(const struct timer_outlook *timers, const uint8_t *run, uint64_t bytes)
+{
+    for (uint64_t at = 0; at < bytes; at += wire_padded(wire_length(run + at)))
+        if (request_follows_timers(timers, run + at))
+            return 1;
+    return 0;
+}
+
+void request_costs_set_outlook(struct request_costs *costs, int64_t due_ns, int64_t backlog_ns)
+{
+    set((uint64_t *)&costs->timers.backlog_ns, (uint64_t)backlog_ns);
+    set((uint64_t *)&costs->timers.due_ns, (uint64_t)due_ns);
+}
+
 static uint64_t recent_samples(const struct request_cost *cost, int64_t now_ns)
 {
     uint64_t period = (uint64_t)(now_ns / PERIOD_NS), then = request_costs_read(&cost->period);

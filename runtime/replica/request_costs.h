@@ -10,6 +10,7 @@
  */
 #ifndef CFFI_CDEF
 #pragma once
+#include "timer_outlook.h"
 #include "wire.h"
 #endif
 
@@ -42,11 +43,16 @@ struct request_costs {
     uint64_t clients_turn_ns; /* when clients will have had as much time as timers and jobs just took */
     uint64_t began_ns;        /* when it began the requests that it is running; 0 if there are none */
     uint64_t spent_ns;        /* the time that all finished requests have taken */
+    struct timer_outlook timers;
     struct request_cost kinds[REQUEST_KINDS];
 };
 
 /* The kind of a client's slot. */
 uint32_t request_kind(const uint8_t *slot);
+/* Whether a client's slot runs code of the app, and so must not overtake the app's timers. The cache's reads do not. */
+int request_follows_timers(const struct timer_outlook *timers, const uint8_t *slot);
+/* Whether any slot of a run does. */
+int any_request_follows_timers(const struct timer_outlook *timers, const uint8_t *run, uint64_t bytes);
 /* The time to allow for a request. It errs on the high side if few were measured recently. */
 int64_t request_cost_ns(const struct request_costs *costs, uint32_t kind, int64_t now_ns);
 
@@ -59,6 +65,9 @@ void request_costs_answered(struct request_costs *costs, const uint8_t *run, uin
                             int64_t began_ns, int64_t now_ns);
 /* Logic has fired timers, or applied a batch of jobs, between these times. */
 void request_costs_own_turn(struct request_costs *costs, int64_t began_ns, int64_t now_ns);
+
+/* Logic has applied an entry, after which the timers look like this. */
+void request_costs_set_outlook(struct request_costs *costs, int64_t due_ns, int64_t backlog_ns);
 
 #ifndef CFFI_CDEF
 /* Relaxed: an estimate needs no order between words, only whole words. */

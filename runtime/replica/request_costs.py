@@ -32,3 +32,14 @@ class RequestCosts:
     def own_turn(self, began_ns: int, now_ns: int) -> None:
         """Logic has fired timers, or applied a batch of jobs."""
         lib.request_costs_own_turn(self.table, began_ns, now_ns)
+
+    def set_outlook(self, due_ns: int, backlog_ns: int) -> None:
+        """Logic has applied an entry, after which the timers look like this (timer_outlook.h)."""
+        lib.request_costs_set_outlook(self.table, due_ns, backlog_ns)
+
+    def set_timer_options(self, *, has_timers: bool, wait_ns: int, cache_reads: list[int]) -> None:
+        """Logic has a new build: set the other fields of timer_outlook.h."""
+        timers = self.table.timers
+        timers.cache_reads = cache_reads + [0] * (lib.CACHE_READS_MAX - len(cache_reads))
+        timers.wait_ns = wait_ns
+        timers.has_timers = has_timers

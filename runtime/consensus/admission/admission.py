@@ -61,6 +61,8 @@ class Admission:
     ahead: "CData" = field(init=False, repr=False)
     """The `struct work_ahead`, which the fast path shares."""
     is_queueing: bool = field(default=False, init=False)
+    waits_for_timers: bool = field(default=False, init=False)
+    """Whether the app's requests wait for a backlog of timers (../proposing/timers_first.py)."""
     wake_ns: int = field(default=0, init=False)
     """When the queue is served next; 0 while it is empty."""
     _queue: "CData" = field(init=False, repr=False)
@@ -112,7 +114,7 @@ class Admission:
     def is_clients_turn(self, now_ns: int) -> bool:
         """Whether timers and jobs must wait, because even a single one may take far longer than the
         clients' work that is ahead of it. That work is the last part of the clients' turn."""
-        if not self.is_queueing:
+        if not self.is_queueing or self.waits_for_timers:
             return False
         return now_ns + self.ahead.budget_ns < self.ahead.costs.clients_turn_ns
 
@@ -130,9 +132,10 @@ class Admission:
             assert not malformed, "gateway put a malformed run into ingress"
             if self.costs is None:
                 return
-            if lib.work_ahead_fits(self.ahead, split, self._work, now_ns) or refuses_all:
+            fits = lib.work_ahead_fits(self.ahead, split, self._work, now_ns)
+            if (fits and not self.waits_for_timers) or refuses_all:
                 return
-            if lib.work_ahead_is_holding(self.ahead):
+            if lib.work_ahead_is_holding(self.ahead) or self.waits_for_timers:
                 self._next_notices_ns = now_ns + SILENT_HOLD_NS
             self._overloaded_ns = max(0, self._overloaded_ns - (now_ns - self._served_ns))
             self._began_ns = self._served_ns = now_ns
@@ -143,6 +146,7 @@ class Admission:
 
     def _serve_queue(self, split: "CData", now_ns: int, *, refuses_all: bool) -> None:
         queue = self._queue
+        lib.fair_queue_wait_for_timers(queue, self.waits_for_timers and not refuses_all)
         malformed = lib.fair_queue_take(queue, split, now_ns)
         assert not malformed, "gateway put a malformed run into ingress"
         if queue.met_drain:

@@ -76,6 +76,8 @@ static int is_live_query(const struct queued_request *request)
 static struct session_list *turns_of(struct fair_queue *queue, const struct session_queue *session)
 {
     const struct queued_request *next = session->requests.first;
+    if (queue->waits_for_timers && request_follows_timers(&queue->costs->timers, next->slot))
+        return &queue->held;
     return next->kind < OWN_REQUEST_KINDS || is_live_query(next) ? &queue->own : &queue->clients;
 }
 
@@ -149,8 +151,16 @@ static void free_requests(struct fair_queue *queue, struct request_list *list)
         free_request(queue, remove_request(list, NULL));
 }
 
+void fair_queue_wait_for_timers(struct fair_queue *queue, int waits)
+{
+    queue->waits_for_timers = (uint64_t)waits;
+    while (!waits && queue->held.first)
+        end_turn(queue, &queue->held);
+}
+
 void fair_queue_free(struct fair_queue *queue)
 {
+    fair_queue_wait_for_timers(queue, 0);
     while (queue->own.first || queue->clients.first) {
         struct session_list *turns = queue->own.first ? &queue->own : &queue->clients;
         free_requests(queue, &turns->first->requests);
@@ -219,11 +229,24 @@ static void line_up_new(struct fair_queue *queue, struct session_queue *session,
     }
 }
 
+/* Refuse all requests of one session that waits for timers. Its client sends them again, in their order. */
+static void make_room(struct fair_queue *queue)
+{
+    while (queue->held.first && !queue->refused.first) {
+        struct session_queue *session = queue->held.first;
+        while (session->requests.first)
+            refuse(queue, session, NULL, REFUSED_NOT_READY);
+        end_turn(queue, &queue->held);
+    }
+}
+
 /* Returns 0 if there is no room. */
 static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size, int64_t now_ns)
 {
-    if (queue->bytes >= queue->bytes_max)
+    if (queue->bytes >= queue->bytes_max) {
+        make_room(queue);
         return 0;
+    }
     struct session_queue **link = find_session(queue, slot + WIRE_SESSION_OFFSET);
     struct queued_request *request = malloc(sizeof *request + size);
     struct session_queue *session = *link || !request ? *link : calloc(1, sizeof *session);
@@ -255,6 +278,7 @@ static void recall(struct fair_queue *queue, const uint8_t *slot)
     uint16_t type = wire_u16(slot + WIRE_TAG_AT);
     if (!session || (type != WIRE_COMMAND && type != WIRE_QUERY))
         return;
+    queue->has_recalled_held |= queue->waits_for_timers;
     uint64_t first = wire_u64(slot + WIRE_REQUEST_OFFSET), last = wire_u64(slot + WIRE_RECALL_LAST_AT);
     struct queued_request *previous = NULL;
     for (struct queued_request *request = session->requests.first, *next; request; request = next) {
@@ -306,9 +330,21 @@ static void count_share(struct fair_queue *queue, const struct session_list *tur
         queue->own_lead_ns += time_ns;
 }
 
+/* After a recall, a session may have no request left, or a next one that need not wait. */
+static void review_held(struct fair_queue *queue)
+{
+    struct session_list reviewed = queue->held;
+    queue->held = (struct session_list){0};
+    queue->has_recalled_held = 0;
+    while (reviewed.first)
+        end_turn(queue, &reviewed);
+}
+
 int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct work *work, int64_t room_ns,
                     int64_t now_ns)
 {
+    if (queue->has_recalled_held)
+        review_held(queue);
     int joined = 0; /* how many live queries the next one follows; it then needs no turn, room or credit */
     while (queue->own.first || queue->clients.first) {
         int is_own_turn = queue->own.first && (joined || queue->own_lead_ns <= 0 || !queue->clients.first);
@@ -361,7 +397,8 @@ static int64_t earliest_arrival_ns(const struct session_list *turns, int64_t ear
 
 int64_t fair_queue_longest_wait_ns(const struct fair_queue *queue, int64_t now_ns)
 {
-    int64_t own_ns = earliest_arrival_ns(&queue->own, now_ns);
+    int64_t held_ns = earliest_arrival_ns(&queue->held, now_ns);
+    int64_t own_ns = earliest_arrival_ns(&queue->own, held_ns);
     return now_ns - earliest_arrival_ns(&queue->clients, own_ns);
 }
 
@@ -408,5 +445,6 @@ uint64_t fair_queue_notices(struct fair_queue *queue, const struct queue_notice 
                             uint64_t room, int64_t now_ns)
 {
     uint64_t bytes = tell_sessions(queue, &queue->own, notice, to, room, now_ns);
+    bytes += tell_sessions(queue, &queue->held, notice, to + bytes, room - bytes, now_ns);
     return bytes + tell_sessions(queue, &queue->clients, notice, to + bytes, room - bytes, now_ns);
 }

@@ -156,6 +156,8 @@ class LeaderLoop:
         lead.deadline_ns = slots.NO_DEADLINE if deadline_ns is None else deadline_ns
         lead.timer_due_ns = min(due_ns, TIME_MAX)
         lead.digest, lead.time_entry = feed.digest, time_entries.newest
+        timers_first = consensus.timers_first
+        lead.timers = timers_first.outlook if timers_first.is_ordered else ffi.NULL
         self._copy_jobs()
         lead.has_subscribers = feed.has_subscribers
         lead.tick_due_ns, lead.tick_ns = consensus.next_tick_ns, consensus.tick_ns
@@ -238,6 +240,7 @@ class LeaderLoop:
             and not consensus.lifecycle.draining
             and not consensus.rings.no_room
             and not consensus.ingress.admission.is_queueing
+            and not consensus.ingress.admission.waits_for_timers
             and not consensus.divergence.suspect
             and consensus.skips.are_told
             and consensus.snapshots.wanted is None

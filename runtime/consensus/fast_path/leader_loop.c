@@ -164,6 +164,24 @@ static int is_time_outdated(const struct leader_loop *l, const struct wire_split
     return now_ns - LEADER_READ_LAG_NS >= timer_due(l, l->last_time_ns);
 }
 
+/* `time_ns` of ../proposing/proposer.py. */
+static int64_t log_time(const struct leader_loop *l, int64_t now_ns)
+{
+    int64_t passed_ns = now_ns - l->monotonic_ns;
+    int64_t exact_ns = l->log_ns + (passed_ns > 0 ? passed_ns >> l->log_halvings : 0);
+    int64_t time_ns = (exact_ns + 999) / 1000 * 1000;
+    return time_ns > l->last_time_ns ? time_ns : l->last_time_ns;
+}
+
+/* Whether Python must let timers go first (../proposing/timers_first.py). */
+static int would_overtake_timer(const struct leader_loop *l, const struct wire_split *s, int64_t now_ns)
+{
+    if (!l->timers || log_time(l, now_ns) < (int64_t)request_costs_read((const uint64_t *)&l->timers->due_ns))
+        return 0;
+    return any_request_follows_timers(l->timers, s->body, s->body_bytes) ||
+           any_request_follows_timers(l->timers, s->queries, s->queries_bytes);
+}
+
 /* Whether the buffers of this run can take another entry with a body of this size. */
 static int has_buffer_room(const struct leader_loop *l, uint64_t body_bytes)
 {
@@ -230,7 +248,7 @@ static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
     }
     if (!queries_qualify(l, &s) || !(s.body_count + s.queries_count))
         return LEADER_OTHER;
-    if (is_memory_due(l, s.body_count) || is_time_outdated(l, &s, f->now_ns))
+    if (is_memory_due(l, s.body_count) || is_time_outdated(l, &s, f->now_ns) || would_overtake_timer(l, &s, f->now_ns))
         return LEADER_OTHER;
     if (l->ahead && !work_ahead_fits(l->ahead, &s, &f->work, f->now_ns))
         return LEADER_OTHER;
@@ -335,10 +353,7 @@ static uint64_t outputs_note(const struct leader_loop *l)
  * runtime/protocol/slots.py. */
 static void propose(struct leader_loop *l, const struct iteration_input *f, uint16_t kind)
 {
-    int64_t passed_ns = f->now_ns - l->monotonic_ns;
-    int64_t time_ns = l->log_ns + (passed_ns > 0 ? passed_ns >> l->log_halvings : 0);
-    if (time_ns < l->last_time_ns)
-        time_ns = l->last_time_ns;
+    int64_t time_ns = log_time(l, f->now_ns);
     uint8_t *slot = l->slots + l->slots_bytes;
     wire_header(slot, WIRE_ENTRY_BYTES + (uint32_t)f->body_bytes, WIRE_ENTRY, 0);
     wire_put_u64(slot + WIRE_ENTRY_INDEX_AT, ++l->last);

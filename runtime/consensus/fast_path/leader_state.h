@@ -102,6 +102,7 @@ struct leader_loop {
     uint64_t digest;                       /* the last that logic has reported */
     int64_t deadline_ns, timer_due_ns;     /* the log time that logic waits for, or -1; and when that is by the clock */
     uint64_t time_entry;
+    const struct timer_outlook *timers;    /* NULL: requests need not follow timers */
     uint64_t job_entry;                    /* the only batch of jobs in flight; 0 leaves the next one to Python */
     uint64_t job_allowance_ns;             /* `allowance_ns` of ../job_batches.py */
     uint64_t commands_left;                /* memory is measured before more commands than these are taken, */

@@ -4,4 +4,5 @@ proposer.py       stamps and appends every entry, and says whether there is room
 time_entries.py   every TIME entry, and the reasons for one
 build_entries.py  the entries that activate a build
 term.py           the entries that start a term, and the end of the term
+timers_first.py   keeps requests from overtaking timers
 """

@@ -74,17 +74,22 @@ class Proposer:
             not has_peers or Rules(self.upgrades.active.rules).outputs_recorded
         )
 
-    def propose(self, kind: int, body: bytes, now_ns: int) -> int:
-        """Put an entry into the log, and return its index. The caller has checked that this replica
-        leads and may propose."""
-        log, feed, log_time = self.raft.log, self.feed, self.log_clock.time
+    def time_ns(self, now_ns: int) -> int:
+        """The log time of an entry that a leader proposes now."""
+        log_time = self.log_clock.time
         assert log_time is not None
         # `now_ns` may be older than a term that this iteration has started.
-        time_ns = max(log_time.at(now_ns), log.last_time_ns)
+        return max(log_time.at(now_ns), self.raft.log.last_time_ns)
+
+    def propose(self, kind: int, body: bytes, now_ns: int, *, has_no_limit: bool = False) -> int:
+        """Put an entry into the log, and return its index. The caller has checked that this replica
+        leads and may propose."""
+        log, feed = self.raft.log, self.feed
         note = 0
         if self.records_outputs:
             note = slots.outputs_note(log.last + 1 - feed.applied_index, feed.digest)
-        index = self.raft.propose(kind, body, time_ns, note)
+        append = self.raft.follow_up if has_no_limit else self.raft.propose
+        index = append(kind, body, self.time_ns(now_ns), note)
         assert index is not None, "the caller has checked for a refusal"
         feed.proposed(len(body))
         self.counters.counters["entries"].add()
@@ -92,15 +97,15 @@ class Proposer:
 
     def follow_up(self, kind: int, body: bytes, now_ns: int) -> int:
         """Append an entry that no other may overtake, and return its index. No limit applies."""
-        log_time = self.log_clock.time
-        assert log_time is not None
-        time_ns = max(log_time.at(now_ns), self.raft.log.last_time_ns)
         self.feed.proposed(len(body))
-        return self.raft.follow_up(kind, body, time_ns)
+        return self.raft.follow_up(kind, body, self.time_ns(now_ns))
 
-    def propose_commands(self, body: bytes, count: int, now_ns: int) -> None:
-        """Propose clients' commands as one entry, and keep them until logic has applied it."""
-        index = self.propose(EntryKind.COMMANDS, body, now_ns)
+    def propose_commands(
+        self, body: bytes, count: int, now_ns: int, *, follows_timers: bool
+    ) -> None:
+        """Propose clients' commands as one entry, and keep them until logic has applied it. An entry
+        for timers that has gone ahead does not count against the room that was found for them."""
+        index = self.propose(EntryKind.COMMANDS, body, now_ns, has_no_limit=follows_timers)
         self.proposals.add(index, now_ns, body, count)
         self.counters.counters["commands"].add(count)
         self.counters.histograms["entry_bytes"].record(len(body))

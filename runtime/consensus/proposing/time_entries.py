@@ -14,7 +14,8 @@ from attrs import define, field
 
 from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
-from ....actors.protocol.time_bodies import Entropy, Pace, Paced, Sweep, Unpaced
+from ....actors.protocol.time_bodies import Entropy, Paced, Sweep, TimeBody, TimersOnly, Unpaced
+from ...protocol.timer_slots import Paces
 from ..admission.admission import Admission
 from ..idle_digest import IdleDigest
 from ..job_batches import JobBatches
@@ -24,6 +25,8 @@ from ..network import Network
 from .proposer import Proposer
 
 NEVER_NS = 1 << 63
+WIDEST_ROOMS = 2
+"""The forecast of a backlog may be out of date by half an entry (timer_outlook.c)."""
 
 
 class Reason(Enum):
@@ -31,6 +34,8 @@ class Reason(Enum):
 
     DEADLINE = auto()
     """Log time has reached the deadline that logic has reported."""
+    REQUESTS = auto()
+    """Requests would overtake a timer that is due (timers_first.py)."""
     READ = auto()
     """A read waits for a newer time (../read_times.py)."""
     IDLE_DIGEST = auto()
@@ -62,10 +67,12 @@ class TimeEntries:
     """When a leader's log time reaches `deadline_ns`, by the monotonic clock."""
     newest: int = field(default=0, init=False)
     """The entry that logic must apply before the next one for timers: normally the previous one."""
-    pace: Pace = field(factory=Pace, init=False)
+    paces: Paces = field(default=Paces({}, {}), init=False)
     """For the entries that fire timers."""
     proposed: Counter[Reason] = field(factory=Counter[Reason], init=False)
     """How many entries Python has proposed for each reason."""
+    _is_clock_stopped: bool = field(default=False, init=False)
+    """Whether requests were already waiting for timers when the last entry was proposed."""
 
     def _append(self, reason: Reason, body: bytes, now_ns: int) -> int:
         """Put an entry into the log, and return its index. The caller has checked for room."""
@@ -109,13 +116,20 @@ class TimeEntries:
             # The cluster version may be about to fall to one that would take the pace for entropy.
             self.newest = upgrades.proposed
             return 0
-        rules = Rules(upgrades.active.rules)
-        wait_ns = self.admission.longest_wait_ns(now_ns) if rules.wills_wait_for_queue else 0
-        body = (Paced(self.pace, wait_ns) if rules.timers_paced else Unpaced()).encode()
+        body = self._usual_body(Rules(upgrades.active.rules), now_ns).encode()
         if not self.proposer.has_room_for(len(body)):
             return 0
         self.newest = self._append(reason, body, now_ns)
+        self._is_clock_stopped = self.admission.waits_for_timers
         return 1
+
+    def _usual_body(self, rules: Rules, now_ns: int) -> TimeBody:
+        if self.admission.waits_for_timers and rules.timers_ordered:
+            return TimersOnly(self.paces.usual, stops_session_clock=self._is_clock_stopped)
+        if not rules.timers_paced:
+            return Unpaced()
+        wait_ns = self.admission.longest_wait_ns(now_ns) if rules.wills_wait_for_queue else 0
+        return Paced(self.paces.usual, wait_ns)
 
     def record_last_digest(self, now_ns: int, covered: int) -> None:
         """Once the log is idle, add an entry that records the digest of the last replies. No replay
@@ -124,6 +138,32 @@ class TimeEntries:
         may_record = self._is_open(now_ns) and proposer.records_outputs and proposer.has_room_for(0)
         if may_record and self.idle_digest.is_due(now_ns, feed.applied_index, feed.digest, covered):
             self.propose(Reason.IDLE_DIGEST, now_ns)
+
+    # Ahead of requests. The caller has checked for room.
+
+    def propose_ahead(self, now_ns: int, *, must_fire_all: bool) -> None:
+        """Fire the due timers before the requests that follow."""
+        if must_fire_all:
+            body = TimersOnly(self.paces.widest, WIDEST_ROOMS)
+        else:
+            body = TimersOnly(self.paces.usual)
+        self._append(Reason.REQUESTS, body.encode(), now_ns)
+
+    def stop_session_clock(self, now_ns: int) -> bool:
+        """Keep the commands that pass while others wait for timers from advancing the session
+        clock. Returns whether that took an entry."""
+        if (
+            not self._is_clock_stopped
+            or not Rules(self.proposer.upgrades.active.rules).timers_ordered
+        ):
+            return False
+        body = TimersOnly(rooms=0, stops_session_clock=True)
+        self._append(Reason.REQUESTS, body.encode(), now_ns)
+        return True
+
+    def follow_wait(self) -> None:
+        """Call this when requests may have stopped waiting for timers."""
+        self._is_clock_stopped &= self.admission.waits_for_timers
 
     # Rare entries
 
@@ -145,9 +185,9 @@ class TimeEntries:
 
     def due_job_batch(self, now_ns: int) -> bytes:
         """The batch to propose now, or nothing. Jobs wait while the disk is full, and most of them
-        while memory is."""
+        while memory is. They also wait for timers, whenever requests do."""
         proposer = self.proposer
-        if not self._is_open(now_ns):
+        if not self._is_open(now_ns) or self.admission.waits_for_timers:
             self.jobs.pause()
             return b""
         term, round_trip_ns = proposer.raft.term, self.network.quorum_round_trip_ns

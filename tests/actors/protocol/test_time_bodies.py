@@ -12,19 +12,21 @@ from leftfold.actors.protocol.time_bodies import (
     JobBatch,
     Paced,
     Sweep,
+    TimersOnly,
     Unpaced,
     decode,
 )
 
 NUMBERS = st.integers(0, 2**16 - 1)
 # Fields whose bytes spell the prefixes of other kinds.
-WORDS = st.sampled_from([b"wait", b"timers", b"visits", b"forget"]).map(
+WORDS = st.sampled_from([b"wait", b"timers", b"visits", b"forget", b"ahead"]).map(
     lambda word: int.from_bytes(word, "little")
 )
 TIMES = st.integers(0, 2**63 - 1) | WORDS
 PACES = st.dictionaries(NUMBERS, st.integers(1, 2**15), max_size=8)
 FIELDS = {
     Paced: (PACES, TIMES),
+    TimersOnly: (PACES, st.integers(0, 255), st.booleans()),
     JobBatch: (st.lists(st.tuples(TIMES, NUMBERS), min_size=1, max_size=4),),
     Sweep: (TIMES, TIMES, st.lists(NUMBERS, max_size=5).map(tuple)),
 }
@@ -61,6 +63,7 @@ def test_entropy_may_begin_like_any_other_kind(word, rest):
         (JobBatch([(1, 2)]), b"visits\1\0\0\0\0\0\0\0\2\0\0\0", 8),
         (Paced({2: 4, 1: 3}), b"timers\1\0\3\0\2\0\4\0", 12),
         (Paced({}, 5), b"wait\5\0\0\0\0\0\0\0timers", 13),
+        (TimersOnly({1: 3}, 2, True), b"ahead\2\1\1\0\3\0", 15),
     ],
 )
 def test_a_body_keeps_its_bytes_and_is_entropy_before_its_version(body, encoded, since):

@@ -1,0 +1,158 @@
+/* Tells when the app's next timer is due, and from when on the due timers will be more than one entry can fire.
+ *
+ * None of this is replicated: a leader uses it to decide what to write (runtime/replica/timer_outlook.h). The forecast
+ * reads at most one entry's worth of timers, and is kept until about half of those have changed. So it costs each timer
+ * a constant time, and an entry with twice the room fires all that it has let pass.
+ */
+#include "timer_table.h"
+
+/* A timer whose parent in the heap has been counted. */
+struct candidate {
+    uint64_t deadline_ns;
+    const struct timer_queue *queue;
+    uint32_t place;
+};
+
+/* A binary heap of candidates, by deadline. */
+struct frontier {
+    struct candidate *candidates;
+    size_t count;
+};
+
+static uint32_t size_of(const struct timer_forecast *forecast, uint16_t message_id)
+{
+    for (uint32_t at = 0; at < forecast->sizes_count; at++)
+        if (forecast->sizes[at].message_id == message_id)
+            return forecast->sizes[at].size;
+    return forecast->unlisted_size;
+}
+
+static void add_candidate(struct frontier *frontier, const struct timer_queue *queue, uint64_t place)
+{
+    if (place >= queue->count)
+        return;
+    struct candidate added = {queued_at(queue, (uint32_t)place)->deadline_ns, queue, (uint32_t)place};
+    size_t vacant = frontier->count++;
+    while (vacant > 0 && added.deadline_ns < frontier->candidates[(vacant - 1) / 2].deadline_ns) {
+        frontier->candidates[vacant] = frontier->candidates[(vacant - 1) / 2];
+        vacant = (vacant - 1) / 2;
+    }
+    frontier->candidates[vacant] = added;
+}
+
+static struct candidate take_earliest(struct frontier *frontier)
+{
+    struct candidate *candidates = frontier->candidates;
+    struct candidate earliest = candidates[0];
+    frontier->count--;
+    struct candidate last = candidates[frontier->count];
+    size_t vacant = 0;
+    for (size_t child = 1; child < frontier->count; child = 2 * vacant + 1) {
+        if (child + 1 < frontier->count && candidates[child + 1].deadline_ns < candidates[child].deadline_ns)
+            child++;
+        if (last.deadline_ns <= candidates[child].deadline_ns)
+            break;
+        candidates[vacant] = candidates[child];
+        vacant = child;
+    }
+    candidates[vacant] = last;
+    return earliest;
+}
+
+/* Go through the timers in the order of their deadlines, until one finds the entry full. */
+static int renew_forecast(struct timer_table *self)
+{
+    struct timer_forecast *forecast = &self->forecast;
+    size_t counted_max = forecast->count_max < self->by_id.count ? forecast->count_max : self->by_id.count;
+    struct frontier frontier = {PyMem_Malloc((TIMER_CHILDREN * counted_max + 2) * sizeof(struct candidate)), 0};
+    if (!frontier.candidates) {
+        PyErr_NoMemory();
+        return 0;
+    }
+    add_candidate(&frontier, &self->queues[APP_TIMERS], 0);
+    add_candidate(&frontier, &self->queues[OWN_TIMERS], 0);
+    uint64_t used = 0;
+    uint32_t counted = 0;
+    for (; frontier.count && used < forecast->room && counted < counted_max; counted++) {
+        struct candidate next = take_earliest(&frontier);
+        used += size_of(forecast, queued_at(next.queue, next.place)->timer->message_id);
+        for (int child = 1; child <= TIMER_CHILDREN; child++)
+            add_candidate(&frontier, next.queue, (uint64_t)next.place * TIMER_CHILDREN + child);
+    }
+    forecast->full_ns = frontier.count ? frontier.candidates[0].deadline_ns : UINT64_MAX;
+    forecast->changes_left = counted / 2 + 1;
+    forecast->added_size = 0;
+    PyMem_Free(frontier.candidates);
+    return 1;
+}
+
+void note_queue_change(struct timer_table *self, const struct timer *timer, int is_added)
+{
+    struct timer_forecast *forecast = &self->forecast;
+    if (!forecast->changes_left || timer->deadline_ns > forecast->full_ns)
+        return;
+    forecast->changes_left--;
+    if (is_added)
+        forecast->added_size += size_of(forecast, timer->message_id);
+    if (forecast->added_size > forecast->room / 2)
+        forecast->changes_left = 0;
+}
+
+static int64_t as_log_time(uint64_t deadline_ns) { return deadline_ns < INT64_MAX ? (int64_t)deadline_ns : INT64_MAX; }
+
+int find_timer_outlook(struct timer_table *self, int64_t *due_ns, int64_t *backlog_ns)
+{
+    const struct timer_queue *queue = &self->queues[APP_TIMERS];
+    struct timer_forecast *forecast = &self->forecast;
+    *due_ns = *backlog_ns = INT64_MAX;
+    if (!queue->count)
+        return 1;
+    *due_ns = as_log_time(queued_at(queue, 0)->deadline_ns);
+    if (*due_ns <= forecast->overrun_ns) {
+        *backlog_ns = *due_ns;
+        return 1;
+    }
+    if (!forecast->room)
+        return 1;
+    if (!forecast->changes_left && !renew_forecast(self))
+        return 0;
+    int64_t full_ns = as_log_time(forecast->full_ns);
+    *backlog_ns = full_ns > *due_ns ? full_ns : *due_ns;
+    return 1;
+}
+
+PyObject *timers_outlook(PyObject *self, PyObject *unused)
+{
+    (void)unused;
+    int64_t due_ns, backlog_ns;
+    if (!find_timer_outlook((struct timer_table *)self, &due_ns, &backlog_ns))
+        return NULL;
+    return Py_BuildValue("LL", (long long)due_ns, (long long)backlog_ns);
+}
+
+PyObject *timers_note_overrun(PyObject *self, PyObject *time)
+{
+    long long time_ns = PyLong_AsLongLong(time);
+    if (PyErr_Occurred())
+        return NULL;
+    ((struct timer_table *)self)->forecast.overrun_ns = time_ns;
+    Py_RETURN_NONE;
+}
+
+PyObject *timers_set_entry_room(PyObject *self, PyObject *arguments)
+{
+    struct timer_forecast *current = &((struct timer_table *)self)->forecast;
+    struct timer_forecast forecast = {.overrun_ns = current->overrun_ns};
+    PyObject *sizes, *message_id, *size;
+    if (!PyArg_ParseTuple(arguments, "IIO!I", &forecast.room, &forecast.count_max, &PyDict_Type, &sizes, &forecast.unlisted_size))
+        return NULL;
+    for (Py_ssize_t at = 0; forecast.sizes_count < TIMER_SIZES_MAX && PyDict_Next(sizes, &at, &message_id, &size);) {
+        forecast.sizes[forecast.sizes_count].message_id = (uint16_t)PyLong_AsLong(message_id);
+        forecast.sizes[forecast.sizes_count].size = (uint32_t)PyLong_AsLong(size);
+        forecast.sizes_count++;
+    }
+    if (PyErr_Occurred())
+        return NULL;
+    *current = forecast;
+    Py_RETURN_NONE;
+}

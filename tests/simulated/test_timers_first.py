@@ -1,0 +1,290 @@
+"""Requests run after the timers that were due before them, and wait for a backlog if the app says so."""
+
+import asyncio
+from itertools import combinations
+from statistics import median
+
+import pytest
+from simulated_cluster import MS, SECOND, Cluster, build_of
+
+from leftfold import Overloaded
+from leftfold.actors import cache
+from leftfold.actors.post import EncodedCommand
+from leftfold.actors.schema.routes import NO_KEY, encode_body
+from leftfold.actors.system_messages.web_requests import OWNER_BYTES, KeepPresent, SetWill
+from leftfold.runtime.consensus.proposing.time_entries import Reason
+
+SOURCE = """
+from datetime import timedelta
+
+from simulated_cluster.costs import spend
+
+from leftfold import Actor, App, command, query, timer
+from leftfold.actors.cache import Cache
+
+
+class Lot(Actor[int]):
+    ends_ns: int = 0
+    is_closed: bool = False
+    ticks: int = 0
+    ticking: int = 0
+    has_left: bool = False
+
+    @command
+    def open(self, after_ns: int, others: int = 0, cost_ns: int = 0) -> None:
+        self.ends_ns = self.context.time_ns + after_ns
+        for _ in range(others):
+            self.context.set_timer(Lot.tick(cost_ns), at_ns=self.ends_ns - 1000)
+        self.context.set_timer(Lot.close(), at_ns=self.ends_ns)
+
+    @timer
+    def close(self) -> None:
+        self.is_closed = True
+
+    @command
+    def overtakes(self, papers: bytes = b"") -> bool:
+        return self.context.time_ns >= self.ends_ns > 0 and not self.is_closed
+
+    @query
+    def has_closed(self) -> bool:
+        return self.is_closed
+
+    @command
+    def start(self, every_us: int, cost_ns: int = 0) -> None:
+        every = timedelta(microseconds=every_us)
+        self.ticking = self.context.schedule(Lot.tick(cost_ns), every=every)
+
+    @command
+    def stop(self) -> None:
+        self.context.cancel_timer(self.ticking)
+
+    @timer
+    def tick(self, cost_ns: int) -> None:
+        spend(cost_ns)
+        self.ticks += 1
+
+    @command
+    def count(self) -> int:
+        return self.ticks
+
+    @command
+    def leave(self) -> None:
+        self.has_left = True
+
+    @command
+    def microseconds_agree(self) -> bool:
+        return self.context.time_ns % 1000 == 0
+
+
+app = App(actors=[Lot, Cache], wait_for_timers_s=WAIT)
+"""
+PLAIN, WAITING = (build_of(SOURCE.replace("WAIT", wait)) for wait in ("None", "4"))
+either_app = pytest.mark.parametrize("app", [PLAIN, WAITING], ids=["plain", "waiting"])
+
+
+def move_apart(cluster, round_trip_ms):
+    for pair in combinations(cluster.replicas, 2):
+        cluster.network.link(*pair, round_trip_ns=round_trip_ms * MS)
+    cluster.run(1)
+
+
+def timed(cluster, call, *arguments):
+    began_s = cluster.now_s
+    return call(*arguments), cluster.now_s - began_s
+
+
+def begin_backlog(cluster, app, seconds, after_s=0.1):
+    """Timers of 5 ms each that fall due together, and after them the close of lot 1."""
+    cluster.ask(1, app.Lot.open(int(after_s * SECOND), int(200 * seconds), 5 * MS))
+    cluster.run(after_s)
+
+
+def reasons(cluster):
+    return cluster.leader().consensus.time_entries.proposed
+
+
+@either_app
+@pytest.mark.parametrize("fast_path", [True, False])
+def test_no_request_overtakes_a_timer_whose_entry_waits_for_another(app, fast_path):
+    with Cluster(app, fast_path=fast_path) as cluster:
+        move_apart(cluster, 30)
+        client = cluster.open_client()
+
+        async def late_requests(key):
+            await client.ask(key, app.Lot.open(200 * MS + key * 7 * MS))
+            await asyncio.sleep(0.175 + key * 0.007)
+            if key % 2:
+                return await client.query(key, app.Lot.has_closed())
+            return not await client.ask(key, app.Lot.overtakes())
+
+        tasks = [cluster.spawn(late_requests(key)) for key in range(30)]
+
+        assert all(cluster.complete(task) for task in tasks)
+        assert reasons(cluster)[Reason.REQUESTS] > 0
+
+
+@either_app
+@pytest.mark.parametrize("round_trip_ms", [30, 200])
+def test_ticks_keep_their_rate_and_cost_a_command_no_round_trip(app, round_trip_ms):
+    with Cluster(app, election_ms=2000) as cluster:
+        move_apart(cluster, round_trip_ms)
+        cluster.ask(0, app.Lot.start(16_667))
+        cluster.run(3)
+        before, began_s = cluster.ask(0, app.Lot.count()), cluster.now_s
+
+        commands_s = [timed(cluster, cluster.ask, 0, app.Lot.count())[1] for _ in range(15)]
+        queries_s = [timed(cluster, cluster.query, 0, app.Lot.has_closed())[1] for _ in range(5)]
+
+        ticks = cluster.ask(0, app.Lot.count()) - before
+        assert ticks == pytest.approx(60 * (cluster.now_s - began_s), abs=2)
+        assert median(commands_s) < 1.1 * round_trip_ms / 1000
+        assert median(queries_s) < 2.1 * round_trip_ms / 1000
+
+
+def test_log_time_has_whole_microseconds():
+    with Cluster(PLAIN) as cluster:
+        assert all(cluster.ask(0, PLAIN.Lot.microseconds_agree()) for _ in range(20))
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_new_leader_lets_a_short_backlog_go_first_in_any_app(size):
+    with Cluster(PLAIN, size=size) as cluster:
+        cluster.ask(0, PLAIN.Lot.start(10_000))
+        cluster.ask(1, PLAIN.Lot.open(2 * SECOND))
+        for replica in cluster:
+            replica.kill()
+        cluster.run(5)
+        for replica in cluster:
+            replica.start()
+
+        assert not cluster.ask(1, PLAIN.Lot.overtakes())
+
+
+def test_without_the_option_requests_take_turns_with_a_backlog():
+    with Cluster(PLAIN) as cluster:
+        begin_backlog(cluster, PLAIN, seconds=2, after_s=1)
+
+        overtakes, took_s = timed(cluster, cluster.ask, 1, PLAIN.Lot.overtakes())
+
+        assert overtakes
+        assert took_s < 0.1
+        assert not reasons(cluster)[Reason.REQUESTS]
+
+
+@pytest.mark.parametrize("fast_path", [True, False])
+def test_with_the_option_only_the_apps_requests_wait_for_a_backlog(fast_path):
+    with Cluster(WAITING, fast_path=fast_path) as cluster:
+        clients = [cluster.open_client() for _ in range(3)]
+        cluster.ask(0, cache.Execute([[b"SET", b"a", b"1"]]))
+        begin_backlog(cluster, WAITING, seconds=2, after_s=1)
+        command = cluster.spawn(clients[0].ask(1, WAITING.Lot.overtakes()))
+        query = cluster.spawn(clients[1].query(1, WAITING.Lot.has_closed()))
+
+        cluster.complete(clients[2].query(0, cache.Read([[b"GET", b"a"]])))
+        cluster.complete(cluster.open_client().ask(NO_KEY, KeepPresent(b"", SECOND)))
+        cluster.control(cluster.leader(), "status")
+        cluster.run(0.5)
+
+        assert not command.done()
+        assert not query.done()
+        assert cluster.leader().counter("waiting_for_timers") == 1
+        assert cluster.leader().counter("timers_late_ms") > 250
+        assert not cluster.complete(command)
+        assert cluster.complete(query)
+
+
+def test_a_request_that_gives_up_the_wait_is_known_not_to_have_run():
+    with Cluster(WAITING) as cluster:
+        client = cluster.open_client(deadline_s=1)
+        begin_backlog(cluster, WAITING, seconds=3)
+
+        with pytest.raises(Overloaded):
+            cluster.complete(client.ask(1, WAITING.Lot.leave()))
+
+        assert cluster.query(1, WAITING.Lot.has_closed())
+        assert not cluster.leader().machine.instance(WAITING.Lot, 1).has_left
+
+
+def test_a_full_queue_keeps_no_operator_out_and_loses_no_command():
+    with Cluster(WAITING, size=1) as cluster:
+        leader = cluster.leader()
+        leader.consensus.ingress.admission._queue.bytes_max = 20_000
+        client = cluster.open_client()
+        begin_backlog(cluster, WAITING, seconds=3)
+        bid = WAITING.Lot.overtakes(bytes(1000))
+        bids = [cluster.spawn(client.ask(1, bid)) for _ in range(100)]
+        cluster.run(0.5)
+
+        _, took_s = timed(cluster, cluster.control, leader, "status")
+
+        assert took_s < 0.5
+        assert not any(cluster.complete(bid) for bid in bids)
+
+
+def test_a_wait_ends_no_presence_whose_renewal_is_behind_a_waiting_command():
+    with Cluster(WAITING) as cluster:
+        client, owner = cluster.open_client(), bytes(OWNER_BYTES)
+        cluster.ask(2, WAITING.Lot.count())
+        app = cluster.leader().machine.app
+        leave = WAITING.Lot.leave()
+        key = app.actor_type(WAITING.Lot).encode_key(2)
+        will = EncodedCommand("int", key, app.id_of(type(leave)), 0, encode_body(leave))
+        cluster.complete(client.ask(NO_KEY, SetWill(owner, SECOND, will)))
+        begin_backlog(cluster, WAITING, seconds=3)
+
+        cluster.spawn(client.ask(1, WAITING.Lot.count()))
+        for _ in range(15):  # Other commands pass meanwhile.
+            cluster.ask(NO_KEY, KeepPresent(b"", SECOND))
+            cluster.run(0.2)
+        cluster.query(1, WAITING.Lot.has_closed())
+        cluster.run(0.3)
+
+        lot = cluster.leader().machine.instance(WAITING.Lot, 2)
+        assert not lot.has_left
+        cluster.run_until(lambda: lot.has_left)
+
+
+def test_requests_go_ahead_once_the_wait_has_run_out_and_the_cluster_recovers():
+    with Cluster(WAITING) as cluster:
+        leader = cluster.leader()
+        cluster.ask(0, WAITING.Lot.start(1_000, 2 * MS))
+        cluster.run(1)
+
+        _, first_s = timed(cluster, cluster.ask, 0, WAITING.Lot.count())
+        _, second_s = timed(cluster, cluster.ask, 0, WAITING.Lot.count())
+        cluster.run(0.3)
+
+        assert 2 < first_s < 4
+        assert second_s < 0.2
+        assert leader.counter("timer_wait_expired") == 1
+        assert sum("still late after 4 s" in line for line in cluster.timeline) == 1
+
+        cluster.ask(0, WAITING.Lot.stop())
+        cluster.run_until(lambda: not leader.counter("timer_wait_expired"))
+        begin_backlog(cluster, WAITING, seconds=1)
+        assert not cluster.ask(1, WAITING.Lot.overtakes())
+
+
+def test_a_leader_that_cannot_write_answers_queries():
+    with Cluster(WAITING, size=1) as cluster:
+        leader = cluster.leader()
+        cluster.ask(1, WAITING.Lot.open(3 * SECOND))
+        leader.disk.is_nearly_full = True
+        cluster.run_until(lambda: leader.consensus.compaction.refusal)
+        cluster.run(5)
+
+        _, took_s = timed(cluster, cluster.query, 1, WAITING.Lot.has_closed())
+
+        assert took_s < 0.1
+
+
+def test_the_caches_timer_puts_no_entry_ahead_of_requests():
+    with Cluster(WAITING) as cluster:
+        move_apart(cluster, 30)
+        cluster.ask(0, WAITING.Lot.count())
+        for number in range(20):
+            cluster.ask(0, cache.Execute([[b"SET", b"%d" % number, b"1", b"PX", b"1"]]))
+            cluster.query(0, WAITING.Lot.has_closed())
+
+        assert reasons(cluster)[Reason.DEADLINE] > 0
+        assert not reasons(cluster)[Reason.REQUESTS]
