@@ -171,7 +171,10 @@ class Histogram:
 
     def record_n(self, value: int, count: int) -> None:
         """Record the same value several times."""
-        lib.histogram_record_n(self.words, _clamped(value), _clamped(count))
+        try:
+            lib.histogram_record_n(self.words, value, count)
+        except OverflowError:
+            lib.histogram_record_n(self.words, _clamped(value), _clamped(count))
 
     @property
     def sum(self) -> int:

@@ -16,6 +16,7 @@ With I/O:
 config.py        the options and limits
 members.py       who may log on
 message_log.py   the files of all messages
+message_times.py counts and times a member's messages, for the metrics
 connection.py    one socket: its flow control, and its commands to the cluster
 process.py       the listener, the client, events and wills
 

@@ -26,6 +26,7 @@ from ..serving.token_bucket import Bucket
 from .conversation import Admission, Conversation, Refused
 from .members import Credentials
 from .message_log import Transcript
+from .message_times import MessageTimes
 
 if TYPE_CHECKING:
     from .process import Acceptor
@@ -57,6 +58,7 @@ class Connection(asyncio.BufferedProtocol):
     _turns: Bucket = field(init=False)
     """Limits what goes to the cluster, since one read may hold hundreds of messages."""
     _batch_max: int = field(default=FIRST_BATCH, init=False)
+    _times: MessageTimes = field(init=False)
     _transcript: Transcript | None = field(default=None, init=False)
     _previous: "Connection | None" = field(default=None, init=False)
     """The same member's connection that is still ending."""
@@ -75,6 +77,7 @@ class Connection(asyncio.BufferedProtocol):
         self.conversation = Conversation(
             self.acceptor.translator, self.id, self._admit, self._report
         )
+        self._times = MessageTimes(self.acceptor.metrics)
         self._limit_to(None)
 
     def _limit_to(self, own_rate: int | None) -> None:
@@ -244,6 +247,7 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.abort()
             if self._transcript is not None:
                 self._transcript.end(conversation.member)
+            self._times.close(conversation.taken)
             self.acceptor.closed(self)
 
     async def _until(self, condition: Callable[[], object], timeout_s: float | None = None) -> None:
@@ -271,8 +275,10 @@ class Connection(asyncio.BufferedProtocol):
                     self._control_flow()
                 was_logged_on = conversation.is_logged_on
                 try:
-                    conversation.settle(await self._ask(client, batch), time.monotonic())
+                    outcomes = await self._ask(client, batch)
+                    self._times.end(conversation.settle(outcomes, time.monotonic()))
                 except MemoryFull:
+                    self._times.end_refused(conversation.in_flight)
                     if conversation.is_closing or not was_logged_on:
                         raise
                     # A reject would have to be kept. The member resends what was not taken.

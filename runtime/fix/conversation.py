@@ -8,6 +8,7 @@ A failed command is rolled back with its sequence number. A second command then 
 and rejects the message, and those that were sent behind it are sent again.
 """
 
+import re
 from collections import deque
 from collections.abc import Callable, Sequence
 from enum import IntEnum
@@ -19,7 +20,15 @@ from ...actors.errors import Rejected
 from ...actors.fix.messages import header_fields
 from ...actors.fix.outbox import fields
 from ...actors.fix.records import CHALLENGE, ENDED, WAIT, FixHangUp, FixOutgoing, Header, Page
-from ...actors.fix.tags import HEARTBEAT, LOGON, LOGOUT, RESEND_REQUEST, TEST_REQUEST, Tag
+from ...actors.fix.tags import (
+    BUSINESS_REJECT,
+    HEARTBEAT,
+    LOGON,
+    LOGOUT,
+    RESEND_REQUEST,
+    TEST_REQUEST,
+    Tag,
+)
 from ...actors.fix.values import REASON_TEXTS, Invalid, Reason
 from ...actors.message import Command
 from ..client.errors import BadRequest, UnknownMessage
@@ -37,6 +46,8 @@ LOGON_RETRY_S = 0.15
 """Between the attempts of a Logon that waits for another connection to give way."""
 TERSE = {fields((Tag.TEXT, REASON_TEXTS[each])) for each in (Reason.COMP_ID, Reason.SENDING_TIME)}
 """The bodies of the Logouts that only a trusted member gets."""
+REFERENCE = re.compile(f"{Tag.REF_SEQ_NUM:d}=([0-9]{{1,19}})")
+"""The start of a BusinessMessageReject that a session has written."""
 LOST = "Messages for it were lost on their way here"
 
 
@@ -111,6 +122,8 @@ class Conversation:
     has_hung_up: bool = field(default=False, init=False)
     """Whether nothing more will be written."""
     has_spoken: bool = field(default=False, init=False)
+    taken: int = field(default=0, init=False)
+    """How many messages have become requests."""
     waiting: deque[Request] = field(factory=deque[Request], init=False)
     in_flight: Sequence[Request] = field(default=(), init=False)
     _stage: Stage = field(default=Stage.STRANGER, init=False)
@@ -201,7 +214,12 @@ class Conversation:
             request = self.translator.reject(values, header, invalid)
         if request.logon:
             self._outgoing.next_expected = request.logon.next_expected
+        self._take(request)
+
+    def _take(self, request: Request) -> None:
+        request.read_s = self._now_s
         self.waiting.append(request)
+        self.taken += 1
 
     def _receive_logon(self, received: Frame, time_s: float) -> None:
         """Only a member that has shown who it is gets an answer."""
@@ -226,13 +244,13 @@ class Conversation:
             logon = translator.request(received, header, sender, time_s).logon
         except Invalid as invalid:
             if self._admission.is_trusted:
-                self.waiting.append(translator.invalid_logon(header, f"Invalid Logon: {invalid}"))
+                self._take(translator.invalid_logon(header, f"Invalid Logon: {invalid}"))
             else:
                 self.has_hung_up = True
             return self.close(f"Its Logon is invalid ({invalid})")
         assert logon is not None
         self._outgoing.next_expected = logon.next_expected
-        self.waiting.append(translator.logon(header, logon, resets=self._admission.resets))
+        self._take(translator.logon(header, logon, resets=self._admission.resets))
 
     def close(self, reason: str, *, log_out: bool = False, at_once: bool = False) -> None:
         """End the connection: after the messages that have arrived, or at once."""
@@ -325,8 +343,9 @@ class Conversation:
             request.is_handled and batch[0].is_handled and len(batch) < self._batch_size
         )
 
-    def settle(self, outcomes: Sequence[object], now_s: float) -> None:
-        """Take the replies or errors of the last batch."""
+    def settle(self, outcomes: Sequence[object], now_s: float) -> list[Request]:
+        """Take the replies or errors of the last batch. Returns the requests that are done with."""
+        answered: list[Request] = []
         before, self._now_s = self._gaps.expected, now_s
         if not self.in_flight:
             self._settle_own(outcomes[0])
@@ -334,7 +353,8 @@ class Conversation:
             self._batch_size = min(2 * self._batch_size, BATCH_MAX)
         for request, outcome in zip(self.in_flight, outcomes, strict=False):
             if isinstance(outcome, int):
-                self._settle_request(request, outcome)
+                if self._settle_request(request, outcome):
+                    answered.append(request)
             elif request.is_handled:
                 self._refuse(request, outcome)
             elif request.fallback and isinstance(outcome, UnknownMessage):
@@ -342,20 +362,28 @@ class Conversation:
                 self.waiting.appendleft(request)
             else:
                 self._abandon(outcome)
+                request.outcome = "failed"
+                answered.append(request)
         if self._gaps.expected != before:
             self._gaps.advanced(now_s)
         if self._gaps.needs_request() and not self.is_closing:
             self._request_resend()
+        return answered
 
-    def _settle_request(self, request: Request, expected: int) -> None:
+    def _settle_request(self, request: Request, expected: int) -> bool:
+        """Returns whether the request has had its answer."""
         number = request.header.number
         if expected == ENDED:
-            return self._end()
+            if request.type != LOGOUT:
+                request.outcome = "rejected"
+            self._end()
+            return True
         if expected == WAIT:
             if self.is_closing:
-                return self._end()
-            self._deferred = Deferred(request, self._now_s)
-            return None
+                self._end()
+            else:
+                self._deferred = Deferred(request, self._now_s)
+            return False
         if not request.is_ordered:  # The numbers may have started again.
             self._gaps = Gaps()
         self._gaps.expected = expected
@@ -364,16 +392,17 @@ class Conversation:
         if request.resend is not None and not self.is_closing:
             self._outgoing.resends.append(request.resend)
         if number >= expected and (request.is_ordered or request.logon):
-            if request.resend is not None or request.logon:  # Only its number is left.
-                heartbeat = self.translator.session.fix_heartbeat(request.header)
-                self._gaps.hold(Request(request.header, HEARTBEAT, heartbeat))
-            else:
+            if request.resend is None and not request.logon:
                 self._gaps.hold(request)
+                return False
+            heartbeat = self.translator.session.fix_heartbeat(request.header)
+            self._gaps.hold(Request(request.header, HEARTBEAT, heartbeat))  # Its number is left.
         if request.logon:
             self._heartbeats.interval_s = request.logon.heartbeat_s
             self.heard(self._now_s)
             if request.logon.next_expected and request.fallback:  # Our Logon names the gap.
                 self._gaps.requested(self._now_s)
+        return True
 
     def _refuse(self, request: Request, error: object) -> None:
         text = "Internal error"
@@ -388,6 +417,7 @@ class Conversation:
         # Otherwise each failure in a batch would send all that follow it once more.
         self._batch_size = 1
         refusal = self.translator.refusal(request, text)
+        refusal.outcome = "rejected" if isinstance(error, Rejected) else "failed"
         if request.header.number >= self._gaps.expected:
             self._gaps.hold(refusal)
         else:
@@ -458,6 +488,8 @@ class Conversation:
                 self.has_hung_up = True
                 return b""
             outgoing.next_number = number + 1
+            if type == BUSINESS_REJECT:
+                self._note_rejection(body)
         if type == LOGOUT and body in TERSE and not self._admission.is_trusted:
             body = ""
         if outgoing.address:
@@ -466,6 +498,14 @@ class Conversation:
         self._heartbeats.written_s, ours = now_s, self.translator.comp_id
         first_ns, microseconds = event.first_sent_ns, self._admission.microseconds
         return frame(type, number, ours, outgoing.comp_id, time_ns, body, first_ns, microseconds)
+
+    def _note_rejection(self, body: str) -> None:
+        """A session catches its handlers' `Rejected`, so the command's reply does not show it."""
+        if not (self.in_flight and (reference := REFERENCE.match(body))):
+            return
+        at = int(reference[1]) - self.in_flight[0].header.number
+        if 0 <= at < len(self.in_flight) and self.in_flight[at].outcome == "ok":
+            self.in_flight[at].outcome = "rejected"
 
     def events_lost(self) -> None:
         """The acceptor has missed events. The number of a heartbeat shows whether any were ours."""

@@ -34,6 +34,7 @@ from ..client.codec import Event, EventFilter, call
 from ..client.eager_client import EagerClient
 from ..client.service_client import Outage
 from ..errors import OperatorError
+from ..metrics.server_metrics import ServerMetrics
 from ..protocol.client_frames import ANY_CLUSTER
 from ..replica.host_address import address_text
 from ..replica.server_socket import ANY_HOST, server_socket
@@ -62,13 +63,14 @@ OWNERS_PER_REPORT = 4_096
 class Acceptor:
     """What all connections share."""
 
-    def __init__(self, config: FixConfig, app: App, report: Report) -> None:
+    def __init__(self, config: FixConfig, app: App, report: Report, metrics: ServerMetrics) -> None:
         """Raises OperatorError."""
         self.config, self.limits, self._report = config, config.limits, report
         dictionary = None if config.dictionary is None else Dictionary.read(config.dictionary)
         self.translator = Translator(session_class(app), config.comp_id, dictionary)
         self.members = Members(config.members)
         self.counters = Counter[str]()
+        self.metrics = metrics
         self.buffer = memoryview(bytearray(READ_BYTES))
         self.connections: dict[int, Connection] = {}
         self.by_member: dict[str, Connection] = {}
@@ -312,6 +314,7 @@ class Acceptor:
         try:
             if log is not None:
                 log.start()
+            self.metrics.listening()
             ready(config.host, server.sockets[0].getsockname()[1])
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             done.pop().result()

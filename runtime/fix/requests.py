@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from functools import lru_cache, partial
 from itertools import pairwise
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from attrs import define, field
 
@@ -35,6 +35,9 @@ from ...actors.message import Command
 from ..errors import OperatorError
 from .dictionary import Dictionary
 from .wire import DATA_TAGS, Frame, check_order, read_message, read_value
+
+if TYPE_CHECKING:
+    from ..metrics.server_metrics import Outcome
 
 HEARTBEAT_MAX_S = 3_600
 REVERSE_ADDRESS = {
@@ -79,6 +82,10 @@ class Request:
     resend: tuple[int, int] | None = None
     complaint: str = ""
     """What the operator should hear of it."""
+    read_s: float | None = None
+    """When it was read, by the monotonic clock; None if it only uses up a message's number."""
+    outcome: "Outcome" = "ok"
+    """What the metrics count it as."""
 
 
 def session_class(app: App) -> type[Session]:
@@ -184,20 +191,22 @@ class Translator:
         """The request that tells a member why it cannot log on."""
         fallback = self.session.fix_disconnect(header.connection, reason)
         refusal = self.session.fix_refuse_logon(header, reason)
-        return Request(header, LOGON, refusal, is_ordered=False, fallback=fallback)
+        return Request(
+            header, LOGON, refusal, is_ordered=False, fallback=fallback, outcome="rejected"
+        )
 
     def reject(self, values: dict[int, str], header: Header, invalid: Invalid) -> Request:
         """The request that answers an invalid message."""
         route, type = reversed_ids(values, REVERSE_ROUTE), values[Tag.MSG_TYPE][:8]
         command = self.session.fix_reject(header, type, int(invalid.reason), invalid.tag, route)
-        return Request(header, type, command, is_ordered=type != SEQUENCE_RESET)
+        return Request(header, type, command, is_ordered=type != SEQUENCE_RESET, outcome="rejected")
 
     def refusal(self, request: Request, text: str) -> Request:
         """The request that answers a message whose handler has failed."""
         handled: Any = request.command
         reference = self.handlers[request.type][0].reference(handled.message)[:200]
         command = self.session.fix_refuse(request.header, request.type, reference, OTHER, text)
-        return Request(request.header, request.type, command)
+        return Request(request.header, request.type, command, read_s=request.read_s)
 
 
 def reversed_ids(values: dict[int, str], tags: dict[int, int]) -> dict[int, str]:

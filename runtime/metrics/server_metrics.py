@@ -67,6 +67,11 @@ class ServerMetrics:
         self._request_ns.record(monotonic_ns() - read_ns)
         self._words[outcome][0] += 1  # `Counter.add` would cost each request another call.
 
+    def answered_together(self, outcome: Outcome, read_ns: int, count: int) -> None:
+        """As `answered`, for so many requests that were read at once."""
+        self._request_ns.record_n(monotonic_ns() - read_ns, count)
+        self._words[outcome][0] += count
+
     def abandoned(self, count: int = 1) -> None:
         """So many requests will get no answer."""
         self._counters["abandoned"].add(count)

@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from attrs import define, frozen
+from fix_engines.peers import SocketPeer
 from paths import APPS
 from processes.command import leftfold, start
 from processes.console_server import console
@@ -24,7 +25,7 @@ from processes.web_server import PlainBrowser, RunningWebServer, plain_browser
 from rich.console import Console
 
 from leftfold.actors.protocol.slot_layout import REPLY, Status
-from leftfold.runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS
+from leftfold.runtime.metrics.server_metrics import FIX, OUTCOMES, REQUEST_NS
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.tools.commands.top import render
 from leftfold.tools.metrics.diagnosis import diagnosis
@@ -249,6 +250,65 @@ def test_a_page_that_closes_has_abandoned_its_requests(site):
         window = site.since(before, 2)
 
     assert outcomes(window, WEB) == {"abandoned": 2}
+
+
+# FIX
+
+
+def test_fix_messages_are_counted_by_outcome(site):
+    before = site.reading()
+    with SocketPeer(site.fix_port, name="COUNTED") as member:
+        assert member.log_on()[35] == "A"
+        names = ("a", "silent", "decline", "b", "crash", "c")
+        member.write(b"".join(member.message("D", f"11={name}|38=0|") for name in names))
+        member.send("D", "11=invalid|38=many|")
+        member.send("5")
+        assert [member.next(35)[0] for _ in range(7)] == ["D", "j", "D", "j", "D", "3", "5"]
+        window = site.since(before, 9)
+
+    assert outcomes(window, FIX) == {"ok": 6, "rejected": 2, "failed": 1}
+    assert window.histogram(FIX, REQUEST_NS).count == 9
+
+
+def test_pipelined_orders_are_counted_one_by_one(site):
+    before = site.reading()
+    with SocketPeer(site.fix_port, name="PIPELINED") as member:
+        member.log_on()
+        names = ["a", "decline", "b"] * 200
+        member.write(b"".join(member.message("D", f"11={name}|38=0|") for name in names))
+        answers = Counter(member.next(35)[0] for _ in names)
+        window = site.since(before, 1 + len(names))
+
+    assert answers == {"D": 400, "j": 200}
+    assert outcomes(window, FIX) == {"ok": 401, "rejected": 200}
+
+
+def test_a_slow_order_shows_in_the_acceptors_times(site):
+    before, began_ns = site.reading(), time.monotonic_ns()
+    with SocketPeer(site.fix_port, name="TIMED") as member:
+        member.log_on()
+        for delay_ms in (100, 300):
+            member.send("D", f"11=a|38={delay_ms}|")
+            assert member.next(35) == ("D",)
+
+        assert_times(site.since(before, 3), FIX, [0, 100, 300], began_ns)
+
+
+def test_an_early_order_counts_once_and_only_when_its_gap_is_filled(site):
+    before = site.reading()
+    with SocketPeer(site.fix_port, name="EARLY") as member:
+        member.log_on()
+        member.send("D", "11=early|38=0|", number=3)
+        assert member.next(35) == ("2",)
+        member.send("D", "11=missing|38=100|", number=2)
+        assert [member.next(11) for _ in range(2)] == [("missing",), ("early",)]
+        member.send("D", "11=never|38=0|", number=9)
+        assert member.next(35) == ("2",)
+
+    window = site.since(before, 4)
+
+    assert outcomes(window, FIX) == {"ok": 3, "abandoned": 1}
+    assert window.histogram(FIX, REQUEST_NS).sum >= 2 * 100 * MS
 
 
 # The processes

@@ -11,6 +11,7 @@ from ...actors.errors import DefinitionError
 from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.fix.config import DEFAULT_FIX_PORT, MESSAGE_LOG_DAYS, FixConfig, FixLimits
+from ...runtime.metrics.server_metrics import FIX, ServerMetrics
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.reporting import reporting
 from ...shm import die_with_parent
@@ -129,6 +130,7 @@ def fix(
         raise OperatorError(
             f"There is no directory {report_to}: name a replica's with --report-to."
         )
+    metrics = ServerMetrics.reporting_to(report_to, FIX)
     options = FixConfig(
         connect=connect,
         comp_id=comp_id,
@@ -153,7 +155,7 @@ def fix(
             print(json_module.dumps(record) if json else sentence, flush=True)
 
     try:
-        acceptor = Acceptor(options, sidecar_code().load_app(app, config), report)
+        acceptor = Acceptor(options, sidecar_code().load_app(app, config), report, metrics)
     except DefinitionError as error:
         raise OperatorError(f"{error}.") from None
     recorders: list[asyncio.Task[None]] = []
