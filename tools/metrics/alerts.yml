@@ -112,6 +112,29 @@ groups:
         annotations:
           summary: "{{ $value }} timers or results of {{ $labels.job }} have failed, and are waiting for a retry."
           runbook: docs/operations/monitoring.md#leftfoldtimersparked
+      # The busiest method is no label, since a change of labels would restart the `for`.
+      - alert: LeftfoldTimersLate
+        expr: max by (job) (leftfold_consensus_timers_late_ms and leftfold_up == 1) / 1000 > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The timers of {{ $labels.job }} are {{ $value | humanizeDuration }} late.
+            {{- with printf "topk(1, rate(leftfold_timer_seconds_total{job=%q}[2m]) > 0)" $labels.job | query }}
+            The busiest is {{ . | first | label "handler" }}. Make timers cheaper or fewer, or give
+            catch_up=False to a schedule whose runs may be skipped.{{ end }}
+          runbook: docs/operations/monitoring.md#leftfoldtimerslate
+      # The counter catches a backlog that has ended between two scrapes.
+      - alert: LeftfoldTimerWaitExpired
+        expr: >-
+          max by (job) (
+            leftfold_consensus_timer_wait_expired == 1 and leftfold_up == 1
+            or increase(leftfold_consensus_expired_timer_waits_total[10m]) > 0
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: "The wait_for_timers_s of {{ $labels.job }} has run out, so requests have overtaken late timers."
+          runbook: docs/operations/monitoring.md#leftfoldtimerwaitexpired
       # The backlogs are the leader's: a follower that lags still has items that are gone.
       - alert: LeftfoldItemsDropped
         expr: >-

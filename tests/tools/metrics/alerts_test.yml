@@ -307,3 +307,54 @@ tests:
                 The server fix of 1 is saturated. Spread the members over more acceptors, or add
                 cores if it waits for one.
               runbook: docs/operations/monitoring.md#leftfoldserversaturated
+  - name: late timers are reported with their busiest method, unlike a short backlog or a dead leader's last value
+    interval: 30s
+    input_series:
+      - {series: 'leftfold_up{job="game", instance="1"}', values: "1 1 0x6"}
+      - {series: 'leftfold_consensus_timers_late_ms{job="game", instance="1"}', values: "0 30000x7"}
+      - {series: 'leftfold_up{job="game", instance="2"}', values: "1x8"}
+      - {series: 'leftfold_consensus_timers_late_ms{job="game", instance="2"}', values: "0 0 60000 90000 0x4"}
+      - {series: 'leftfold_timer_seconds_total{job="game", instance="2", handler="Room.tick"}', values: "0+25x8"}
+      - {series: 'leftfold_timer_seconds_total{job="game", instance="2", handler="Room.close"}', values: "900+1x8"}
+      - {series: 'leftfold_up{job="bank", instance="1"}', values: "1x8"}
+      - {series: 'leftfold_consensus_timers_late_ms{job="bank", instance="1"}', values: "0 0 0 3600000 0x4"}
+      - {series: 'leftfold_timer_seconds_total{job="bank", instance="1", handler="Account.pay"}', values: "0+29x8"}
+      - {series: 'leftfold_up{job="full", instance="1"}', values: "1x8"}
+      - {series: 'leftfold_consensus_timers_late_ms{job="full", instance="1"}', values: "0 10000 10000 10000 0x4"}
+    alert_rule_test:
+      - alertname: LeftfoldTimersLate
+        eval_time: 90s
+        exp_alerts:
+          - exp_labels: {severity: warning, job: game}
+            exp_annotations:
+              summary: >-
+                The timers of game are 1m 30s late. The busiest is Room.tick. Make timers cheaper or
+                fewer, or give catch_up=False to a schedule whose runs may be skipped.
+              runbook: docs/operations/monitoring.md#leftfoldtimerslate
+          - exp_labels: {severity: warning, job: full}
+            exp_annotations:
+              summary: The timers of full are 10s late.
+              runbook: docs/operations/monitoring.md#leftfoldtimerslate
+      - {alertname: LeftfoldTimersLate, eval_time: 3m, exp_alerts: []}
+  - name: a wait for timers that has run out is reported while that lasts, and even if no scrape saw it
+    interval: 1m
+    input_series:
+      - {series: 'leftfold_up{job="lasting", instance="1"}', values: "1x20"}
+      - {series: 'leftfold_consensus_timer_wait_expired{job="lasting", instance="1"}', values: "0 1x19"}
+      - {series: 'leftfold_consensus_expired_timer_waits_total{job="lasting", instance="1"}', values: "0 1x19"}
+      - {series: 'leftfold_up{job="brief", instance="1"}', values: "1x20"}
+      - {series: 'leftfold_consensus_timer_wait_expired{job="brief", instance="1"}', values: "0x20"}
+      - {series: 'leftfold_consensus_expired_timer_waits_total{job="brief", instance="1"}', values: "0 1x19"}
+      - {series: 'leftfold_up{job="dead", instance="1"}', values: "0x20"}
+      - {series: 'leftfold_consensus_timer_wait_expired{job="dead", instance="1"}', values: "1x20"}
+      - {series: 'leftfold_consensus_expired_timer_waits_total{job="dead", instance="1"}', values: "1x20"}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="LeftfoldTimerWaitExpired", alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{job="lasting"}', value: 1}
+          - {labels: '{job="brief"}', value: 1}
+      - expr: count by (job) (ALERTS{alertname="LeftfoldTimerWaitExpired", alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{job="lasting"}', value: 1}
