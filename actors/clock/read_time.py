@@ -17,6 +17,8 @@ from typing import Any, TypeVar
 
 from attrs import define, field
 
+from ..protocol.error_texts import NO_TIME_FOR_GUARDS
+
 T = TypeVar("T")
 
 
@@ -55,9 +57,9 @@ class ReadTime:
 
     @property
     def cause(self) -> str:
-        """What a guard's refusal adds, if anything. All refusals add it, since whether a guard has
-        read the time could show whether its actor exists."""
-        return self.obstacle and f"{self.obstacle}, so guards that read the time refuse everyone"
+        """What a guard's refusal adds, if anything. Every guard function adds it, since whether one
+        has read the time could show whether its actor exists."""
+        return self.obstacle and f"{self.obstacle}, {NO_TIME_FOR_GUARDS}"
 
     def check(self) -> None:
         """A read asks for the time. Raises TimeHidden."""

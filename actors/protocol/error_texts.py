@@ -9,6 +9,14 @@ import re
 
 DROPS = "it would drop stored values"
 """How the refusal of a build begins if the operator's consent would lift it."""
+NO_TIME_FOR_GUARDS = "so guards that read the time refuse everyone"
+"""How a query's refusal ends while the leader cannot write (actors/clock/read_time.py). Its status is
+FORBIDDEN, so that older clients and web servers take it for a refusal too."""
+
+
+def is_undecided_guard(refusal: str) -> bool:
+    """Whether a guard may have refused only because it could not be told the time."""
+    return refusal.endswith(NO_TIME_FOR_GUARDS)
 
 
 def would_drop_values(refusal: str) -> bool:

@@ -42,6 +42,7 @@ from ...actors.protocol.client_errors import Forbidden as Forbidden  # noqa: PLC
 from ...actors.protocol.client_errors import RequestFailed as RequestFailed  # noqa: PLC0414
 from ...actors.protocol.client_errors import RequestRefused as RequestRefused  # noqa: PLC0414
 from ...actors.protocol.client_errors import name_publicly
+from ...actors.protocol.error_texts import is_undecided_guard
 from ...actors.protocol.slot_layout import Status
 from ...actors.rejections import decode_rejection
 from ..protocol.client_frames import END_OF_INDEX, Answer, Position, Reply
@@ -304,6 +305,8 @@ def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:
     if status == Status.FORBIDDEN and ROLE_DENIAL.match(reason):
         reason += f". {ROLE_REMEDY}"
     error = FAILURES.get(status, RequestRefused)(reason, index, ordinal)
+    if status == Status.FORBIDDEN and is_undecided_guard(reason):
+        error.may_retry = True
     if status not in FAILURES:
         error.applied = None  # Only a later version of leftfold knows.
     return error

@@ -20,7 +20,7 @@ VERDICTS = (
     *("subscription accepted", "subscription refused", "page logged out", "HTTP 401"),
     *("removed user left", "logged-out user left", "revoked login remembered"),
     *("actor quota reached", "admitted on the way"),
-    *("read after a silence", "read on a full disk"),
+    *("read after a silence", "read on a full disk", "query undecided"),
     *("addressed event", "listed event", "current event", "public event"),
 )
 

@@ -137,6 +137,27 @@ def follow(site, caller):
     return kinds
 
 
+def test_http_says_to_try_again_while_a_guard_cannot_read_the_time():
+    source = APP.format(options="").replace("@query(allow=lambda", "@query(web=True, allow=lambda")
+    with Cluster(source, size=1) as cluster, (site := Site(cluster)).installed():
+        cluster.ask("a", cluster.build.Exam.note())
+        serve(site, cluster)
+        cluster.run(0.5)
+
+        def status_of(caller):
+            statuses, headers = [], {"Authorization": f"Bearer {caller}"}
+            connection = site.idle_connection("127.0.0.1")
+            connection.send("/query/Exam/a/solution", headers, "", lambda s, _: statuses.append(s))
+            cluster.run_until(lambda: statuses)
+            cluster.run(0.5)
+            return statuses[0]
+
+        for is_full, expected in (True, [503, 503]), (False, [200, 403]):
+            cluster[1].disk.is_nearly_full = is_full
+            cluster.run(2)
+            assert [status_of("ann"), status_of("eve")] == expected
+
+
 @pytest.mark.parametrize("options", ["", ', audience="current"'], ids=["stored", "current"])
 def test_the_events_of_one_actor_each_follow_their_own_guard(options):
     with (

@@ -51,6 +51,10 @@ class Doc(Actor[int], allow=readers):
     def read(self) -> str:
         return "the plan"
 
+    @query(allow="owner")
+    def summary(self) -> str:
+        return "a good plan"
+
     @query(allow="anyone")
     def title(self) -> str:
         return "a plan"
@@ -201,6 +205,10 @@ def test_on_a_full_disk_only_a_guard_that_reads_the_time_refuses(alone):
     with pytest.raises(Forbidden) as for_missing:
         alone.query(9, doc.read(), caller="eve")
     assert str(for_missing.value) == str(for_existing.value)
+    assert for_existing.value.may_retry and for_missing.value.may_retry
+    with pytest.raises(Forbidden, match=r"here$") as for_good:
+        alone.query(1, doc.summary(), caller="bob")
+    assert not for_good.value.may_retry
     assert alone.query(2, doc.read(), caller="bob") == "the plan"
     assert alone.query(1, doc.clock()) == alone[1].machine.state.time_ns
 

@@ -21,7 +21,7 @@ from ....actors.system_messages.web_requests import KEY_REUSED, Outcome
 from ..cluster.cluster_calls import ANSWER_S_MAX, NO_ROOM, NoRoom, TooLarge, TurnedAway
 from ..cluster.cluster_link import ClusterLink
 from ..messages.exposure import Unreadable
-from ..messages.replies import Replies
+from ..messages.replies import Replies, lacks_verdict
 from ..pages.page_arguments import rejected
 from ..time_limit import TimeLimit
 from ..wire.http_messages import (
@@ -154,6 +154,8 @@ class HttpApi:
             raise Problem(HTTPStatus.UNPROCESSABLE_ENTITY, "IdempotencyKeyReused", detail)
         if status != SUCCESS:
             detail = replies.reason(status, outcome.body).decode(errors="replace")
+            if lacks_verdict(outcome):
+                raise busy(f"Try again later: {detail}.")
             if status not in STATUSES:
                 raise unknown_outcome(f"The cluster has no reply: {detail}.")
             if status == Status.REPLY_TOO_LARGE:

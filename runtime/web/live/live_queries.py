@@ -31,6 +31,7 @@ from ...protocol import client_frames as frames
 from ...serving.token_bucket import Bucket
 from ..access.quotas import BYTES_PER_REQUEST
 from ..cluster.cluster_calls import RETRY_S, system_reply
+from ..messages.replies import lacks_verdict
 from ..wire.browser_protocol import TOO_MANY_REQUESTS
 from .live_costs import LiveCosts
 from .live_results import Reads, Result, Results
@@ -503,7 +504,10 @@ class LiveQueries:
         outcomes = _outcomes(run, shared, tracked)
         size_bytes = len(shared.body)
         result = Result(answer.index, Reads.of(tracked), size_bytes)
-        if not run.is_tracked or (tracked is not None and tracked.reads_time):
+        reads_time = tracked is not None and tracked.reads_time
+        # No change of the state reports that the leader can write again.
+        awaits_verdict = any(map(lacks_verdict, outcomes.values()))
+        if not run.is_tracked or reads_time or awaits_verdict:
             result.expires_s = now_s
         if not self._has_room(run, size_bytes):
             result = Result(answer.index, Reads(), len(NO_ROOM), now_s + NO_ROOM_RETRY_S)

@@ -9,9 +9,21 @@ from collections.abc import Callable
 
 from attrs import define, field
 
+from ....actors.protocol.error_texts import is_undecided_guard
 from ....actors.protocol.failure import describe_error
 from ....actors.protocol.rejection import without_details
+from ....actors.protocol.slot_layout import Status
+from ....actors.system_messages.web_requests import Outcome
 from .exposure import INTERNAL_ERROR, Unreadable, is_internal
+
+UNAVAILABLE = 503
+"""The status that a page gets for a query whose guard has no verdict yet."""
+
+
+def lacks_verdict(outcome: Outcome) -> bool:
+    """Whether a refusal is one that clients must not take for the end of their access."""
+    is_refusal = outcome.status == Status.FORBIDDEN
+    return is_refusal and is_undecided_guard(outcome.body.decode(errors="replace"))
 
 
 @define(eq=False)

@@ -19,7 +19,7 @@ from ..cluster.cluster_calls import ClusterCalls
 from ..cluster.cluster_link import ANSWERS, ClusterLink
 from ..load.overload import Overload
 from ..messages.exposure import DeclaredOutcome, Unreadable
-from ..messages.replies import Replies
+from ..messages.replies import UNAVAILABLE, Replies, lacks_verdict
 from ..wire.browser_protocol import LIVE, Build, Lost, Welcome, rejection_frame, reply_frame
 from .presence import Presence
 from .websocket import SilenceWatch
@@ -212,6 +212,8 @@ class OpenPages:
             if not self.replies.may_skip(position[0], error):
                 return None
             status, id, body = Status.ANSWER_FORGOTTEN, 0, UNREADABLE
+        if lacks_verdict(outcome):
+            status = UNAVAILABLE
         version = exposure.app.versions.get(id, 0)
         frame = reply_frame(kind, number, position, status, id, version, body)
         if status:

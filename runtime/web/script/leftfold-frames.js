@@ -17,7 +17,7 @@ const STATUS = ["", "Rejected", "ActorFailed", "Quarantined", "OutOfOrder", "Ses
   "BadRequest", "WindowExceeded", "TooManySessions", "NoSuchActor", "AnswerForgotten", "ReplyTooLarge", "Skipped",
   "TooManyActors", "Forbidden"];
 
-const OWN_STATUS = { 429: "TooManyRequests", 507: "MemoryFull" };  // the web server's own
+const OWN_STATUS = { 429: "TooManyRequests", 503: "Unavailable", 507: "MemoryFull" };  // the web server's own
 
 export const REQUEST_HEAD_BYTES = COMMAND.size;
 export const PING = new Uint8Array([16, 0, 0, 0, TYPE.PING, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);

@@ -164,7 +164,7 @@ export class View {
     if (this.isDrawn(answer, changes)) return;
     const isForbidden = failure?.name === "Forbidden";
     if (isForbidden) this.erase(); // A user whose access has ended must not keep the last answer either.
-    this.tellAccess?.(!isForbidden);
+    if (failure?.name !== "Unavailable") this.tellAccess?.(!isForbidden); // Otherwise its guard has no verdict.
     if (this.answer !== answer) return; // A callback has stopped the view, or ended the login.
     this.drawn = { answer, changes };
     if (isForbidden && this.tellAccess) return;

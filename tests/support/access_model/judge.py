@@ -26,7 +26,7 @@ from .model import (
 from .wire import EPOCH_S
 
 WILLS = ("will", "presence")
-REFUSED, MISSING = "refused", "missing"
+REFUSED, MISSING, UNDECIDED = "refused", "missing", "undecided"
 """Outcomes, besides the value of a reply."""
 
 
@@ -279,8 +279,7 @@ class Judge:
             require(not has_run, "a command that ran is reported as refused", request)
             is_owed = all(_allows(world, request) for world in request.worlds)
             is_for_quota = request.is_under_quota and request.is_over_limit
-            is_excused = is_for_quota or self._may_lack_time(request)
-            require(is_excused or not is_owed, "an allowed request was refused", request)
+            require(is_for_quota or not is_owed, "an allowed request was refused", request)
         elif request.kind == "command":
             require(outcome == request.text, "a command got another's reply", request)
             is_known = has_run or not self.cluster[1].is_ready
@@ -299,10 +298,14 @@ class Judge:
             self.seen["refused by a handler"] += 1
             request.is_refused_by_handler = True
 
-    def _may_lack_time(self, request):
-        call = request.room, request.method
-        needs_time = any(world.may_refuse_without_time(*call) for world in request.worlds)
-        return needs_time and request.sent_s < self._writable_since_s
+    def undecided(self, request):
+        """A page was told that a guard cannot be checked now. That is no verdict, so a live query
+        still owes one."""
+        self.seen["query undecided"] += 1
+        require(request.kind in ("query", "live", "access"), "a command got no verdict", request)
+        could_write = request.sent_s >= self._writable_since_s
+        require(not could_write, "a query got no verdict from a leader that can write", request)
+        request.outcome = UNDECIDED
 
     def turned_away(self, request):
         """A request got 401 or 503, which say that it has not run."""

@@ -225,12 +225,6 @@ class World:
         """Exception: a command that has run repeats its outcome to a valid login of its sender."""
         return self.may_send(login, room, method) and self.may_run(login.caller, room, method)
 
-    def may_refuse_without_time(self, room, method):
-        """Exception: while no entry can be written, a guard that reads the time refuses everyone.
-        Events only wait."""
-        rules = self.rules[room.cls]
-        return "shift" in (rules.for_message(method), rules.for_handler(method))
-
     def may_find_missing(self, login, room, method):
         """Exception: only a method's own guard hides that an actor is missing."""
         is_relay = method in RELAYS

@@ -13,6 +13,7 @@ from attrs import evolve
 
 from leftfold.actors.protocol.slot_layout import COMMAND, EVENT, HEADER, REPLY, SlotType, Status
 from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.web.messages.replies import UNAVAILABLE
 from leftfold.runtime.web.wire import browser_protocol as protocol
 
 from .judge import MISSING, REFUSED, Subscription, require
@@ -318,7 +319,9 @@ class Page:
             return  # What counts is whether the presence's command runs.
         body = frame[REPLY.size :]
         request.is_over_limit = status == protocol.TOO_MANY_REQUESTS
-        if status:
+        if status == UNAVAILABLE:
+            self.judge.undecided(request)
+        elif status:
             require(status in OUTCOMES, f"a request failed with {status} {body}", request)
             self.judge.answered(request, OUTCOMES[status])
         elif request.kind in ("command", "query", "live"):

@@ -33,7 +33,7 @@ const welcome = () => new Promise(done => { onSocket = done; }).then(() => socke
   .then(() => tell({ type: "welcome", cluster: "c", schema, caller: "", frame_bytes_max: 999, features: ["together"] }));
 function answer(number, index, count, status = 0) {
   const frame = new Uint8Array([...new Uint8Array(48), 0x81, 0xa5, ...Buffer.from("value"), count]);
-  Object.assign(frame, { 0: frame.length, 4: 64, 6: 2, 24: number, 32: index, 44: status });
+  Object.assign(frame, { 0: frame.length, 4: 64, 6: 2, 24: number, 32: index, 44: status, 45: status >> 8 });
   socket.onmessage({ data: frame.buffer });
 }
 """
@@ -85,6 +85,20 @@ def test_only_a_change_that_needs_no_answer_is_drawn_before_the_first():
         app.close();
         await tick();
         assert.deepEqual(shown, [7, 8, null, "Forbidden"])""")
+
+
+@pytest.mark.sampled
+def test_a_guard_without_a_verdict_clears_nothing_and_says_nothing_about_access():
+    run("""const app = connect({ url: "ws://scripted" }), shown = [], UNAVAILABLE = 503;
+        const options = { error: error => shown.push(error.name), access: isAllowed => shown.push(isAllowed) };
+        app.Room("a").live("count", {}, count => shown.push(count), options);
+        await welcome();
+        answer(1, 10, 0, UNAVAILABLE);
+        answer(1, 11, 5);
+        answer(1, 12, 0, UNAVAILABLE);
+        assert.deepEqual(shown.splice(0), ["Unavailable", true, 5, "Unavailable"]);
+        answer(1, 13, 0, FORBIDDEN);
+        assert.deepEqual(shown, [null, false])""")
 
 
 @pytest.mark.campaign
