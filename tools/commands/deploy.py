@@ -189,10 +189,7 @@ def deploy(
     left_out = _left_out(settings, deployment)
     warnings = [*_warnings_about(app), *_warnings_about_proxy(deployment, platform, proxy)]
     if not backup:
-        warnings.append(
-            f"Backups will stay {LOCAL_BACKUPS[platform]}, and be lost with the data. Pass "
-            "--backup s3://BUCKET/PREFIX, or change `backup` in the new leftfold.toml."
-        )
+        warnings.append(_warning_about_local_backups(platform))
     if platform != "systemd":
         spare_hosts = names[INITIAL_REPLICAS:]
         deployment = evolve(deployment, spare_hosts=spare_hosts, wheels=wheels_folder())
@@ -275,6 +272,13 @@ def _warnings_about_proxy(
             "The proxy's address is unknown, so all visitors will seem to have that address, and a "
             "release may cost requests. Pass it with --proxy."
         )
+
+
+def _warning_about_local_backups(platform: str) -> str:
+    return (
+        f"Backups will stay {LOCAL_BACKUPS[platform]}, and be lost with the data. Pass "
+        "--backup s3://BUCKET/PREFIX, or change `backup` in the new leftfold.toml."
+    )
 
 
 def _refuse_broken_app(app: str) -> None:
