@@ -1,4 +1,8 @@
-/* Marks the arguments of a command that hold their defaults. default_marks.py says why, and defines the mark. */
+/* The mark on a command's argument that holds its sender's default. A build that lacks such an argument ignores it.
+ *
+ * The mark is a name whose length is written in 16 bits, although 8 would do. That is valid msgpack, so every decoder reads
+ * the same message as without the mark, including those of earlier releases.
+ */
 #pragma once
 #include "msgpack_reader.h"
 

@@ -26,6 +26,7 @@ restores.py             what becomes of calls and subscriptions when the cluster
 positions.py            positions that know their cluster
 subscriptions.py        the events of a session's subscriptions
 codec.py                messages to requests, replies to messages
+default_marks.py        the arguments that a build may ignore if it lacks them
 callers.py              calls for a caller other than the session's
 log_ids.py              an App with the ids that a cluster has assigned
 window_queue.py         `WindowQueue`, kept only for compatibility

@@ -21,7 +21,6 @@ from attrs import define, evolve, field, frozen
 
 from ...actors import _native
 from ...actors.access.private_events import has_current_audience
-from ...actors.codec.default_marks import default_entries
 from ...actors.codec.integers import decoder
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.subclasses import encode_request
@@ -46,6 +45,7 @@ from ...actors.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames
+from .default_marks import default_entries, with_defaults_marked
 from .errors import KeyOutOfRange, UnencodableText, Unreadable, failure_of, unknown_message
 from .key_checks import NAMED
 from .positions import ClusterPosition, position_class, position_in
@@ -209,14 +209,8 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
         evolve(encoded, key=b"", body=b""),
         _key_encoder(cls, key),
         name,
-        _marked_entries(cls),
+        default_entries(cls),
     )
-
-
-def _marked_entries(cls: type) -> tuple[bytes, ...]:
-    """Queries and system requests need no marks, since they ignore any unknown field."""
-    is_exempt = vars(cls).get("__is_query__") or message_id(cls) == SYSTEM
-    return () if is_exempt else default_entries(cls)
 
 
 def _key_encoder(cls: type, key: Any) -> Callable[[Any], bytes] | None:
@@ -286,9 +280,8 @@ def _encoded_call(key: Key, message: Command[Any]) -> Call:
             key_type = next(name for name, base in KEY_TYPES.items() if isinstance(key, base))
     if message_id(cls) is None:
         key_type = NAMED + message_names(cls)[0]
-    encoded_key, body = encode_key(kind, key), encode_request(message)
-    if defaults := _marked_entries(cls):
-        body = _native.mark_defaults(body, defaults)
+    encoded_key = encode_key(kind, key)
+    body = with_defaults_marked(cls, encode_request(message))
     return Call(id, encoded_key, body, cls, version, key_type)
 
 

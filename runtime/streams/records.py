@@ -42,6 +42,7 @@ from ...actors.schema.declared_values import as_declared
 from ...actors.schema.routes import Route, decode_key, encode_body, encode_key
 from ...actors.system_messages.system_requests import NO_KEY, FormerClasses
 from ..client.codec import Event
+from ..client.default_marks import with_defaults_marked
 from ..client.log_ids import LogIds
 from ..client.positions import position_in
 from ..errors import OperatorError
@@ -335,7 +336,7 @@ class MessageReader:
             NO_KEY if route.actor.is_keyless else encode_key(key_type, cast(Key, key)),
             route.message_id,
             route.versions.current,
-            encode_body(command),
+            with_defaults_marked(route.message, encode_body(command)),
         )
         return Content(by_name(encoded, route.message))
 

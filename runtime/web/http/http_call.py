@@ -25,6 +25,7 @@ from ....actors.protocol.slot_layout import Status
 from ....actors.schema.routes import Route, encode_body
 from ....actors.system_messages.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
 from ...client import tracing
+from ...client.default_marks import with_defaults_marked
 from ...protocol import client_frames as frames
 from ..access.client import Client
 from ..access.gate import Gate
@@ -266,7 +267,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         if may_be_extreme(route.message) and (reason := extreme_number(message)):
             raise bad_request(reason)
         try:
-            body = encode_body(message)
+            body = with_defaults_marked(route.message, encode_body(message))
         except (OverflowError, UnicodeError, RecursionError) as error:
             raise bad_request(str(error)) from None
         # Before cluster version 13, it is the frame's lower limit that the error must name.

@@ -1,12 +1,11 @@
 """A client marks the arguments of a command that hold their defaults, so that a build which lacks one
-can ignore it. Any other unknown argument is refused (`known_fields_only` in schema/routes.py).
+can ignore it. Any other unknown argument is refused (`known_fields_only` in actors/schema/routes.py).
+The web server and the importer mark them too, since they fill in the defaults of the build that they know.
 
 The client cannot leave such arguments out, since the build may have other defaults. Nor can it send a
 refused command again without them, since later commands of its session may have run by then.
 
-The mark is a name whose length is written in 16 bits, although 8 would do. That is valid msgpack, so
-every decoder reads the same message as without the mark, including those of earlier releases.
-default_marks.c writes and finds the marks.
+This file finds the defaults. actors/codec/default_marks.h defines the mark.
 """
 
 from functools import lru_cache
@@ -15,17 +14,28 @@ from typing import Any, cast
 import attrs
 import msgspec
 
-from ..fields.default_values import DefaultValue
-from .former_names import former_names_of
-from .integers import encode
+from ...actors import _native
+from ...actors.codec.former_names import former_names_of
+from ...actors.codec.integers import encode
+from ...actors.fields.default_values import DefaultValue
+from ...actors.message import message_id
+from ...actors.system_messages.system_requests import SYSTEM
 
 EMPTY_FACTORIES: tuple[Any, ...] = (list, dict, set, frozenset, tuple)
 _decode_entries = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
+def with_defaults_marked(cls: type, body: bytes) -> bytes:
+    """The body of a request of this class, as it is sent."""
+    defaults = default_entries(cls)
+    return _native.mark_defaults(body, defaults) if defaults else body
+
+
 @lru_cache(maxsize=4096)
 def default_entries(cls: type) -> tuple[bytes, ...]:
     """The name and the default of each field that has one, as they appear in a message."""
+    if vars(cls).get("__is_query__") or message_id(cls) == SYSTEM:
+        return ()  # These ignore any unknown field.
     entries = (_default_entry(cls, field) for field in attrs.fields(cls))
     return tuple(filter(None, entries))
 

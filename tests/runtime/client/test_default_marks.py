@@ -13,9 +13,9 @@ import pytest
 
 from leftfold import Command, Was, message
 from leftfold.actors._native import mark_defaults, marked_names
-from leftfold.actors.codec.default_marks import default_entries
 from leftfold.actors.codec.integers import decoder, encode
 from leftfold.actors.codec.message_codec import codec_for
+from leftfold.runtime.client.default_marks import default_entries
 
 
 class Surface(Enum):
