@@ -40,6 +40,7 @@ def install(world: Machines, cgroup: Path, name: str) -> Machine:
     worker = Path("workers", name).resolve()
     worker.mkdir(parents=True)
     files = [*Path().glob("*.py"), *Path().glob("deploy/*.service"), f"deploy/{name}"]
+    files += Path().glob("deploy/certificates/routes")
     mounts = {f"/copied/{Path(file).name}": Path(file).resolve() for file in files}
     machine = boot_systemd(
         world, cgroup, name, mounts | INSTALLATION, {"/var/lib/bank-worker": worker}

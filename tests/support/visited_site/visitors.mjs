@@ -6,7 +6,7 @@ import { appendFileSync } from "node:fs";
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 
-const [script, file, ...tokens] = process.argv.slice(2);
+const [script, file, ways, ...tokens] = process.argv.slice(2);
 const { connect } = await import(script);
 const SITE = "https://bank.example";
 const ACCOUNT = "Account/shared";
@@ -44,6 +44,8 @@ const WAYS = {
   plain: ({ token }, reference) => deposit(token, reference),
   keyed: ({ token }, reference) => deposit(token, reference, { "Idempotency-Key": reference }),
   query: ({ token }) => request(`query/${ACCOUNT}/count`, { headers: login(token) }),
+  // Unlike a POST, nginx repeats a PUT whose connection a stopping service has just closed.
+  route: ({ token }, reference) => request(`routes/${reference}`, { method: "PUT", headers: login(token) }),
   page: ({ account }, reference) =>
     account.ask("deposit", { reference }).then(answer => ({ answer }), error => ({ failure: describe(error) })),
 };
@@ -121,7 +123,7 @@ const unanswered = new Set();
 let number = 0;
 const schedule = setInterval(() => {
   number += 1;
-  for (const way of Object.keys(WAYS)) {
+  for (const way of ways.split(",")) {
     const answered = call(way, users[number % users.length], number).then(() => unanswered.delete(answered));
     unanswered.add(answered);
   }

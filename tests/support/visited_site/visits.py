@@ -65,8 +65,10 @@ class Visitors:
     _read_bytes: int = field(default=0, init=False)
 
     @classmethod
-    def arrive(cls, world: Machines, authority: Path, tokens: list[str]) -> "Visitors":
-        """`authority` has signed the site's certificate."""
+    def arrive(
+        cls, world: Machines, authority: Path, ways: list[str], tokens: list[str]
+    ) -> "Visitors":
+        """`authority` has signed the site's certificate. They call it in each of these `ways`."""
         records = world.directory / "visits.jsonl"
         records.touch()
         readable = {"/script": FOLDER, "/visitors.mjs": PROGRAM, "/ca.pem": authority}
@@ -77,7 +79,14 @@ class Visitors:
             "--experimental-websocket",
             "--no-warnings",
         ]
-        command = [*node, "/visitors.mjs", "/script/leftfold.js", "/records", *tokens]
+        command = [
+            *node,
+            "/visitors.mjs",
+            "/script/leftfold.js",
+            "/records",
+            ",".join(ways),
+            *tokens,
+        ]
         return cls(world.boot("visitors", readable, {"/records": records}, command), records)
 
     def seen(self) -> Seen:
