@@ -13,26 +13,23 @@ from ..request import Request
 class Wakeup:
     """Like a condition variable, it remembers nothing: the task looks for work before it waits."""
 
-    _loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
-    _waiter: Request | None = field(default=None, init=False)
+    _waiter: Request = field(factory=lambda: Request(0, b"", b""), init=False)
     """It is never sent. A Future cannot resume its task at once, and a Request can."""
+
+    def __attrs_post_init__(self) -> None:
+        self._waiter.loop = asyncio.get_running_loop()
 
     def wait(self) -> Awaitable[None]:
         """Await this to sleep until the next notification."""
-        waiter = self._waiter = Request(0, b"", b"")
-        waiter.loop = self._loop
-        return waiter
+        self._waiter.overdue = False
+        return self._waiter
 
     def notify(self) -> None:
         """If the task is waiting, resume it in the loop's next turn."""
-        waiter, self._waiter = self._waiter, None
-        if waiter is not None:
-            waiter.time_out()
+        self._waiter.time_out()
 
     def notify_now(self) -> None:
         """If the task is waiting, run it until it waits again. Only a callback of the event loop may
         call this, since one task cannot run within another."""
-        waiter, self._waiter = self._waiter, None
-        if waiter is not None:
-            waiter.overdue = True
-            wake([waiter], 1)
+        self._waiter.overdue = True
+        wake([self._waiter], 1)
