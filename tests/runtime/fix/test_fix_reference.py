@@ -3,6 +3,7 @@
 import gc
 import random
 import sys
+from contextlib import suppress
 from datetime import UTC, date, datetime
 from decimal import Decimal, localcontext
 
@@ -14,6 +15,8 @@ from fuzzers import fix_fields
 from leftfold.actors import _native
 from leftfold.actors.fix.messages import layout_of
 from leftfold.actors.fix.records import BODY_BYTES_MAX
+from leftfold.actors.fix.values import Invalid
+from leftfold.runtime.fix import wire
 
 NS_PER_DAY = 86_400 * 10**9
 PIECES = [b"\x01", b"=", b"-", b".", b"0", b"9", b"60", b"\xfe", b"\x0110=", b"8=FIX", b"448=", b""]
@@ -74,15 +77,26 @@ def test_a_required_group_is_written_without_entries():
     assert _native.write_fix_body(layout_of(Strict), Strict(parties=[])) == "453=0\x01"
 
 
+def use_all_of_the_c(data: bytes) -> None:
+    wire.frame("B", 1, "A", "B", 0, data.decode("latin-1"), 0)
+    for received in filter(None, wire.Parser(comparison.DATA_TAGS).feed(data)):
+        with suppress(Invalid):
+            wire.check_order(received.fields)
+        for layout in comparison.LAYOUTS:
+            with suppress(Invalid, ValueError):
+                layout.write(wire.read_message(layout, received.fields))
+
+
 def test_the_c_keeps_no_objects():
-    def allocated_after_all_inputs() -> int:
-        for data in inputs:
-            fix_fields.check(data)
+    def allocated_after(rounds: int) -> int:
+        for data in inputs * rounds:
+            use_all_of_the_c(data)
         gc.collect()
         return sys.getallocatedblocks()
 
-    rng = random.Random(1)
-    inputs = [mutated(seed, rng) for seed in fix_fields.seeds() for _ in range(8)]
-    counts = [allocated_after_all_inputs() for _ in range(4)]
+    rng, rounds = random.Random(1), 200
+    inputs = [fix_fields.framed(mutated(seed, rng)) for seed in [*fix_fields.seeds()] * 8]
+    before = allocated_after(rounds)
 
-    assert counts[-1] - counts[-2] < 10
+    # Python's caches move the count a little. A leak on any path would add one in each round.
+    assert allocated_after(rounds) - before < rounds / 2
