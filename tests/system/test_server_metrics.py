@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from attrs import define, frozen
+from browsers.chromium import browser as chromium
 from fix_engines.peers import SocketPeer
 from paths import APPS
 from processes.command import leftfold, start
@@ -414,3 +415,30 @@ def test_every_tool_shows_the_same_counts(site):
     with console(site.directory) as page:
         (card,) = (each for each in page.api("live")["servers"] if each["name"] == WEB)
         assert card["is_running"] and card["requests"].keys() == counts.keys()
+
+
+@pytest.mark.sampled
+def test_the_consoles_page_has_a_row_for_each_server(site):
+    cards = "[...document.querySelectorAll('#live .card')]"
+    table = f"{cards}.find((card) => card.textContent.startsWith('Servers')).querySelector('table')"
+    with console(site.directory) as served, chromium() as tabs:
+        page = tabs.open()
+        page.go(served.url)
+        page.wait("document.querySelector('#app').textContent")
+        page.run(
+            "[...document.querySelectorAll('nav button')].find((b) => b.textContent.includes('Live')).click()"
+        )
+
+        def shows_rejections() -> bool:
+            site.post("decline")
+            rows = page.wait(
+                f"[...{table}.rows].map((row) => [...row.cells].map((cell) => cell.textContent))"
+            )
+            headings, acceptor, web = rows
+            assert (acceptor[0], web[0]) == (FIX, WEB)
+            return web[headings.index("Rejected")] != "0" and web[headings.index("p99")].endswith(
+                "s"
+            )
+
+        wait_until(shows_rejections, "the web server's row shows them")
+        assert page.errors == []

@@ -23,6 +23,7 @@ STARVED_PERCENT = 30
 RECENT_RELEASE_S = 3600
 FAST_GROWTH_MIB_PER_S = 2
 MORE_WEB_PROCESSES = "run more web processes, with --processes"
+MORE_CONNECTIONS = "{} has time to spare, so have clients use more connections, and renew them"
 MORE_ACCEPTORS = "spread the members over more acceptors"
 MORE_CORES = "give the machine more cores, or move this server to another"
 
@@ -46,6 +47,8 @@ def diagnosis(window: Window) -> str:
 def _slowest_requests(window: Window) -> str:
     longest_ns = longest_request_ns(window)
     took = f"Requests took up to {format_ns(longest_ns)}" if longest_ns else "No request ended"
+    if not longest_ns and longest_seen_ns(window):
+        took += " in the replica"
     # A call that is still running is in no histogram yet.
     if window.seconds and busy_share(window) >= SATURATED_SHARE:
         return f"{took}: {_cause_in(window, LOGIC, window.seconds * 1e9)}."
@@ -85,24 +88,31 @@ def _servers(window: Window) -> Iterator[str]:
         longest_ns = max(window.histogram(name, REQUEST_NS).max for name in names)
         if longest_ns >= max(NOTICEABLE_NS, 2 * longest_request_ns(window)):
             yield f"{title} took up to {format_ns(longest_ns)} to answer."
-        busiest = max(names, key=lambda name: _demand_percent(window, name))
-        if _demand_percent(window, busiest) >= 100 * SATURATED_SHARE:
-            yield f"{title} is saturated: {_saturation(window, busiest, remedy)}."
+        demands = _demands_percent(window, names)
+        if max(demands.values(), default=0.0) >= 100 * SATURATED_SHARE:
+            yield f"{title} is saturated: {_saturation(window, demands, remedy)}."
 
 
-def _demand_percent(window: Window, server: str) -> float:
-    """How much of the time a server ran, or wanted to. One that is starting does not count."""
-    has_restarted = window.count(server, "restarts") > 0
-    if has_restarted or not window.before.counter(server, "is_listening"):
-        return 0.0
-    return (window.cpu_percent(server) or 0.0) + (window.core_wait_percent(server) or 0.0)
+def _demands_percent(window: Window, names: list[str]) -> dict[str, float]:
+    """How much of the time each process ran, or wanted to. One that is starting or gone is left out."""
+    demands: dict[str, float] = {}
+    for name in names:
+        ran = window.cpu_percent(name)
+        was_listening = window.before.counter(name, "is_listening")
+        if ran is not None and was_listening and not window.count(name, "restarts"):
+            demands[name] = ran + (window.core_wait_percent(name) or 0.0)
+    return demands
 
 
-def _saturation(window: Window, server: str, remedy: str) -> str:
-    used = f"{server} used {window.cpu_percent(server) or 0.0:.0f} % of a core"
-    waited = window.core_wait_percent(server) or 0.0
+def _saturation(window: Window, demands: dict[str, float], remedy: str) -> str:
+    by_demand = sorted(demands, key=lambda name: demands[name])
+    idlest, busiest = by_demand[0], by_demand[-1]
+    used = f"{busiest} used {window.cpu_percent(busiest):.0f} % of a core"
+    waited = window.core_wait_percent(busiest) or 0.0
     if waited >= STARVED_PERCENT:
         return f"{used}, and waited for one {waited:.0f} % of the time; {MORE_CORES}"
+    if demands[idlest] < demands[busiest] / 2:  # A connection stays with its process.
+        return f"{used}; {MORE_CONNECTIONS.format(idlest)}"
     return f"{used}; {remedy}"
 
 

@@ -175,3 +175,21 @@ def test_it_names_a_saturated_server_and_its_remedy(
     after = Reading(tmp_path, 1000 * MS, STATUS, Counters.read(path), spent, waited, servers)
 
     assert diagnosis(Window(before, after)).partition("idle.")[2].strip() == remark
+
+
+@pytest.mark.parametrize(
+    ("other_ms", "remedy"),
+    [(900, "run more web processes"), (50, "web-2 has time to spare"), (None, "run more web")],
+)
+def test_more_web_processes_are_no_remedy_while_one_is_idle(tmp_path, other_ms, remedy):
+    path, servers = tmp_path / "counters", ("web-1", "web-2")
+    Counters.create(path, dict.fromkeys(servers, SCHEMA))
+    for server in servers:
+        Counters.attach(path, server).counters["is_listening"].set(1)
+    spent = {"web-1": 950 * MS} | ({} if other_ms is None else {"web-2": other_ms * MS})
+    before = Reading(
+        tmp_path, 0, STATUS, Counters.read(path), dict.fromkeys(servers, 0), {}, servers
+    )
+    after = Reading(tmp_path, 1000 * MS, STATUS, Counters.read(path), spent, {}, servers)
+
+    assert f"web-1 used 95 % of a core; {remedy}" in diagnosis(Window(before, after))
