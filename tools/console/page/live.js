@@ -114,7 +114,8 @@ function serversCard(live) {
     ...[server.p50_ns, server.p99_ns, server.max_ns].map((ns) => highlighted(live, ns)),
   ]);
   const since = live.servers_s ? `last ${Math.round(live.servers_s)} s` : "since the start";
-  const headings = ["Server", "Share of a core", "Waiting for a core", "Restarts", ...Object.values(outcomes), "p50", "p99", "Max"];
+  const ofProcess = ["Share of a core", "Waiting for a core", "Restarts"];
+  const headings = ["Server", ...ofProcess, ...Object.values(outcomes), "p50", "p99", "Max"];
   return h("div.whole-row", {}, tableCard(`Servers, ${since}`, headings, rows));
 }
 
