@@ -46,6 +46,14 @@ def test_an_expired_hold_cannot_be_paid(sale):
     assert status_and_free_seats(sale) == ("expired", 8)
 
 
+@pytest.mark.parametrize("backlog", [False, True])
+def test_a_hold_that_has_expired_in_an_outage_cannot_be_paid(sale, backlog):
+    sale.outage(HOLD_TIME, backlog=backlog)
+    with pytest.raises(Rejected, match="expired"):
+        sale.ask("a", Order.pay("card"), caller="ann")
+    assert status_and_free_seats(sale) == ("expired", 8)
+
+
 def test_only_the_buyer_sees_or_cancels_an_order(sale):
     assert sale.query(my_orders(), caller="bob") == []
     with pytest.raises(Forbidden):

@@ -414,6 +414,16 @@ def test_day_orders_expire_even_without_a_connection(fold, pass_time):
     assert outcomes(*members(fold, "A"))[-1] == ("day", "C", "C")
 
 
+def test_a_day_order_does_not_trade_before_its_late_expiry(fold):
+    fold.at(Member, "A").order(order("day", BUY, 1, "1.08", time_in_force="0"))
+
+    fold.outage(timedelta(days=1), backlog=True)
+
+    fold.at(Member, "B").order(order("next day", SELL, 1, "1.08"))
+    assert fold.actor(Pair, EUR).trades == []
+    assert fold.actor(Member, "A").today["day"].status is Status.EXPIRED
+
+
 def replacement(original_id, *terms, **more):
     return ReplaceOrder(original_id=original_id, **asdict(order(*terms, **more), recurse=False))
 

@@ -216,4 +216,10 @@ def reason(hands: dict[str, list[str]]) -> str:
     return f"{describe(best)} each, then {' over '.join(RANK_NAMES[rank] for rank in ranks)}"
 
 
-app = App(actors=[Wallet, CardTable], name="showdown", strict_releases=True, deny_by_default=True)
+app = App(
+    actors=[Wallet, CardTable],
+    name="showdown",
+    strict_releases=True,
+    deny_by_default=True,
+    wait_for_timers_s=60,  # After an outage, no player bets whose time has run out.
+)

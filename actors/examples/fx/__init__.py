@@ -298,6 +298,9 @@ class Pair(Actor[str]):
         request, member, before = order.request, Member.at(order.member), order.filled
         self.check_price(request.price)
         theirs = self.offers if request.side is Side.BUY else self.bids
+        for other in list(takewhile(order.crosses, theirs)):
+            if self.has_expired(other):
+                self.cancel(other, Status.EXPIRED)
         crossed = list(takewhile(order.crosses, theirs))
         if crossed and request.instructions:
             raise Rejected("a post-only order would trade")
@@ -320,6 +323,15 @@ class Pair(Actor[str]):
         elif order.left:
             insort(self.side_of(order), order, key=lambda each: each.rank)
         self.publish()
+
+    def has_expired(self, order: Order) -> bool:
+        """After an outage, a day order may still rest, since its member's `day_ended` comes late."""
+        if order.request.time_in_force != DAY:
+            return False
+        last = Member.at(order.member).last_report(order.request.client_id)
+        if last is None or last.time is None:
+            return False
+        return HOURS.day(last.time).end <= self.context.now
 
     def trade(self, taker: Order, maker: Order, quantity: Decimal) -> None:
         self.count += 1

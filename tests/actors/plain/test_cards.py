@@ -69,6 +69,16 @@ def test_silent_players_fold_and_an_idle_table_disappears(fold):
         seat(fold, "ann").view()
 
 
+@pytest.mark.parametrize("backlog", [False, True])
+def test_an_outage_ends_one_turn_and_the_next_player_gets_a_whole_one(fold, backlog):
+    fold.outage(seconds=3600, backlog=backlog)
+
+    with pytest.raises(Rejected, match="not your turn"):
+        seat(fold, "ann").bet()
+    view = seat(fold, "bob").view()
+    assert (view.turn, view.deadline) == ("bob", fold.now + cards.TURN_TIMEOUT)
+
+
 @pytest.mark.parametrize("method", ["fold", "leave", "deal", "bet"])
 def test_only_sitting_down_creates_a_table(method):
     fold = Folded(app)

@@ -123,7 +123,7 @@ SHIPPED_CODE = {
     "exchange": "b58a6db99a37b133",
     "cache": "7a86db8f9210106d",
     "fix": "d8b38c9eb06bd63e",
-    "fx": "62be9e3d935b1e7b",
+    "fx": "636b9705c57b9c68",
 }
 
 
