@@ -10,6 +10,7 @@ from simulated_cluster import Cluster, build_of
 from simulated_cluster.loop import MS
 from simulated_cluster.regions import apart
 
+from leftfold.actors.machine.jobs import timer_jobs
 from leftfold.actors.system_messages.job_requests import CancelJob, ResumeJob
 from leftfold.actors.system_messages.system_requests import NO_KEY, KeepHold, ReleaseHold
 
@@ -287,3 +288,101 @@ def test_a_distant_job_is_cancelled_and_resumed_with_batches_in_flight(monkeypat
         cluster.converge()
 
         assert all(payments(replica) == [1] * 3_000 for replica in cluster)
+
+
+NIGHTLY = """
+from datetime import timedelta
+from leftfold import Actor, App, command, query, timer
+
+class Account(Actor[int]):
+    last_day: int = 0
+    cents: int = 0
+
+    @command(internal=True)
+    def accrue(self, day: int) -> None:
+        if day > self.last_day:
+            self.cents += 1
+            self.last_day = day
+
+class Bank(Actor[str]):
+    day: int = 0
+    days: int = 0
+    closed_day: int = 0
+    nights: int = 0
+
+    @command
+    def open(self, accounts: int, days: int, day_ms: int) -> None:
+        for key in range(accounts):
+            Account.at(key).cents = 0
+        self.days = days
+        self.nights = self.context.schedule(Bank.night(), every=timedelta(milliseconds=day_ms))
+
+    @timer
+    def night(self) -> None:
+        self.day += 1
+        self.context.for_each(Account.accrue(self.day), then=Bank.accrued(self.day))
+        if self.day == self.days:
+            self.context.cancel_timer(self.nights)
+
+    @timer
+    def accrued(self, day: int) -> None:
+        if self.context.job.is_complete and day == self.closed_day + 1:
+            self.closed_day = day
+
+    @query
+    def closed(self) -> int:
+        return self.closed_day
+
+    @query
+    def amounts(self) -> set[int]:
+        return {account.cents for account in Account.all()}
+
+app = App(actors=[Account, Bank])
+"""
+
+
+@pytest.mark.parametrize("wait_s", [None, 60])
+@pytest.mark.parametrize(
+    ("accounts", "days", "queue_max"),
+    [
+        pytest.param(600, 12, 4, marks=pytest.mark.campaign),
+        pytest.param(20, 20_000, timer_jobs.QUEUES_SHARE, marks=pytest.mark.long),
+    ],
+)
+def test_missed_runs_reach_each_actor_in_order_through_a_failover(
+    accounts, days, queue_max, wait_s, monkeypatch
+):
+    monkeypatch.setattr(timer_jobs, "QUEUES_SHARE", queue_max)
+    monkeypatch.setattr("simulated_cluster.checks.STRUCTURE_CHECK_ENTRIES", 500)
+    build = build_of(NIGHTLY.replace("Bank])", f"Bank], wait_for_timers_s={wait_s})"))
+    with Cluster(build) as cluster:
+        cluster.ask("", build.Bank.open(accounts, days, 1_000))
+        for replica in cluster:
+            replica.kill()
+        cluster.skipped_ns += days * 1_000 * MS
+        for replica in cluster:
+            replica.start()
+        leader = cluster.leader()
+        cluster.run_until(lambda: leader.machine.state.timers.parked, "the schedule is postponed")
+        leader.kill()
+        successor = cluster.leader()
+        assert successor.machine.state.jobs.running, "the failover came too late"
+        cluster.snapshot(successor)
+        leader.start()
+
+        while cluster.query("", build.Bank.closed()) < days:
+            assert cluster.now_s < 60, "the jobs do not end"
+            cluster.run(0.1)
+
+        assert cluster.query("", build.Bank.amounts()) == {days}
+        cluster.converge()
+
+
+@pytest.mark.sampled
+def test_the_small_jobs_of_a_fast_schedule_keep_up_among_distant_replicas():
+    build = build_of(NIGHTLY)
+    with apart(30, build) as cluster:
+        cluster.ask("", build.Bank.open(3, 300, 10))
+        cluster.run(3.3)
+
+        assert cluster.query("", build.Bank.closed()) == 300
