@@ -3,6 +3,7 @@
 import asyncio
 from itertools import combinations
 from statistics import median
+from uuid import UUID
 
 import pytest
 from simulated_cluster import MS, SECOND, Cluster, build_of
@@ -11,6 +12,7 @@ from leftfold import Overloaded
 from leftfold.actors import cache
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.schema.routes import NO_KEY, encode_body
+from leftfold.actors.system_messages.system_requests import FinishEffect
 from leftfold.actors.system_messages.web_requests import OWNER_BYTES, KeepPresent, SetWill
 from leftfold.runtime.consensus.proposing.time_entries import Reason
 
@@ -139,6 +141,18 @@ def test_ticks_keep_their_rate_and_cost_a_command_no_round_trip(app, round_trip_
         assert ticks == pytest.approx(60 * (cluster.now_s - began_s), abs=2)
         assert median(commands_s) < 1.1 * round_trip_ms / 1000
         assert median(queries_s) < 2.1 * round_trip_ms / 1000
+
+
+def test_a_workers_command_follows_due_timers_too():
+    with Cluster(PLAIN) as cluster:
+        move_apart(cluster, 30)
+        cluster.ask(0, PLAIN.Lot.start(16_667))
+        cluster.run(1)
+        before = reasons(cluster)[Reason.REQUESTS]
+
+        cluster.ask(NO_KEY, FinishEffect(str(UUID(int=1)), b""))
+
+        assert reasons(cluster)[Reason.REQUESTS] == before + 1
 
 
 def test_log_time_has_whole_microseconds():

@@ -28,6 +28,7 @@ def warn_of_missed_runs(app: App, state: State, timer_id: int, rules: Rules) -> 
     warn(
         MISSED_RUNS,
         f"A schedule of {route.method.name} missed {count} runs, which are all made up at once",
-        "If one run is enough after an outage, schedule it with `catch_up=False`",
+        "If each run counts, have it use `context.due`, and not `context.now`. If one run is enough "
+        "after an outage, schedule it with `catch_up=False`",
         at=route.method.function,
     )

@@ -178,8 +178,7 @@ static int would_overtake_timer(const struct leader_loop *l, const struct wire_s
 {
     if (!l->timers || log_time(l, now_ns) < (int64_t)request_costs_read((const uint64_t *)&l->timers->due_ns))
         return 0;
-    return any_request_follows_timers(l->timers, s->body, s->body_bytes) ||
-           any_request_follows_timers(l->timers, s->queries, s->queries_bytes);
+    return s->body_count || any_request_follows_timers(l->timers, s->queries, s->queries_bytes);
 }
 
 /* Whether the buffers of this run can take another entry with a body of this size. */

@@ -7,7 +7,7 @@ wait for it in admission's queue: for START_NS after a start or an election, and
 
 Guarantees: log time never stops, so no request is backdated. While requests wait, the session clock
 does stop, so the wait ends no session and no presence. A leader that cannot write holds nothing.
-`request_follows_timers` (runtime/replica/request_costs.h) says which requests all this is for, and
+`request_follows_timers` (runtime/replica/request_costs.h) says which requests wait, and
 fast_path/leader_loop.c leaves them to Python while a timer is due.
 """
 
@@ -142,14 +142,13 @@ class TimersFirst:
         # An entry before each batch would give a backlog all of logic's time.
         if not self.outlook.due_ns <= time_ns < self.outlook.backlog_ns or not self.is_ordered:
             return False
-        if not (self._follow_timers(split.body) or self._follow_timers(split.queries)):
+        # All commands follow timers here, since an effect's result runs a handler too.
+        queries = split.queries
+        if not (split.count or lib.any_request_follows_timers(self.outlook, queries, len(queries))):
             return False
         must_fire_all = bool(self.outlook.wait_ns) or self._is_starting(now_ns)
         self.time_entries.propose_ahead(now_ns, must_fire_all=must_fire_all)
         return True
-
-    def _follow_timers(self, run: bytes) -> bool:
-        return bool(lib.any_request_follows_timers(self.outlook, run, len(run)))
 
     # Reports
 
