@@ -6,6 +6,8 @@
 // whether it is logged on or not. At the end of its input it logs out.
 //
 // Given Unix times, it instead trades by itself until END, and ends a day of its own at each RESET.
+//
+// If it is compiled with HAVE_SSL, it connects by TLS.
 
 #include <chrono>
 #include <iostream>
@@ -15,9 +17,16 @@
 
 #include <quickfix/Application.h>
 #include <quickfix/FileStore.h>
+#include <quickfix/SSLSocketInitiator.h>
 #include <quickfix/Session.h>
 #include <quickfix/SocketInitiator.h>
 #include <quickfix/fix44/NewOrderSingle.h>
+
+#if HAVE_SSL
+using Initiator = FIX::SSLSocketInitiator;
+#else
+using Initiator = FIX::SocketInitiator;
+#endif
 
 static void record(const std::string &line)
 {
@@ -84,7 +93,7 @@ static void send_order(const FIX::SessionID &session)
 
 // One thread does everything, as when QuickFIX's own schedule calls reset(). That erases the orders
 // which it has stored, so there are none between the venue's Logout and the reset.
-static void trade_days(FIX::SocketInitiator &initiator, const FIX::SessionID &id, char **times)
+static void trade_days(Initiator &initiator, const FIX::SessionID &id, char **times)
 {
     FIX::Session *session = FIX::Session::lookupSession(id);
     for (bool is_new_day = false;; std::this_thread::sleep_for(std::chrono::milliseconds(25))) {
@@ -110,7 +119,7 @@ int main(int count, char **arguments)
     trader.password = arguments[2];
     FIX::SessionSettings settings(arguments[1]);
     FIX::FileStoreFactory store(settings);
-    FIX::SocketInitiator initiator(trader, store, settings);
+    Initiator initiator(trader, store, settings);
     const FIX::SessionID session = *settings.getSessions().begin();
     if (count > 3)
         trade_days(initiator, session, arguments + 3);

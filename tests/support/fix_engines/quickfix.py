@@ -16,23 +16,32 @@ SETTINGS = re.search(r"```ini\n(.*?)```", (ROOT / "docs/guides/fix.md").read_tex
 needs_quickfix = pytest.mark.skipif(
     not Path("/usr/include/quickfix").is_dir(), reason="needs g++ and libquickfix-dev"
 )
+needs_openssl = pytest.mark.skipif(
+    not Path("/usr/include/openssl").is_dir(), reason="needs libssl-dev"
+)
 
 
-def build_initiator(directory: Path) -> Path:
+def build_initiator(directory: Path, *, tls: bool = False) -> Path:
     program, source = directory / "initiator", Path(__file__).with_name("initiator.cpp")
     flags = ("-std=c++14", "-Wno-deprecated")  # Its headers have exception specifications.
-    subprocess.run(["g++", *flags, source, "-o", program, "-lquickfix", "-pthread"], check=True)
+    libraries = ["-lquickfix", "-pthread"]
+    if tls:
+        libraries += ["-DHAVE_SSL=1", "-lssl", "-lcrypto"]
+    subprocess.run(["g++", *flags, source, "-o", program, *libraries], check=True)
     return program
 
 
 class Initiator:
     """A running initiator, and its own records."""
 
-    def __init__(self, program: Path, directory: Path, ports: list[int], times=()) -> None:
+    def __init__(self, program: Path, directory: Path, ports: list[int], times=(), **defaults):
+        """`defaults`: further settings."""
         settings = SETTINGS.replace("=9878\n", "=FIRST\n").replace("=9879\n", f"={ports[1]}\n")
         settings = settings.replace("=FIRST\n", f"={ports[0]}\n")
         validation = f"DataDictionary={DICTIONARY}" if CASES else "UseDataDictionary=N"
         settings = settings.replace("DataDictionary=FIX44.xml", validation)
+        further = "".join(f"{name}={value}\n" for name, value in defaults.items())
+        settings = settings.replace("[DEFAULT]\n", f"[DEFAULT]\n{further}")
         # Its day must not end during the test.
         opening = f"{(time.gmtime().tm_hour + 12) % 24:02}:00:00"
         (directory / "initiator.cfg").write_text(settings.replace("00:00:00", opening))

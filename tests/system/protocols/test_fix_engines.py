@@ -11,11 +11,12 @@ import fix_daily
 import pytest
 from fix_desk import Member
 from fix_engines.acceptors import DESK, RunningAcceptor, acceptor
-from fix_engines.quickfix import PASSWORD, Initiator, build_initiator, needs_quickfix
+from fix_engines.quickfix import PASSWORD, Initiator, build_initiator, needs_openssl, needs_quickfix
 from paths import APPS, SUPPORT
 from processes.cluster import Cluster
 from processes.pauses import pause
 from processes.replica import DEADLINE_S, replica, wait_until
+from services.certificates import Authority
 
 from leftfold import BlockingClient
 from leftfold.runtime.replica.host_address import address_text
@@ -66,6 +67,32 @@ def test_quickfix_trades_with_the_settings_of_the_guide_and_fails_over(program, 
 
         assert_each_counts_once(initiator, address, 400)
         assert len(initiator.records("logon")) == 2 and initiator.records("resend")
+
+
+@pytest.mark.long
+@needs_quickfix
+@needs_openssl
+def test_quickfix_trades_over_tls_through_a_change_of_leader(members, tmp_path):
+    program, authority = build_initiator(tmp_path, tls=True), Authority(tmp_path, "ca")
+    files = authority.issue("venue", "127.0.0.1")
+    options = "--tls-certificate", files.certificate, "--tls-key", files.key, "--grace-s", 120
+    trust = {"CertificationAuthoritiesFile": authority.certificate, "CertificateVerifyLevel": 1}
+    cluster = Cluster(tmp_path, DESK)
+    addresses = ",".join(map(address_text, cluster.addresses))
+    with contextlib.ExitStack() as stack:
+        stack.callback(cluster.end)
+        cluster.start_all()
+        port = stack.enter_context(acceptor(tmp_path, addresses, *members, *options)).port
+        initiator = stack.enter_context(Initiator(program, tmp_path, [port, port], **trust))
+        initiator.wait_for("logon", 1)
+        initiator.send(1_000)
+        initiator.wait_for("report", 100)
+
+        cluster.kill(cluster.leader())
+        initiator.send(500)
+
+        assert_each_counts_once(initiator, addresses, 1_500)
+        assert len(initiator.records("logon")) == 1
 
 
 def release(directory: Path, number: int) -> Path:
