@@ -147,6 +147,8 @@ def app_source(case, version=0, *, rejects_all=False, package=None):
         for name, items in (lists | {"imports": module.imports}).items()
         if items
     ]
+    if case.waits_for_timers:
+        options.append("wait_for_timers_s=60")
     header = HEADER % version
     if package:
         header = f"from {package} import *"

@@ -167,6 +167,8 @@ class Case:
     """Names of `readers.READERS`."""
     seed: int = 0
     """For what the readers choose, such as the position to look at."""
+    waits_for_timers: bool = False
+    """Whether the app has `wait_for_timers_s`."""
 
     @cached_property
     def versions(self):

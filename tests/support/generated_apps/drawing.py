@@ -181,7 +181,9 @@ def draw_case(seed, mode):
                 dropped = _draw_call(rng, mode, actors, keys, rejected_by=interruption.retries)
                 steps.insert(rng.randint(0, at), dropped)
     readers = [name for name, row in READERS.items() if rng.random() < row.shares.get(mode, 0)]
-    return Case(mode, actors, tuple(steps), tuple(readers), seed)
+    return Case(
+        mode, actors, tuple(steps), tuple(readers), seed, waits_for_timers=rng.random() < 0.5
+    )
 
 
 def _draw_key(rng, actor):

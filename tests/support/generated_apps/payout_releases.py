@@ -37,6 +37,7 @@ class Release:
     """Whether the enum is in a field too, and not only in calls."""
     slow_sellers: range = range(0)
     """Those for which an upcaster takes time."""
+    wait_for_timers_s: int | None = None
     members: tuple = KINDS
     amount: tuple = ("cents",)
     """The name of an argument, and then those that it is declared to have had."""
@@ -199,7 +200,7 @@ class Market(Actor[str]):
         job = self.context.job
         self.missed[order] = job.total - job.done - job.deleted
 {migrations}
-app = App(actors=[Seller, Market])
+app = App(actors=[Seller, Market], wait_for_timers_s={wait_for_timers_s})
 """
 UPCASTER = """
     @upcast(from_version={version})
@@ -241,6 +242,7 @@ def source_of(release):
         migrations.append(NEW_TIMERS.format(number=release.number))
     return SOURCE.format(
         number=release.number,
+        wait_for_timers_s=release.wait_for_timers_s,
         version=len(release.upcasters),
         members="\n".join(f"    {name} = auto()" for name in release.members),
         fields="\n".join(f"    {field}" for field in fields),

@@ -33,6 +33,7 @@ regions.py     clusters whose replicas are far apart
 disk.py        lost and torn writes, and a full disk
 bad_blocks.py  sectors and blocks that go bad after their sync
 checks.py      the invariants
+time_rules.py  the rules of time, which a campaign checks too
 interpreter.py what it takes to run many replicas in one interpreter
 campaign.py    one seed of a campaign, and the rare paths that campaigns must reach
 hardware.py    the links and disks that a seed draws
@@ -41,6 +42,7 @@ weather.py     storms of those, and calms in between
 promises.py    what must hold in a calm, under load
 trials/        the apps that a campaign runs
 workload.py    the smallest of them, which scenarios use too, and the checks of what its clients saw
+clockwork.py   schedules, chains, deadlines and bursts to add to that app, and what each must yield
 deployment.py  commands, rollouts and restores that last through any weather
 backups.py     backups of a simulated replica
 planted.py     bugs that a campaign must find

@@ -18,6 +18,7 @@ from generated_apps.open_bugs import OPEN_BUGS
 from leftfold.actors.machine.upgrade.converting import preparation
 from leftfold.runtime.replica.config import KIB
 
+from . import time_rules
 from .bad_blocks import KINDS
 from .checks import require
 from .cluster import Cluster
@@ -78,6 +79,8 @@ RARE_PATHS = (
     *("refused build", "restore", "correction", "transfer repeated after a restore"),
     *("job cancelled", "job resumed", "job retried", "job discarded"),
     *("item retried", "item discarded", "paid order entered again"),
+    *("backlog", "backlog overtaken", "wait for timers", "wait for timers run out"),
+    "queued job of a schedule",
 )
 
 
@@ -111,7 +114,11 @@ def run_seed(seed, app=None, fault=None):
     error = history = None
     small_actors = (0, preparation.SMALL_ACTORS)[seed % 2]  # 0: every upgrade is prepared.
     try:
-        with cluster, mock.patch.object(preparation, "SMALL_ACTORS", small_actors):
+        with (
+            cluster,
+            time_rules.watched(cluster),
+            mock.patch.object(preparation, "SMALL_ACTORS", small_actors),
+        ):
             history = _run(cluster, rng, trial, fault)
     except Exception as raised:  # noqa: BLE001 - it is the finding
         error = raised

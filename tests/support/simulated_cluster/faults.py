@@ -37,6 +37,8 @@ class Chaos:
         self.actions = actions
         self.pause_s = pause_s
         self.build_number = 0
+        self.build_with = tallies
+        """Gives the build with a number, for `upgrade`."""
         self._tasks = []
         self.reset_members()
 
@@ -144,6 +146,16 @@ async def blackout(chaos):
     replicas = chaos.cluster.running
     for replica in replicas:
         replica.cut_power()
+    await asyncio.gather(*map(chaos.start_later, replicas))
+
+
+@fault
+async def outage(chaos):
+    """All replicas are down for so long that schedules miss many runs."""
+    replicas = chaos.cluster.running
+    for replica in replicas:
+        chaos.rng.choice((replica.stop, replica.kill))()
+    await asyncio.sleep(chaos.rng.uniform(1, 6))
     await asyncio.gather(*map(chaos.start_later, replicas))
 
 
@@ -378,7 +390,7 @@ async def upgrade(chaos):
     if not chaos.leader().logic.builds.offered.sources:
         return
     chaos.build_number = (chaos.build_number + 1) % BUILDS
-    cluster.build = tallies(chaos.build_number)
+    cluster.build = chaos.build_with(chaos.build_number)
     cluster.note(f"build {chaos.build_number} is installed")
     for replica in cluster:
         replica.build = cluster.build

@@ -3,19 +3,22 @@
 from unittest import mock
 
 from leftfold.actors.context import Context, JobSteps
+from leftfold.actors.machine.due_timers import DueTimers
 from leftfold.actors.machine.jobs import pacing
 from leftfold.actors.machine.upgrade.converting import stored_messages
-from leftfold.actors.machine_state.jobs import BATCH_STEPS_MAX
+from leftfold.actors.machine_state.jobs import BATCH_STEPS_MAX, Jobs
 from leftfold.actors.protocol.rules import Rules
 from leftfold.actors.snapshot import writer
 from leftfold.raft import core, repair
 from leftfold.runtime.consensus.fast_path.leader import LeaderLoop
 from leftfold.runtime.consensus.leader_commit import LeaderCommit
+from leftfold.runtime.consensus.proposing.timers_first import TimersFirst
 from leftfold.runtime.consensus.readiness import Readiness
 from leftfold.runtime.journal import dropped_batch, vote_copy
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.logic import preparer
 from leftfold.runtime.protocol import slots
+from leftfold.runtime.replica.clock import LogTime
 
 
 def ready_too_early():
@@ -132,6 +135,54 @@ def vote_lost_with_its_block():
     return mock.patch.object(vote_copy, "read", lambda _: vote_copy.Copy())
 
 
+# Bugs of release 0.9.0
+
+
+def log_time_keeps_nanoseconds():
+    """`at=context.now + delay` is earlier than `after=delay`, so a deposit misses its last period."""
+
+    def at(self, monotonic_ns):
+        return self.base_log_ns + (max(0, monotonic_ns - self.base_monotonic_ns) >> self.halvings)
+
+    return mock.patch.object(LogTime, "at", at)
+
+
+def entry_fixes_its_timers_first():
+    """After an outage, a deposit matures before the missed runs of its schedule."""
+
+    def fire(self, pace, rooms=1):
+        self.fired += self._take(self.count_max) if pace is None else self._take_paced(pace)
+        self._fire_all(self.fired)
+
+    return mock.patch.object(DueTimers, "fire", fire)
+
+
+def jobs_of_a_schedule_interleave():
+    """After missed nights, accounts get their interest in the wrong order."""
+    return mock.patch.object(Jobs, "awaits_earlier_run", lambda *_: False)
+
+
+def new_leader_takes_requests_first():
+    """After an outage, a card is used before the timer that resets its limit."""
+    return mock.patch.multiple(TimersFirst, _knows_timers=True, _is_starting=lambda *_: False)
+
+
+def no_entry_ahead_of_requests():
+    """On a busy cluster, bids overtake the close of a lot."""
+    return mock.patch.object(TimersFirst, "go_ahead_of", lambda *_: False)
+
+
+def schedule_runs_once_per_entry():
+    """With replicas far apart, a game ticks at the rate of the commits."""
+    next_timer = DueTimers._next
+
+    def unless_it_has_run(self, turn):
+        timer = next_timer(self, turn)
+        return None if timer and any(run.id == timer.id for run in self.fired) else timer
+
+    return mock.patch.object(DueTimers, "_next", unless_it_has_run)
+
+
 PLANTED = {
     bug.__name__: bug
     for bug in (
@@ -151,5 +202,11 @@ PLANTED = {
         timers_inherit_no_causes,
         block_taken_for_one_batch,
         vote_lost_with_its_block,
+        log_time_keeps_nanoseconds,
+        entry_fixes_its_timers_first,
+        jobs_of_a_schedule_interleave,
+        new_leader_takes_requests_first,
+        no_entry_ahead_of_requests,
+        schedule_runs_once_per_entry,
     )
 }

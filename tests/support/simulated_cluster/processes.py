@@ -271,6 +271,8 @@ class Stretch:
     is_switch: bool
     has_visits: bool
     """Whether a job is running."""
+    has_timers: bool
+    """Whether further timers are due."""
     handlers_before: int
     """How many handlers have run since the last slice of the current preparation."""
     end_ns: int = 0
@@ -323,10 +325,14 @@ class LogicProcess(Process):
         running = self.generation.position
         place = self.loop.now_ns, running.words[INDEX], running.interruptible_number()
         if not self.stretches or self.stretches[-1].place != place:
-            has_visits = bool(self.logic.machine.state.jobs.running)
+            state = self.logic.machine.state
+            has_visits = bool(state.jobs.running)
+            has_timers = (state.timers.next_deadline_ns or NEVER) <= state.time_ns
             is_slice, is_switch = running.is_preparing(), running.is_changing_build()
             self.stretches.append(
-                Stretch(place, is_slice, is_switch, has_visits, self._handlers_since_slice)
+                Stretch(
+                    place, is_slice, is_switch, has_visits, has_timers, self._handlers_since_slice
+                )
             )
         return self.stretches[-1]
 

@@ -3,6 +3,7 @@
     A member that starts becomes ready.
     A snapshot succeeds.
     A job advances.
+    Late timers catch up, so a schedule keeps its rate.
     No client waits much longer than the network, the disks and the handlers ahead of it explain.
 
 A probe of its own measures the waits, with a command that every app accepts.
@@ -22,6 +23,7 @@ from .loop import MS, SECOND, US
 
 READY_WITHIN_S = 8
 JOB_ADVANCES_WITHIN_S = 8
+TIMERS_GAIN_WITHIN_S = 1
 SETTLED_AFTER_S = 1
 """By then, whatever a fault has held up on the network has arrived."""
 COMMITS_PER_WAIT = 4
@@ -31,6 +33,8 @@ SLACK_NS = 25 * MS
 """For a few slices of a preparation, or batches of a job, of the intended length."""
 VISITS_PER_WAIT = 500
 """A batch of a job cannot end early, so its visits may all turn out to be slow."""
+TIMERS_NS = 300 * MS
+"""The widest entry of timers has twice the room for 100 ms of them, and its pace is rounded."""
 GROWTH_PER_HANDLER_NS = 10 * US
 GROWN_SLICE_NS_MAX = 80 * MS
 """A slice of a preparation grows to keep up with the handlers that change its actors."""
@@ -56,6 +60,12 @@ def unblocked_jobs(machine):
     return [job for job in jobs.running.values() if not job.migration_id or job.id < first_debt]
 
 
+def _lateness_ns(leader):
+    """How long the first timer had been due at the last entry."""
+    state = leader.machine.state
+    return max(0, state.time_ns - (state.timers.next_deadline_ns or inf))
+
+
 class Promises:
     """Watches from now until `stop`. It must begin when the last fault has been repaired."""
 
@@ -66,6 +76,9 @@ class Promises:
         self._began_s = cluster.now_s
         self._unchanged = {}
         """By subject: its last value, and since when it has had that."""
+        self._last_late_ns = 0
+        self._gains = 0
+        """How often the timers were seen to be on time, or less late than before."""
         self._tasks = [cluster.spawn(self._watch()), cluster.spawn(self._probe())]
 
     def stop(self):
@@ -79,6 +92,7 @@ class Promises:
                 self._check_snapshots(replica)
                 self._check_stretches(replica)
             self._check_jobs()
+            self._check_timers()
             await asyncio.sleep(POLL_S)
 
     def _unchanged_s(self, subject, value):
@@ -126,6 +140,20 @@ class Promises:
             f"no job has advanced in {waited_s:.0f} s without a fault: {jobs}",
         )
 
+    def _check_timers(self):
+        """A timer is late by a commit or two, or else the timers gain on the log's time."""
+        leader, now_ns = self.cluster.current_leader(), self.cluster.loop.now_ns
+        late_ns = 0 if leader is None else _lateness_ns(leader)
+        is_on_time = late_ns <= self._explained_ns(now_ns - late_ns)
+        if is_on_time or late_ns < self._last_late_ns:
+            self._gains += 1
+        self._last_late_ns = late_ns
+        waited_s = self._unchanged_s("timers", (self._gains, self._situation()))
+        require(
+            waited_s < self.hardware.allow_s(TIMERS_GAIN_WITHIN_S),
+            f"timers fall ever further behind without a fault, now by {late_ns // MS} ms",
+        )
+
     # Waits
 
     def _allowed_ns(self, stretch):
@@ -133,7 +161,8 @@ class Promises:
         if stretch.is_slice:
             growth_ns = stretch.handlers_before * GROWTH_PER_HANDLER_NS
             return backlog_ns + min(growth_ns, GROWN_SLICE_NS_MAX)
-        return VISITS_PER_WAIT * stretch.dearest_ns if stretch.has_visits else backlog_ns
+        allowed_ns = VISITS_PER_WAIT * stretch.dearest_ns if stretch.has_visits else backlog_ns
+        return max(allowed_ns, TIMERS_NS) if stretch.has_timers else allowed_ns
 
     def _check_stretches(self, replica):
         """Any client would have waited for these, even if the probe has not."""

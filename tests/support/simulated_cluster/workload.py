@@ -92,7 +92,11 @@ SILENCE_SHARE, SILENCE_S = 0.1, (1.5, 5)
 
 def tallies(number=0):
     """The app's successive builds. Their clients can be used with each other."""
-    return build_of(SOURCE.format(number=number, field="note: str = ''" if number else ""))
+    return build_of(source_of(number))
+
+
+def source_of(number):
+    return SOURCE.format(number=number, field="note: str = ''" if number else "")
 
 
 @contextlib.contextmanager

@@ -69,6 +69,7 @@ class Payouts(Trial):
         self.first = Release(
             stores_kind=rng.random() < 0.25,
             slow_sellers=range(first_slow, first_slow + SLOW_UPCASTS),
+            wait_for_timers_s=rng.choice((None, 60)),
         )
         self.build = build_of(source_of(self.first))
         self.settings = {"limits": rng.choice((LIMITS, LIMITS, REAL_LIMITS))}

@@ -1,20 +1,23 @@
-"""Runs the clients of workload.py through one long storm.
+"""Runs the clients of workload.py and clockwork.py through one long storm.
 
 After it, only a majority is repaired, and must serve every client while the rest stays broken. In the
 calm that follows, a member is restarted and another takes a snapshot, still under load.
 """
+
+from functools import partial
 
 from attrs import evolve
 
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.replica.config import KIB, TransportLimits
 
+from ..clockwork import Clockwork, with_clockwork
 from ..cluster import LIMITS
 from ..deployment import Deployment
 from ..faults import OPERATIONS
 from ..loop import SECOND
 from ..promises import Backlog
-from ..workload import BURST_MAX, Workload, tallies
+from ..workload import BURST_MAX, Workload
 from .trial import REAL_LIMITS, Trial
 
 TINY_LIMITS = evolve(TransportLimits.smallest(), segment_bytes=64 * KIB)
@@ -31,7 +34,8 @@ class Tallies(Trial):
     def __init__(self, rng):
         super().__init__(rng)
         limits = rng.choice((TINY_LIMITS, LIMITS, LIMITS, REAL_LIMITS))
-        self.build = tallies()
+        self.build_with = partial(with_clockwork, wait_s=rng.choice((None, None, 0.3, 60)))
+        self.build = self.build_with(0)
         if limits is not TINY_LIMITS and rng.random() < 0.3:
             self.build = self.build.with_rules(NEWEST - rng.randint(1, 2))
         self.settings = {"limits": limits, "forget_after_s": rng.choice((None, None, None, 8))}
@@ -54,6 +58,8 @@ class Tallies(Trial):
         )
         workload.may_forget = bool(self.settings["forget_after_s"])
         workload.may_expire = self.may_expire
+        clockwork = Clockwork(cluster)
+        weather.chaos.build_with = self.build_with
         weather.storm()
         cluster.run(rng.uniform(5, 14))
         weather.repair_a_majority()
@@ -66,6 +72,7 @@ class Tallies(Trial):
         cluster.run(cluster.hardware.allow_s(1.5))
         weather.stop()
         workload.finish()
+        clockwork.finish()
         return workload.history
 
 
