@@ -119,7 +119,12 @@ class CliReplica(RunningReplica):
     """A replica started by `leftfold run`, from a release or from the current code."""
 
     def __init__(
-        self, release: Path | None, directory: Path, *options: str, app: str = "clumsy:app"
+        self,
+        release: Path | None,
+        directory: Path,
+        *options: str,
+        app: str = "clumsy:app",
+        folder: Path = HERE,
     ) -> None:
         self.directory = directory
         self.log = directory.with_suffix(".log")
@@ -135,7 +140,7 @@ class CliReplica(RunningReplica):
                     str(directory),
                     *options,
                 ],
-                cwd=HERE,
+                cwd=folder,
                 env=environment(release),
                 stdout=log,
                 stderr=log,
@@ -144,6 +149,9 @@ class CliReplica(RunningReplica):
 
 class Mixed(Cluster):
     """Three replicas, each running a release or the current code."""
+
+    folder = HERE
+    """Where the replicas that start from now on find the app."""
 
     def bootstrap(self, id: int) -> None:
         """Do nothing: `leftfold run` bootstraps the member."""
@@ -159,6 +167,7 @@ class Mixed(Cluster):
             *("--host", host, "--port", str(port), "--peer-address", self.peers[id]),
             *("--cluster", self.cluster_id.hex(), "--replica", str(id), *members),
             app=self.app,
+            folder=self.folder,
         )
         return self.replicas[id]
 
