@@ -25,6 +25,12 @@ FINDINGS = {
     "emptied_member_counts_early": "counts toward a quorum",
     "sessions_left_out_of_snapshots": "I7|[Ss]ession",
     "slower_disk_never_ready": "is not ready after",
+    "log_time_keeps_nanoseconds": "between two microseconds",
+    "entry_fixes_its_timers_first": "out of order|stops after|overtakes a timer",
+    "jobs_of_a_schedule_interleave": "before that of an earlier run",
+    "new_leader_takes_requests_first": "overtakes a timer",
+    "no_entry_ahead_of_requests": "overtakes a timer",
+    "schedule_runs_once_per_entry": "stops after|fall ever further behind",
 }
 BLOCK_FINDINGS = {
     "block_taken_for_one_batch": "has lost committed entries",

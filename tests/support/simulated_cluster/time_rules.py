@@ -36,6 +36,7 @@ ENTRY_NS = 10 * MS
 START_NS = 125 * MS
 """Half of the time that a new leader gives a backlog, since log time may run at half speed."""
 RECENT_MAX = 500
+OWN_PACKAGES = ("leftfold.actors.cache", "leftfold.actors.fix")
 WRAPPERS = (
     *(lib.WRAPPER_IMPORT_MESSAGE, lib.WRAPPER_RUN_ONCE, lib.WRAPPER_TRACK_QUERY),
     *(lib.WRAPPER_ASK_AS, lib.WRAPPER_QUERY_AS),
@@ -184,12 +185,12 @@ class TimeRules:
         advanced = [self._job_runs.get(id) for id, steps in machine.steps_taken if steps]
         for run in filter(None, advanced):
             for other in unfinished.values():
-                self.cluster.reached["queued job of a schedule"] += (
-                    other.id == run.id and other != run
-                )
+                if other.id != run.id or other is run:
+                    continue
+                self.cluster.reached["queued job of a schedule"] += 1
                 require(
-                    other.id != run.id or other.deadline_ns >= run.deadline_ns,
-                    f"the job of {run} advances before that of an earlier run has ended",
+                    other.deadline_ns >= run.deadline_ns,
+                    f"a job advances before that of an earlier run has ended: {run}",
                 )
         self._job_runs = unfinished
 
@@ -200,23 +201,28 @@ class TimeRules:
         if self._ordered_from is None or request.earliest_ns < self._known_ns(self._ordered_from):
             return
         due = _due_timers(state, request.earliest_ns)
-        overtaken = [timer for timer in due if self._holds_requests(timer)]
+        overtaken = [timer for timer in due if self._holds_requests(machine.app, timer)]
         if not overtaken:
             return
         first = min(overtaken, key=lambda timer: timer.deadline_ns)
         late_us = (request.earliest_ns - first.deadline_ns) // US
-        finding = f"{request.name} overtakes {first}, which was due {late_us} us earlier"
-        require(self._has_backlog(machine, request), f"{finding}, and there is no backlog")
+
+        def finding(circumstance):
+            return f"{request.name} overtakes a timer by {late_us} us, {circumstance}: {first}"
+
+        require(self._has_backlog(machine, request), finding("without a backlog"))
         since_start_ns = request.latest_ns - self._term_starts[-1][1]
-        require(since_start_ns >= START_NS, f"{finding}, just after an election")
+        require(since_start_ns >= START_NS, finding("just after an election"))
         if (wait_s := machine.app.wait_for_timers_s) is not None:
             waited_ns = request.latest_ns - self._backlog_began_ns(first)
-            require(2 * waited_ns >= wait_s * SECOND, f"{finding}, before the wait has run out")
+            require(2 * waited_ns >= wait_s * SECOND, finding("before the wait has run out"))
             self.cluster.reached["wait for timers run out"] += 1
         self.cluster.reached["backlog overtaken"] += 1
 
-    def _holds_requests(self, timer):
+    def _holds_requests(self, app, timer):
         if timer.message_id == EFFECT or timer.id in self._failed:
+            return False
+        if app.timers[timer.message_id].method.function.__module__.startswith(OWN_PACKAGES):
             return False
         set_at, _ = position_in(timer.id)
         return timer.deadline_ns > self._known_ns(set_at)
