@@ -1,5 +1,7 @@
 """An app that writes down each timer that fires. It runs on 0.9.0, and on every later release."""
 
+# ruff: noqa: RUF012
+
 from datetime import datetime, timedelta
 
 from leftfold import Actor, App, command, query, timer

@@ -92,7 +92,8 @@ class TimeRules:
             return
         if consensus.compaction.refusal is not None:
             self._full_until_ns[replica.id] = time_ns
-        self.cluster.reached["wait for timers"] += consensus.ingress.admission.waits_for_timers
+        if consensus.timers_first.backlog and consensus.ingress.admission.waits_for_timers:
+            self.cluster.reached["wait for timers"] += 1
 
     def requests_arrived(self, replica, run):
         if (time_ns := _log_time_ns(replica, replica.loop.now_ns)) is not None:
